@@ -1,7 +1,7 @@
 /** A process that is a load on URL for some seconds, for `prover.ts`: `tsx bench/proved.ts URL RATE`. Its figures are a line of JSON. */
 import { setTimeout as pause } from 'node:timers/promises'
 import { systemClock, systemRandom } from '../src/base/tools/index.ts'
-import { KINDS, lagWarning, startLoad } from '../src/load/index.ts'
+import { KINDS, formatLagWarning, startLoad } from '../src/load/index.ts'
 import { cpuMs } from './cpu.ts'
 
 export interface ProverCost {
@@ -28,7 +28,7 @@ async function run(url: string, rates: Readonly<Record<string, number>>): Promis
   await pause(SECONDS * 1_000)
   const stats = await load.stop()
   const used = cpuMs(process.pid) - before
-  const objection = lagWarning(stats, load.processLag())
+  const objection = formatLagWarning(stats, load.processLag())
   const { sent, good } = stats
   const cost = { sent, good, lagP99Ms: load.processLag().p99Ms, requestUs: (used * 1_000) / sent }
   return objection === undefined ? cost : { ...cost, objection }

@@ -1,7 +1,7 @@
 /** Makes schema/openapi.json from the table in `src/cluster/api/routes.ts`. */
 import * as z from 'zod'
 import * as responses from '../src/cluster/api/responses/index.ts'
-import type { Caller, PromisedRoute } from '../src/cluster/api/route.ts'
+import type { Caller, PublicRoute } from '../src/cluster/api/route.ts'
 import { ROUTES } from '../src/cluster/api/routes.ts'
 
 type Schema = z.core.JSONSchema.JSONSchema
@@ -36,7 +36,7 @@ const NODE: Parameter = {
   schema: { type: 'string' },
 }
 
-const routes = Object.entries<PromisedRoute>(ROUTES)
+const routes = Object.entries<PublicRoute>(ROUTES)
 
 /** Returns `schema/openapi.json`, in OpenAPI 3.1. */
 export function openApiDocument(): string {
@@ -68,7 +68,7 @@ export function openApiDocument(): string {
   return `${JSON.stringify(document, undefined, 2)}\n`
 }
 
-function operationOf(endpoint: string, route: PromisedRoute): object {
+function operationOf(endpoint: string, route: PublicRoute): object {
   const { summary, rights, response, format = 'json' } = route
   const sentences = [
     route.isForBalancers && 'Only available on load balancers.',
@@ -104,11 +104,11 @@ function contentOf(mediaType: string, schemaName: string): object {
   return { [mediaType]: { schema: { $ref: SCHEMAS + schemaName } } }
 }
 
-function parametersOf(route: PromisedRoute): Parameter[] {
+function parametersOf(route: PublicRoute): Parameter[] {
   return [...ownParametersOf(route), ...(route.rights.includes('cluster') ? [NODE] : [])]
 }
 
-function ownParametersOf({ query }: PromisedRoute): Parameter[] {
+function ownParametersOf({ query }: PublicRoute): Parameter[] {
   const { properties = {}, required = [] } =
     query === undefined ? {} : z.toJSONSchema(query, { io: 'output', override: dropNoise })
   return Object.entries(properties).map(([name, property]) => {

@@ -1,6 +1,6 @@
 import * as z from 'zod'
 import { FileSchema } from '../src/config/schema.ts'
-import { SETTINGS, variableOf } from '../src/config/settings.ts'
+import { SETTINGS, toEnvVariableName } from '../src/config/settings.ts'
 import {
   head,
   APPLICATION_KEYS,
@@ -206,7 +206,7 @@ const WORDS: Readonly<Record<string, string>> = {
 function flagSection(): string[] {
   const code = (text: string) => (text === '' ? '' : `\`${text}\``)
   const rows = SETTINGS.map(({ path, kind, flag, serfKey }) => {
-    const variable = ['role', 'inverted'].includes(kind) ? '' : variableOf(path)
+    const variable = ['role', 'inverted'].includes(kind) ? '' : toEnvVariableName(path)
     return row(
       kind === 'role' ? 'node.tags.role' : path,
       code(flag && `-${flag}`),

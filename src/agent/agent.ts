@@ -3,9 +3,9 @@ import type { HostConditions } from '../host/announce/index.ts'
 import type { Serf } from '../gossip/serf/index.ts'
 import type { ServiceReason, Supervisor } from '../host/supervisor/index.ts'
 import type { Configuring } from './apply/configuring.ts'
-import { otherBalancers } from '../cluster/tags/index.ts'
+import { listOtherBalancers } from '../cluster/tags/index.ts'
 import type { Components } from './component.ts'
-import { type HostServices, budgetWaitMsOf } from './services/services.ts'
+import { type HostServices, computeBudgetWaitMs } from './services/services.ts'
 
 interface AgentParts {
   readonly node: string
@@ -32,7 +32,7 @@ export class Agent {
   readonly #ended = deferred()
   readonly ended = this.#ended.promise
   #scope: Scope | undefined
-  #ending: Promise<void> | undefined
+  #shutdown: Promise<void> | undefined
   #isStopRequested = false
   #isLeaving = false
   #isRestarting = false
@@ -59,7 +59,7 @@ export class Agent {
   }
 
   /** Stops the agent because its main service has failed permanently. */
-  endAfter(failure: ServiceReason | undefined): void {
+  stopAfterFailure(failure: ServiceReason | undefined): void {
     this.#failure = failure
     void this.stop({ leave: true })
   }
@@ -82,7 +82,7 @@ export class Agent {
    * or leaving the cluster.
    */
   restart(): void {
-    if (this.#ending !== undefined || this.#isLeaving) return
+    if (this.#shutdown !== undefined || this.#isLeaving) return
     this.#isRestarting = true
     this.handover().catch((failure: unknown) =>
       this.#parts.log.error({ reason: messageOf(failure) }, 'the agent failed to shut down cleanly'),
@@ -119,8 +119,8 @@ export class Agent {
   stop({ leave }: { readonly leave: boolean }): Promise<void> {
     if (this.#isStopRequested) this.#forceStop.abort()
     this.#isStopRequested = true
-    this.#ending ??= this.#end(() => this.#stopInTime({ leave }))
-    return this.#ending
+    this.#shutdown ??= this.#shutDown(() => this.#stopInTime({ leave }))
+    return this.#shutdown
   }
 
   /**
@@ -129,8 +129,8 @@ export class Agent {
    */
   async stopAfterLeave(): Promise<void> {
     const hasLeft = this.#parts.serf.state() === 'left' // false if `leave` failed
-    this.#ending ??= this.#end(() => this.#stopAll({ leave: !hasLeft }))
-    await this.#ending
+    this.#shutdown ??= this.#shutDown(() => this.#stopAll({ leave: !hasLeft }))
+    await this.#shutdown
   }
 
   /**
@@ -140,7 +140,7 @@ export class Agent {
    */
   handover({ restartServices = false } = {}): Promise<void> {
     const { components, supervisor, services } = this.#parts
-    this.#ending ??= this.#end(async () => {
+    this.#shutdown ??= this.#shutDown(async () => {
       try {
         await components.stop('handover')
       } finally {
@@ -148,10 +148,10 @@ export class Agent {
         await supervisor.detach()
       }
     })
-    return this.#ending
+    return this.#shutdown
   }
 
-  async #end(stopParts: () => Promise<void>): Promise<void> {
+  async #shutDown(stopParts: () => Promise<void>): Promise<void> {
     try {
       await stopParts()
     } finally {
@@ -187,18 +187,18 @@ export class Agent {
     const { signal } = this.#forceStop
     const sinceMs = clock.nowMs()
     if (leave) this.#parts.conditions.announceStop()
-    await this.#withGracePeriod(leave ? budgetWaitMsOf(drainMsMax) : 0, graceOver =>
+    await this.#withGracePeriod(leave ? computeBudgetWaitMs(drainMsMax) : 0, graceOver =>
       components.prepareToLeave(graceOver),
     )
     const beforeDatabases = () => {
-      const restMs = sinceMs + (drainMsMax ?? Number.POSITIVE_INFINITY) - clock.nowMs()
-      return this.#withGracePeriod(restMs, graceOver => components.finishWork(graceOver))
+      const remainingMs = sinceMs + (drainMsMax ?? Number.POSITIVE_INFINITY) - clock.nowMs()
+      return this.#withGracePeriod(remainingMs, graceOver => components.finishWork(graceOver))
     }
     await services.stopAll({ drain: leave, forceStop: signal, drainMsMax, sinceMs, beforeDatabases })
     const logFailure = (failure: unknown) =>
       log.warn({ reason: messageOf(failure) }, 'cannot leave the cluster; stopping the agent anyway')
-    if (leave) await Promise.race([this.#leaveCluster().catch(logFailure), aborted(signal)])
-    await Promise.race([components.stop('stop'), aborted(signal)])
+    if (leave) await Promise.race([this.#leaveCluster().catch(logFailure), waitForAbort(signal)])
+    await Promise.race([components.stop('stop'), waitForAbort(signal)])
     // Stop the supervisor last. After a forced stop, HAProxy may still be running and has to be killed.
     const kill = () => supervisor.stop({ timeoutMs: 0 })
     signal.addEventListener('abort', () => void kill(), { once: true })
@@ -221,11 +221,11 @@ export class Agent {
    */
   async #leaveCluster(): Promise<void> {
     const { serf } = this.#parts
-    await serf.leave({ directTo: otherBalancers(serf) })
+    await serf.leave({ directTo: listOtherBalancers(serf) })
   }
 }
 
-function aborted(signal: AbortSignal): Promise<void> {
+function waitForAbort(signal: AbortSignal): Promise<void> {
   return new Promise(resolve => {
     if (signal.aborted) resolve()
     signal.addEventListener('abort', () => resolve(), { once: true })

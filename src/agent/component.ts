@@ -7,7 +7,7 @@ import type { Peers } from '../cluster/peers/index.ts'
  * How an agent shuts down. With `stop`, the host stops serving. With `handover`, all processes keep
  * running and the next agent adopts them.
  */
-export type Ending = 'stop' | 'handover'
+export type ShutdownMode = 'stop' | 'handover'
 
 /**
  * One component of the agent, with its API handlers, alerts and shutdown hooks. A component's timers
@@ -33,7 +33,7 @@ export interface Component {
    * Stops the component's processes, or leaves them running for a `handover`. If `how` is `stop`, the
    * services have already stopped and this node has left the cluster.
    */
-  stop?(how: Ending): void | Promise<void>
+  stop?(how: ShutdownMode): void | Promise<void>
 }
 
 /**
@@ -69,22 +69,22 @@ export class Components {
   }
 
   prepareToLeave(graceOver: AbortSignal): Promise<void> {
-    return this.#newestFirst(component => component.prepareToLeave?.(graceOver))
+    return this.#forEachInReverse(component => component.prepareToLeave?.(graceOver))
   }
 
   finishWork(graceOver: AbortSignal): Promise<void> {
-    return this.#newestFirst(component => component.finishWork?.(graceOver))
+    return this.#forEachInReverse(component => component.finishWork?.(graceOver))
   }
 
-  stop(how: Ending): Promise<void> {
-    return this.#newestFirst(component => component.stop?.(how))
+  stop(how: ShutdownMode): Promise<void> {
+    return this.#forEachInReverse(component => component.stop?.(how))
   }
 
   /**
    * Runs `call` for every component in reverse order, even if some of the calls fail. Afterwards,
    * throws the first error.
    */
-  async #newestFirst(call: (component: Component) => void | Promise<void>): Promise<void> {
+  async #forEachInReverse(call: (component: Component) => void | Promise<void>): Promise<void> {
     await using scope = new Scope()
     for (const component of this.#all) scope.defer(() => call(component))
   }

@@ -18,9 +18,9 @@ import {
   type Address,
   type Clock,
   formatAddress,
-  isMainOfContainer,
+  isContainerMainProcess,
   isRoot,
-  listenProblem,
+  describeListenFailure,
   type Log,
   messageOf,
   readRegularFile,
@@ -31,7 +31,7 @@ import type { EventLog } from '../base/event-log/index.ts'
 import type { Serf } from '../gossip/serf/index.ts'
 import type { Balancing } from './balancer/balancing.ts'
 import type { AgentConfig } from '../config/index.ts'
-import { otherBalancers } from '../cluster/tags/index.ts'
+import { listOtherBalancers } from '../cluster/tags/index.ts'
 
 interface DashboardDeps {
   readonly clock: Clock
@@ -124,14 +124,14 @@ export class Dashboard {
       this.#record({ actor, command: `dashboard ${flags}`, outcome: 'done' })
     return {
       'POST /v1/keys': async ({ role, user }) => {
-        const { problems, ...places } = await this.#places(role, serf, balancing)
+        const { problems, ...places } = await this.#findAddresses(role, serf, balancing)
         const key = await keys.add(role, user)
         if (role !== 'operator') record(user, role === 'viewer' ? '--view' : '--metrics')
         return {
           ...key,
           ...places,
           ip: serf.local().ip,
-          isInContainer: isMainOfContainer(),
+          isInContainer: isContainerMainProcess(),
           problems: keys.isSaved ? problems : [...problems, NOT_SAVED],
         }
       },
@@ -155,7 +155,7 @@ export class Dashboard {
    * secret code.
    * @throws RefusedError if there is no usable address.
    */
-  async #places(
+  async #findAddresses(
     role: Role,
     serf: Serf,
     balancing: Balancing | undefined,
@@ -163,19 +163,21 @@ export class Dashboard {
     const { api, dashboard } = this.#config
     const isForTraefik = role === 'traefik' && api.traefik !== undefined
     const problems = balancing === undefined && !isForTraefik ? [notBalancerText(serf)] : []
-    let own = addressOf(this.#config)
+    let dashboardAddress = resolveListenAddress(this.#config)
     const failure = await this.#listen()
-    if (own !== undefined && failure !== undefined) {
-      const cause = `The dashboard cannot listen on ${formatAddress(own)}: ${listenProblem(failure, own)}.`
+    if (dashboardAddress !== undefined && failure !== undefined) {
+      const cause = `The dashboard cannot listen on ${formatAddress(dashboardAddress)}: ${describeListenFailure(failure, dashboardAddress)}.`
       problems.push(`${cause} Choose another address with dashboard.listen.`)
-      own = undefined
+      dashboardAddress = undefined
     }
-    const origin = balancing && (await this.#origin(balancing))
+    const origin = balancing && (await this.#findPublicOrigin(balancing))
     if (balancing && dashboard.host !== undefined && origin === undefined)
       problems.push(
         `HAProxy does not serve ${dashboard.host}. If you use a custom template, add the two dashboard placeholders shown in docs/guides/dashboard.md.`,
       )
-    const address = isProgramRole(role) ? (api.listen ?? own) : (own ?? api.listen)
+    const address = isProgramRole(role)
+      ? (api.listen ?? dashboardAddress)
+      : (dashboardAddress ?? api.listen)
     if (address !== undefined || origin !== undefined) return { address, origin, problems }
     throw new RefusedError(
       problems.join(' ') || 'The dashboard is disabled, because dashboard.listen is false.',
@@ -186,7 +188,7 @@ export class Dashboard {
    * Returns the dashboard's public HTTPS origin, or undefined if HAProxy's configuration file has no
    * route to the dashboard.
    */
-  async #origin(balancing: Balancing): Promise<string | undefined> {
+  async #findPublicOrigin(balancing: Balancing): Promise<string | undefined> {
     const { host } = this.#config.dashboard
     if (host === undefined || this.#proxySocket === undefined) return undefined
     const settings = balancing.settings()
@@ -203,7 +205,7 @@ export class Dashboard {
    * @returns the error if listening failed.
    */
   #listen(): Promise<Error | undefined> {
-    const address = addressOf(this.#config)
+    const address = resolveListenAddress(this.#config)
     const open = () =>
       address &&
       this.#api.listen(address).then(
@@ -219,9 +221,13 @@ export class Dashboard {
  * Returns the address on which the dashboard listens, or undefined if it has none or the address is the
  * same as `api.listen`.
  */
-function addressOf({ balancer, dashboard: { listen }, api }: AgentConfig): Address | undefined {
+function resolveListenAddress({
+  balancer,
+  dashboard: { listen },
+  api,
+}: AgentConfig): Address | undefined {
   if (balancer === undefined || listen === false) return undefined
-  const ip = listen?.ip ?? (isMainOfContainer() ? '0.0.0.0' : '127.0.0.1')
+  const ip = listen?.ip ?? (isContainerMainProcess() ? '0.0.0.0' : '127.0.0.1')
   const port = listen?.port || (isRoot() ? PORTS.root : PORTS.others)
   return api.listen?.ip === ip && api.listen.port === port ? undefined : { ip, port }
 }
@@ -230,14 +236,14 @@ async function listenForApi(api: KeyedApi, address: Address): Promise<void> {
   try {
     await api.listen(address)
   } catch (cause) {
-    const problem = listenProblem(cause as Error, address)
+    const problem = describeListenFailure(cause as Error, address)
     const text = `api.listen: cannot listen on ${formatAddress(address)}: ${problem}; choose another address`
     throw new ApiListenError(text, { cause })
   }
 }
 
 function notBalancerText(serf: Serf): string {
-  const names = otherBalancers(serf).slice(0, 10).join(', ')
+  const names = listOtherBalancers(serf).slice(0, 10).join(', ')
   const advice =
     names === ''
       ? "There is no load balancer in this host's member list."

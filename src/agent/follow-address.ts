@@ -14,22 +14,22 @@ interface FollowDeps extends Omit<Deps, 'random'> {
  * @param ip The address at which other members reach this node.
  * @returns a function that returns the current alerts.
  */
-export function followAddress(
+export function restartOnAddressChange(
   ip: string,
   { clock, log, readConfig, restart }: FollowDeps,
   scope: Scope,
 ): () => ClusterAlert[] {
   let alerts: ClusterAlert[] = []
-  const onLook = (ips: readonly string[]) => {
+  const onHostIps = (ips: readonly string[]) => {
     alerts = []
-    const present = ips.find(own => !isShared(own, readConfig))
+    const present = ips.find(own => !isVirtualIp(own, readConfig))
     if (present === undefined) return
-    const place = settingWith(ip, readConfig)
+    const place = findPinningSetting(ip, readConfig)
     if (place !== undefined) return void alerts.push({ code: 'address-gone', place, ip, present })
     log.info({ from: ip, to: present }, "this host's address changed; restarting the agent")
     restart()
   }
-  watchAddress(ip, onLook, clock, scope)
+  watchAddress(ip, onHostIps, clock, scope)
   return () => alerts
 }
 
@@ -37,11 +37,11 @@ export function followAddress(
  * Returns true if `ip` is one of the load balancers' virtual IPs. A virtual IP doesn't count as this
  * host's address, because it can move to another host.
  */
-function isShared(ip: string, readConfig: () => AgentConfig): boolean {
+function isVirtualIp(ip: string, readConfig: () => AgentConfig): boolean {
   try {
     return readConfig().balancer?.address.includes(ip) === true
   } catch {
-    return false // `settingWith` reports the invalid configuration, which prevents a restart
+    return false // `findPinningSetting` reports the invalid configuration, which prevents a restart
   }
 }
 
@@ -49,7 +49,7 @@ function isShared(ip: string, readConfig: () => AgentConfig): boolean {
  * Returns the name of the setting that pins the agent to `ip`, or undefined if a restarted agent could
  * use another address.
  */
-function settingWith(ip: string, readConfig: () => AgentConfig): string | undefined {
+function findPinningSetting(ip: string, readConfig: () => AgentConfig): string | undefined {
   try {
     const { advertise, bind } = readConfig().cluster
     if (advertise?.ip === ip) return 'cluster.advertise'

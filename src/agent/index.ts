@@ -4,6 +4,6 @@
  * imports this module.
  */
 export type { Agent } from './agent.ts'
-export { balancerConfigOf } from './balancer/balancer-config.ts'
-export { builtInTemplate, templateValues } from './balancer/templates.ts'
+export { toBalancerConfig } from './balancer/balancer-config.ts'
+export { loadBuiltInTemplate, buildTemplateValues } from './balancer/templates.ts'
 export { startAgent } from './start.ts'

@@ -2,12 +2,12 @@ import { Scope } from '../base/tools/index.ts'
 import type { AgentConfig } from '../config/index.ts'
 import type { Agent } from './agent.ts'
 import { Components } from './component.ts'
-import { shareAddresses } from './components/address.ts'
-import { manageAddresses } from './components/address-commands.ts'
-import { followReleases, openApplications } from './components/applications.ts'
-import { keepBackups } from './components/backups.ts'
+import { startVirtualIps } from './components/address.ts'
+import { addVirtualIpCommands } from './components/address-commands.ts'
+import { startReleaseActivation, openApplications } from './components/applications.ts'
+import { startBackups } from './components/backups.ts'
 import {
-  checkBalancer,
+  runBalancerPreflight,
   renewCertificates,
   shareStickTables,
   startBalancer,
@@ -15,8 +15,8 @@ import {
 import { manageConfiguration, watchConfiguration } from './components/configuration.ts'
 import type { AgentDeps } from './components/context.ts'
 import { startDiagnostics } from './components/diagnostics.ts'
-import { prepareFirewall, updateFirewall } from './components/firewall.ts'
-import { compactHeapInCrowd } from './drivers/compact-heap.ts'
+import { prepareFirewall, startFirewallUpdates } from './components/firewall.ts'
+import { compactHeapInLargeCluster } from './drivers/compact-heap.ts'
 import {
   announceConditions,
   announceServices,
@@ -36,20 +36,20 @@ import {
   announceContainers,
   createDockerProvider,
   followLabelRoutes,
-  findContainers,
+  discoverLabeledContainers,
 } from './components/labels.ts'
 import { createAgent } from './components/lifecycle.ts'
-import { keepMaintenance } from './components/maintenance.ts'
+import { setUpMaintenanceMode } from './components/maintenance.ts'
 import { expelAbsentMembers } from './components/new-key.ts'
-import { callOrchestrators } from './components/orchestrators.ts'
-import { keepOverrides, showReplicas } from './components/overrides.ts'
+import { startOrchestration } from './components/orchestrators.ts'
+import { createOverrides, addScaleCommands } from './components/overrides.ts'
 import { startProviders } from './components/providers.ts'
 import { registerServices } from './components/register.ts'
 import { announceAllowedServers, reportLostHosts, scheduleReplicas } from './components/scheduler.ts'
-import { runSchedules } from './components/cron.ts'
-import { scaleWithTraffic } from './components/scaling.ts'
+import { startCron } from './components/cron.ts'
+import { startAutoscaling } from './components/scaling.ts'
 import {
-  endWithMainService,
+  stopWithMainService,
   enforceMemoryLimits,
   manageDeploys,
   manageDrains,
@@ -81,24 +81,24 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   const shipping = await prepareShipping(host)
   const eventLogWriter = await startEventLog(host)
   const dashboard = await listenForApiAndDashboard(host, eventLogWriter)
-  await checkBalancer(host)
+  await runBalancerPreflight(host)
   const firewall = await prepareFirewall(host)
   const supervisor = await superviseServices(host, eventLogWriter, shipping, firewall)
   const tags = createTags(host, supervisor)
   const conditions = announceConditions(host, supervisor, tags)
-  const containers = await findContainers(host, tags)
+  const containers = await discoverLabeledContainers(host, tags)
 
   // Gossip, and the components that make this host a member of the cluster.
   const node = await startGossip(host, eventLogWriter, supervisor, tags)
-  const overrides = keepOverrides(node)
+  const overrides = createOverrides(node)
   const docker = await createDockerProvider(node, containers)
   const providers = await startProviders(node, [docker])
-  const maintenance = keepMaintenance(node)
+  const maintenance = setUpMaintenanceMode(node)
   const balancer = await startBalancer(node, { dashboard, docker, providers, maintenance })
   const { balancing } = balancer
   const stickTables = await shareStickTables(node, balancing)
   const applications = openApplications(node)
-  const addresses = await shareAddresses(node, balancing, stickTables, applications)
+  const addresses = await startVirtualIps(node, balancing, stickTables, applications)
   await feedTraefik(node, balancing)
   announceServices(node)
   announceContainers(node, containers)
@@ -116,20 +116,20 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
     overrides,
     shipping,
   })
-  updateFirewall(node, firewall, configuring)
+  startFirewallUpdates(node, firewall, configuring)
   registerServices(node, { services, configuring })
   watchLimits(node)
   const drains = manageDrains(node, balancing, addresses)
-  manageAddresses(node, addresses)
-  const backups = keepBackups(node, applications)
-  followReleases(node, applications, { configuring, balancing, firewall, backups })
+  addVirtualIpCommands(node, addresses)
+  const backups = startBackups(node, applications)
+  startReleaseActivation(node, applications, { configuring, balancing, firewall, backups })
   const deploys = await manageDeploys(node, applications, configuring)
-  const schedules = await runSchedules(node, applications)
-  const scaling = scaleWithTraffic(node, { balancing, configuring, overrides, deploys })
-  await callOrchestrators(node, { balancing, scaling, overrides, providers })
+  const schedules = await startCron(node, applications)
+  const scaling = startAutoscaling(node, { balancing, configuring, overrides, deploys })
+  await startOrchestration(node, { balancing, scaling, overrides, providers })
   const agent = createAgent(node, { services, configuring, conditions })
   followLabelRoutes(node, { docker, configuring, balancing })
-  const overview = showReplicas(node, { overrides, scaling, scheduler })
+  const overview = addScaleCommands(node, { overrides, scaling, scheduler })
   await startDiagnostics(node, {
     ...balancer,
     containers,
@@ -152,13 +152,13 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   expelAbsentMembers(node, { balancing, docker, firewall })
   replaceOutdatedServices(node, services)
   enforceMemoryLimits(node)
-  compactHeapInCrowd(node.serf, node.scope)
+  compactHeapInLargeCluster(node.serf, node.scope)
   renewCertificates(node, balancer)
   watchConfiguration(node, configuring)
 
   // Startup succeeded, so the final record must no longer report a failed startup.
-  eventLogWriter.recordAtEnd('stopped')
+  eventLogWriter.setFinalEvent('stopped')
   agent.takeOwnership(scope.move())
-  endWithMainService(node, agent)
+  stopWithMainService(node, agent)
   return agent
 }

@@ -1,19 +1,19 @@
 import type { AgentStatus, BalancerReport, ServerReport, ServiceReport } from '../cluster/api/index.ts'
 import { formatAddress, VERSION } from '../base/tools/index.ts'
-import { memberOf } from '../balancer/pool/index.ts'
+import { toMemberName } from '../balancer/pool/index.ts'
 import type { Serf } from '../gossip/serf/index.ts'
 import type { ServiceStatus, Supervisor } from '../host/supervisor/index.ts'
 import type { Applications } from '../replicas/applications/index.ts'
 import { EMPTY_RELEASE } from '../replicas/applications/schema.ts'
 import type { Cron } from '../replicas/cron/index.ts'
 import type { Balancing } from './balancer/balancing.ts'
-import { haproxyProcessOf } from './balancer/haproxy-process.ts'
+import { createHaproxyProcess } from './balancer/haproxy-process.ts'
 import { readOpenRequests } from './balancer/open-requests.ts'
-import { certificateReport } from './certificates/report.ts'
+import { toCertificateReport } from './certificates/report.ts'
 import {
-  quickReport,
-  recentFailureOf,
-  replacementOf,
+  buildQuickReport,
+  findRecentFailure,
+  findReplacementReason,
   type Sources,
   toSentence,
 } from '../operator/diagnostics/index.ts'
@@ -30,16 +30,18 @@ interface StatusDeps {
 }
 
 /** Builds the response to `GET /v1/status`. */
-export async function statusOf(deps: StatusDeps): Promise<AgentStatus> {
+export async function buildAgentStatus(deps: StatusDeps): Promise<AgentStatus> {
   const { node, pid, serf, supervisor, balancing, sources } = deps
-  const { alerts, missing, scale } = await quickReport(sources)
+  const { alerts, missing, scale } = await buildQuickReport(sources)
   const members = { alive: 0, leaving: 0, left: 0, failed: 0 }
   // The status `none` only occurs in the wire protocol, so no listed member actually has it.
   for (const { status } of serf.members()) if (status !== 'none') members[status]++
-  const services = supervisor.services().map(service => serviceReport(service, sources.clock.wallMs()))
-  const certificates = sources.certificates().map(certificateReport)
+  const services = supervisor
+    .services()
+    .map(service => buildServiceReport(service, sources.clock.wallMs()))
+  const certificates = sources.certificates().map(toCertificateReport)
   const balancer = balancing && {
-    ...(await balancerReport(balancing, supervisor, missing)),
+    ...(await buildBalancerReport(balancing, supervisor, missing)),
     certificates,
   }
   const scaled = supervisor.wanted('configuration').filter(({ scale }) => scale !== undefined)
@@ -73,14 +75,14 @@ export async function statusOf(deps: StatusDeps): Promise<AgentStatus> {
  * Builds the status report of a service. `why` holds the reason as a code with fields, and `reason`
  * holds the same reason as a sentence.
  */
-function serviceReport(service: ServiceStatus, nowMs: number): ServiceReport {
+function buildServiceReport(service: ServiceStatus, nowMs: number): ServiceReport {
   const { name, state, pid, restarts, endpoint, spec, difference } = service
   // If the supervisor gives no reason, report the first that applies: excessive memory use, a
   // replacement, an outdated configuration or a recent crash.
   const outdated = difference && ({ code: `service-${difference}` } as const)
-  const replacement = replacementOf(service, Math.max(0, nowMs - service.since))
+  const replacement = findReplacementReason(service, Math.max(0, nowMs - service.since))
   const tooLarge = service.tooLarge && ({ code: 'service-too-large', ...service.tooLarge } as const)
-  const why = service.reason ?? tooLarge ?? replacement ?? outdated ?? recentCrashOf(service, nowMs)
+  const why = service.reason ?? tooLarge ?? replacement ?? outdated ?? findRecentCrash(service, nowMs)
   const reason = why && toSentence(why)
   return {
     name,
@@ -95,9 +97,9 @@ function serviceReport(service: ServiceStatus, nowMs: number): ServiceReport {
   }
 }
 
-function recentCrashOf(service: ServiceStatus, nowMs: number) {
+function findRecentCrash(service: ServiceStatus, nowMs: number) {
   const agoMs = Math.max(0, nowMs - service.since)
-  const failure = recentFailureOf(service, agoMs)
+  const failure = findRecentFailure(service, agoMs)
   if (service.state !== 'ready' || failure === undefined) return undefined
   return { code: 'service-restarted', agoMs, failure: toSentence(failure.reason) } as const
 }
@@ -106,7 +108,7 @@ function recentCrashOf(service: ServiceStatus, nowMs: number) {
  * Builds the load balancer's section of the status.
  * @param missing The servers that aren't in HAProxy because their services aren't ready.
  */
-async function balancerReport(
+async function buildBalancerReport(
   balancing: Balancing,
   supervisor: Supervisor,
   missing: readonly { readonly pool: string; readonly server: ServerReport }[],
@@ -126,7 +128,7 @@ async function balancerReport(
   const openRequests = await readOpenRequests(balancing)
   return {
     haproxy: {
-      pid: haproxyProcessOf(supervisor).status().pid,
+      pid: createHaproxyProcess(supervisor).status().pid,
       version: haproxy.version,
       state: problem === undefined ? haproxy.state : `${haproxy.state}: ${problem.message}`,
       reloads,
@@ -155,7 +157,7 @@ async function balancerReport(
           why,
           // Unlike `name`, `id` always includes the port, even if the member has only one server in the
           // pool.
-          id: `${pool.name}/${memberOf({ name, port })}:${port}`,
+          id: `${pool.name}/${toMemberName({ name, port })}:${port}`,
         })),
         ...missing
           .filter(absent => absent.pool === pool.name)

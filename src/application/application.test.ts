@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { balancer } from '../config/balancer.ts'
-import { readApplication, releaseFor, withSecrets } from './index.ts'
+import { readApplication, buildHostRelease, withSecrets } from './index.ts'
 
 const HEAD = 'name: shop\nhosts: [root@a, root@b]\n'
 const HOSTS = ['a', 'b'].map((name, index) => {
@@ -22,7 +22,7 @@ function specOf(text: string, variables: Record<string, string> = {}) {
 
 function releasesOf(services: string, variables: Record<string, string> = {}) {
   const { application } = specOf(`${HEAD}services:\n${services}`, variables)
-  return HOSTS.map(host => releaseFor(application, host, HOSTS, part => `${part}.b1`))
+  return HOSTS.map(host => buildHostRelease(application, host, HOSTS, part => `${part}.b1`))
 }
 
 test('a service with domains gets a pool that only its hosts may serve', () => {
@@ -143,7 +143,7 @@ test('each host gets only the secret files that its settings refer to', () => {
   proxy: { image: x, volumes: ["./conf:/conf:ro"] }
 balancer: { frontends: { http: { tls: { certificates: [./tls/, /etc/own.pem] } } } }
 providers: { etcd: { user: a, password_file: password, ca_file: ca.pem } }`)
-  const [lb, other] = HOSTS.map(host => releaseFor(application, host, HOSTS, part => part))
+  const [lb, other] = HOSTS.map(host => buildHostRelease(application, host, HOSTS, part => part))
   expect(lb?.trees).toEqual(['app', 'code', 'secrets', 'balancer-secrets'])
   expect(other?.trees).toEqual(['app', 'code', 'secrets'])
   const trees = '/s/apps/shop/trees'

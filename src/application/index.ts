@@ -7,65 +7,70 @@ export {
   type Docker,
   Draft,
   type ImageConfig,
-  openPointsIn,
+  listOpenQuestions,
   type Question,
   type Site,
-  wordsOf,
+  splitAnswer,
 } from './detect/draft.ts'
 export { Project, type Requirement } from './detect/project.ts'
-export { propose, SOURCE_KINDS, type SourceKind } from './detect/propose.ts'
+export { proposeApplication, SOURCE_KINDS, type SourceKind } from './detect/propose.ts'
 export {
   type Declaration,
-  declarationsOf,
+  listVersionDeclarations,
   type LanguageName,
-  nodeRangeOf,
-  processFoldersOf,
+  resolveNvmAlias,
+  listProcessDirectories,
 } from './detect/versions.ts'
-export { hasAddress, hostPortsFor, withAddresses } from './file/addresses.ts'
+export { hasAddress, chooseHostPorts, withAddresses } from './file/addresses.ts'
 export {
   APPLICATION_FILE,
   APPLICATION_KEYS,
   type ApplicationSpec,
-  fileOptionOf,
+  formatFileOption,
   findHost,
   type HostSpec,
-  labelOf,
-  poolOf,
+  toHostLabel,
+  findPoolName,
   readApplication,
-  secretFilesOf,
+  mapSecretsToPaths,
   type ServerFiles,
-  textsIn,
+  collectStrings,
   VARIABLES_FILE,
 } from './file/file.ts'
-export { pathsInCode } from './file/paths.ts'
+export { listRepositoryPaths } from './file/paths.ts'
 export {
   DOWNLOADS_CACHE,
-  intersection,
+  intersectRanges,
   MISE,
-  nearestLine,
-  packageOf,
+  chooseNearestReleaseLine,
+  toRuntimePackageName,
   type Runtime,
-  runtimeOf,
-  RUNTIMES_FOLDER,
+  parseRuntimePackageName,
+  RUNTIMES_DIRECTORY,
 } from './file/runtimes.ts'
-export { downloadCommandsOf } from './release/downloads.ts'
-export { applicationFrom, originFor, originOf, saltedHash } from './release/origin.ts'
+export { createDownloadCommands } from './release/downloads.ts'
 export {
-  assetsFolderOf,
-  assetsOf,
+  recreateApplication,
+  restrictOriginToHost,
+  createOrigin,
+  saltedHash,
+} from './release/origin.ts'
+export {
+  resolveAssetsDirectory,
+  listAssetDirectories,
   type AssetsPlan,
   type BuildCommand,
-  buildCommandsOf,
-  dockerBuildOf,
-  imageNameOf,
-  isApartFromCode,
+  listBuildCommands,
+  findDockerBuild,
+  toImageName,
+  isStoredInSecretsPart,
   type PlacedHost,
-  releaseFor,
+  buildHostRelease,
   BALANCER_SECTIONS,
-  secretsPartOf,
-  settingsPartOf,
+  chooseSecretsPart,
+  chooseSettingsPart,
 } from './release/release.ts'
 export { type UnsetVariable, withSecrets } from './release/secrets.ts'
-export { closedFoldersOf, HASHED } from './release/servers.ts'
-export { processPartOf, sitePathsOf } from './release/sites.ts'
-export { volumesToday, withVolumes } from './release/volumes.ts'
+export { listUnservedDirectories, HASHED_ASSET_PATTERN } from './release/servers.ts'
+export { chooseProcessPart, listSitePaths } from './release/sites.ts'
+export { findCurrentVolumes, withCurrentVolumes } from './release/volumes.ts'

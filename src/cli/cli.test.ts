@@ -13,11 +13,11 @@ import {
   RefusedError,
 } from '../cluster/api/index.ts'
 import { startApi } from '../cluster/api/server.ts'
-import { newKey, printable, printableLines, silentLog, UsageError } from '../base/tools/index.ts'
-import { checkCommand, withTwoDashes } from './options/arguments.ts'
+import { generateKey, printable, printableLines, silentLog, UsageError } from '../base/tools/index.ts'
+import { checkCommand, normalizeLongOptions } from './options/arguments.ts'
 import { runDrain } from './commands/drain.ts'
-import { exitCodeOf } from './output/exit.ts'
-import { runImport, takeOverHaproxy } from './commands/import.ts'
+import { chooseExitCode } from './output/exit.ts'
+import { runImport, prepareHaproxyTakeover } from './commands/import.ts'
 import { createLog, formatRecord } from './host/log.ts'
 import { runLogs } from './commands/logs.ts'
 import { runMove } from './commands/move-address.ts'
@@ -29,16 +29,9 @@ import { waitForAgent } from './client/wait-for-agent.ts'
 import { ALL_ROUTES } from '../agent/routes.ts'
 
 test('a long option can have one dash or two, and all arguments after -- stay unchanged', () => {
-  expect(withTwoDashes(['agent', '-node=a', '--bind', 'x', '-o', 'json', '--', '-name'])).toEqual([
-    'agent',
-    '--node=a',
-    '--bind',
-    'x',
-    '-o',
-    'json',
-    '--',
-    '-name',
-  ])
+  expect(
+    normalizeLongOptions(['agent', '-node=a', '--bind', 'x', '-o', 'json', '--', '-name']),
+  ).toEqual(['agent', '--node=a', '--bind', 'x', '-o', 'json', '--', '-name'])
 })
 
 test('an unknown command is refused, even with --help, and a similar command is suggested', () => {
@@ -117,7 +110,9 @@ test('the output of a service cannot fake a log line', () => {
 
 test('a usage error exits with status 2, an unreachable agent with 3, and other errors with 1', () => {
   expect(
-    [new UsageError('x'), Object.assign(new Error(), { code: 'RPC_UNREACHABLE' }), 'x'].map(exitCodeOf),
+    [new UsageError('x'), Object.assign(new Error(), { code: 'RPC_UNREACHABLE' }), 'x'].map(
+      chooseExitCode,
+    ),
   ).toEqual([2, 3, 1])
 })
 
@@ -143,9 +138,9 @@ test('commands wait for an agent that is starting', async () => {
 })
 
 test('a request that the agent rejects as invalid, or an invalid configuration, counts as a usage error', () => {
-  expect([400, 414, 422, 500].map(status => exitCodeOf(new ApiResponseError(status, 'x')))).toEqual([
-    2, 2, 2, 1,
-  ])
+  expect([400, 414, 422, 500].map(status => chooseExitCode(new ApiResponseError(status, 'x')))).toEqual(
+    [2, 2, 2, 1],
+  )
 })
 
 /**
@@ -250,7 +245,7 @@ test('an imported service can join a cluster and a pool, and without those optio
   expect(stderr).toContain(
     `muster import ${conf} --force --join 10.0.0.1 --key-file cluster.key --pool web`,
   )
-  const key = newKey()
+  const key = generateKey()
   const keyFile = join(dir, 'cluster.key')
   writeFileSync(keyFile, key)
   const more = { force: true, join: ['10.0.0.1'], keyFile, pool: 'shop' }
@@ -288,7 +283,10 @@ test("an import only replaces the configuration file of Muster's running HAProxy
   writeFileSync(path, 'present')
   writeFileSync(master, '')
   vi.stubEnv('PATH', [dir, process.env['PATH']].join(delimiter))
-  const [stop, , replace = ''] = await takeOverHaproxy({ state_dir: dir, run_dir: dir }, 'imported')
+  const [stop, , replace = ''] = await prepareHaproxyTakeover(
+    { state_dir: dir, run_dir: dir },
+    'imported',
+  )
   vi.unstubAllEnvs()
   const before = readFileSync(path, 'utf8')
   execFileSync('sh', ['-c', replace])

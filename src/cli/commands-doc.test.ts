@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
-import { COMMON_COMMANDS, wholeProgram } from './program.ts'
+import { COMMON_COMMANDS, buildFullProgram } from './program.ts'
 
-const { commands } = await wholeProgram()
+const { commands } = await buildFullProgram()
 const lines = readFileSync(new URL('../../docs/reference/commands.md', import.meta.url), 'utf8').split(
   '\n',
 )

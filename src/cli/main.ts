@@ -1,10 +1,10 @@
 import { CommanderError } from 'commander'
-import { withTwoDashes } from './options/arguments.ts'
+import { normalizeLongOptions } from './options/arguments.ts'
 import { EXIT, fail } from './output/exit.ts'
 import { runMuster } from './program.ts'
 
 try {
-  await runMuster(withTwoDashes(process.argv.slice(2)))
+  await runMuster(normalizeLongOptions(process.argv.slice(2)))
 } catch (error) {
   if (error instanceof CommanderError) {
     const hasNoArguments = process.argv.length <= 2 // in which case Commander has printed the help

@@ -5,9 +5,9 @@ import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { MUSTER } from '../../test/harness/programs.ts'
 import { folderWith } from '../../test/support/folder-with.ts'
-import { COMMON_COMMANDS, runMuster, wholeProgram } from './program.ts'
+import { COMMON_COMMANDS, runMuster, buildFullProgram } from './program.ts'
 
-const whole = await wholeProgram()
+const whole = await buildFullProgram()
 
 test('muster up reads muster.yaml from the current directory', async () => {
   const cwd = mkdtempSync(join(tmpdir(), 'up-'))

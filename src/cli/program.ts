@@ -5,7 +5,7 @@
 import { existsSync } from 'node:fs'
 import { Command, type Option, type OptionValues } from 'commander'
 import { VERSION } from '../base/tools/index.ts'
-import { checkCommand, commandNameIn } from './options/arguments.ts'
+import { checkCommand, findCommandName } from './options/arguments.ts'
 import { type CommandSpec, fileOption, option } from './options/command-spec.ts'
 import { exitOnOutputError, parseFormat } from './output/output.ts'
 
@@ -227,7 +227,7 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
       usage: 'completion <shell>',
       description: 'print a shell completion script for bash, zsh or fish',
       load: async () => ({
-        command: (await import('./commands/completion.ts')).completionCommand(wholeProgram),
+        command: (await import('./commands/completion.ts')).completionCommand(buildFullProgram),
       }),
     },
     {
@@ -261,10 +261,10 @@ export const COMMON_COMMANDS: readonly string[] = [
  * @throws UsageError, CommanderError, or any error from the command itself
  */
 export async function runMuster(args: readonly string[]): Promise<void> {
-  const muster = await program(name => name === commandNameIn(args))
+  const muster = await buildProgram(name => name === findCommandName(args))
   const names = muster.commands.map(command => command.name())
   checkCommand(args, names)
-  if (commandNameIn(args) === undefined && args.includes('--all')) return muster.outputHelp()
+  if (findCommandName(args) === undefined && args.includes('--all')) return muster.outputHelp()
   shortenHelp(muster)
   await muster.parseAsync(args, { from: 'user' })
 }
@@ -280,27 +280,30 @@ function shortenHelp(muster: Command): void {
 /**
  * Builds the program with the options of every command loaded. Only shell completion needs all of them.
  */
-export function wholeProgram(): Promise<Command> {
-  return program(() => true)
+export function buildFullProgram(): Promise<Command> {
+  return buildProgram(() => true)
 }
 
-async function program(isNeeded: (name: string) => boolean): Promise<Command> {
-  const muster = emptyProgram()
+async function buildProgram(isNeeded: (name: string) => boolean): Promise<Command> {
+  const muster = createEmptyProgram()
   for (const [heading, commands] of Object.entries(GROUPS)) {
     muster.commandsGroup(`${heading}:`)
     for (const { usage, description, load } of commands) {
       const command = muster.command(usage).description(description)
-      if (isNeeded(command.name())) define(command, (await load()).command)
+      if (isNeeded(command.name())) defineCommand(command, (await load()).command)
     }
   }
   // `muster receive` is only called by `muster deploy`, so it is left out of the help and of shell
   // completion.
   if (isNeeded('receive') && !isNeeded('status'))
-    define(muster.command('receive <application>'), (await import('./commands/receive.ts')).command)
+    defineCommand(
+      muster.command('receive <application>'),
+      (await import('./commands/receive.ts')).command,
+    )
   return muster.helpCommand('help [command]', 'print help for a command; --all lists all commands')
 }
 
-function emptyProgram(): Command {
+function createEmptyProgram(): Command {
   return new Command('muster')
     .description(
       'Muster is a self-configuring load balancer and deployment tool for web applications on 1 to 200 servers.\n' +
@@ -340,7 +343,7 @@ const CONNECTION_OPTIONS: Readonly<Record<CommandSpec['connection'], readonly Op
   none: [],
 }
 
-function define(command: Command, spec: CommandSpec): void {
+function defineCommand(command: Command, spec: CommandSpec): void {
   const output = spec.printsJson === false ? [] : [OUTPUT_OPTION]
   for (const each of [...spec.options, ...output, ...CONNECTION_OPTIONS[spec.connection]])
     command.addOption(each)
@@ -355,7 +358,7 @@ function define(command: Command, spec: CommandSpec): void {
     ['\nExample:', ...spec.examples.map(example => `  $ ${example}`)].join('\n'),
   )
   command.action(async () => {
-    if (spec.remote !== undefined && (await isForApplication(command.opts())))
+    if (spec.remote !== undefined && (await shouldRunRemotely(command.opts())))
       return await (await import('./client/remote-commands.ts')).runRemotely(command, spec.remote)
     // If the agent still doesn't respond after this wait, `spec.run` throws the connection error.
     if (spec.connection === 'api')
@@ -363,17 +366,17 @@ function define(command: Command, spec: CommandSpec): void {
     try {
       await spec.run(command.opts(), command.args, command)
     } catch (failure) {
-      if (spec.remote === undefined || namesAgent(command.opts())) throw failure
+      if (spec.remote === undefined || isAgentSpecified(command.opts())) throw failure
       throw await (await import('./client/wait-for-agent.ts')).explainWrongDirectory(failure)
     }
   })
 }
 
 function addRemoteOptions(command: Command): void {
-  const hasOwnF = command.options.some(({ short }) => short === '-f')
+  const usesShortFlagF = command.options.some(({ short }) => short === '-f')
   command
     .optionsGroup("In an application's directory:")
-    .addOption(fileOption(hasOwnF ? '--file <FILE>' : undefined))
+    .addOption(fileOption(usesShortFlagF ? '--file <FILE>' : undefined))
     .addOption(option('--host <HOST>', "choose which of the application's hosts runs the command"))
 }
 
@@ -382,18 +385,18 @@ function addRemoteOptions(command: Command): void {
  * application's directory, unless the user specified an agent to connect to. `--file`, `--host` and
  * `MUSTER_FILE` also select the application's hosts.
  */
-async function isForApplication(options: OptionValues): Promise<boolean> {
+async function shouldRunRemotely(options: OptionValues): Promise<boolean> {
   const { file, host, socket, rpcAddr } = options
   if ((file ?? host) !== undefined) return true
   if ((socket ?? rpcAddr) !== undefined) return false
   if (process.env['MUSTER_FILE'] !== undefined) return true
-  if (namesAgent(options)) return false
+  if (isAgentSpecified(options)) return false
   return (
     existsSync('muster.yaml') && (await import('./options/application-files.ts')).hasApplicationFile()
   )
 }
 
-function namesAgent({ socket, rpcAddr }: OptionValues): boolean {
+function isAgentSpecified({ socket, rpcAddr }: OptionValues): boolean {
   const { MUSTER_API_SOCKET, MUSTER_RUN_DIR, SERF_RPC_ADDR } = process.env
   return Boolean(socket || rpcAddr || MUSTER_API_SOCKET || MUSTER_RUN_DIR || SERF_RPC_ADDR)
 }

@@ -1,5 +1,5 @@
 import type { PlanReport } from '../cluster/api/index.ts'
-import { hideSetting } from '../base/tools/index.ts'
+import { hideSecretsInChange } from '../base/tools/index.ts'
 import type { AgentConfig } from './load.ts'
 import { FileSchema } from './schema.ts'
 import { withWrittenDurations } from './schema-walk.ts'
@@ -11,26 +11,26 @@ const CHANGES_MAX = 256
  * Lists the settings that changed, in the order of the new file and with deleted settings last. Secret
  * values are masked.
  */
-export function settingChanges(oldSettings: object, next: AgentConfig): PlanReport['settings'] {
-  const oldValues = leavesOf(withWrittenDurations(oldSettings, FileSchema))
-  const newValues = leavesOf(withWrittenDurations(next.origin.settings, FileSchema))
+export function listSettingChanges(oldSettings: object, next: AgentConfig): PlanReport['settings'] {
+  const oldValues = flattenSettings(withWrittenDurations(oldSettings, FileSchema))
+  const newValues = flattenSettings(withWrittenDurations(next.origin.settings, FileSchema))
   const paths = [...new Set([...newValues.keys(), ...oldValues.keys()])]
   return paths
     .map(path => ({ path, from: oldValues.get(path), to: newValues.get(path) }))
     .filter(({ from, to }) => JSON.stringify(from) !== JSON.stringify(to))
     .slice(0, CHANGES_MAX)
-    .map(change => ({ ...hideSetting(change), where: next.origin.whereIs(change.path) }))
+    .map(change => ({ ...hideSecretsInChange(change), where: next.origin.whereIs(change.path) }))
 }
 
 /**
  * Flattens nested settings into a map from dotted paths to values. An array counts as a single value.
  */
-export function leavesOf(settings: object, prefix = ''): Map<string, unknown> {
+export function flattenSettings(settings: object, prefix = ''): Map<string, unknown> {
   const leaves = new Map<string, unknown>()
   for (const [key, value] of Object.entries(settings)) {
     const path = prefix === '' ? key : `${prefix}.${key}`
     if (!isRecord(value)) leaves.set(path, value)
-    else for (const [inner, leaf] of leavesOf(value, path)) leaves.set(inner, leaf)
+    else for (const [inner, leaf] of flattenSettings(value, path)) leaves.set(inner, leaf)
   }
   return leaves
 }

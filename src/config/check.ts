@@ -1,7 +1,7 @@
 import * as z from 'zod'
-import { isSecretSetting, mayShowSecret } from '../base/tools/index.ts'
+import { isSecretSetting, mayContainSecret } from '../base/tools/index.ts'
 import { HIDDEN_PROBLEM, type ConfigProblem, PROBLEMS_SHOWN } from './problems.ts'
-import { schemasAt } from './schema-walk.ts'
+import { findSchemasAt } from './schema-walk.ts'
 import type { Path, SettingsSource } from './text-file.ts'
 import { adviseOnKey } from './unknown-key.ts'
 
@@ -11,7 +11,7 @@ import { adviseOnKey } from './unknown-key.ts'
  * @param ignoresConflicts If true, conflicts between settings aren't reported, because another source
  *   may resolve them.
  */
-export function checkAgainst<T extends z.ZodType>(
+export function checkAgainstSchema<T extends z.ZodType>(
   schema: T,
   source: SettingsSource,
   ignoresConflicts = false,
@@ -20,7 +20,7 @@ export function checkAgainst<T extends z.ZodType>(
   const result = schema.safeParse(source.value)
   if (result.success) return { value: result.data, problems: [] }
   const issues = result.error.issues.filter(issue => !ignoresConflicts || !isConflict(issue))
-  return { problems: issues.flatMap(issue => problemsOf(issue, [], { ...source, schema })) }
+  return { problems: issues.flatMap(issue => toProblems(issue, [], { ...source, schema })) }
 }
 
 /** Returns true if the issue was created by `conflict` in `base/tools/schema.ts`. */
@@ -31,35 +31,38 @@ function isConflict(issue: Issue): boolean {
 type SourceWithSchema = SettingsSource & { readonly schema: z.ZodType }
 type Issue = z.core.$ZodIssue
 
-function problemsOf(issue: Issue, parent: Path, source: SourceWithSchema): ConfigProblem[] {
+function toProblems(issue: Issue, parent: Path, source: SourceWithSchema): ConfigProblem[] {
   const path = [...parent, ...issue.path]
   if (issue.code === 'unrecognized_keys')
     return issue.keys.map((key, i) =>
-      i < PROBLEMS_SHOWN ? unknownKey(key, path, source) : HIDDEN_PROBLEM,
+      i < PROBLEMS_SHOWN ? describeUnknownKey(key, path, source) : HIDDEN_PROBLEM,
     )
   if (issue.code === 'invalid_union') {
     // Several types are allowed. Report only the errors inside the type that the user chose.
     const chosen = issue.errors.find(issues => issues.length > 0 && !issues.some(isWrongType))
-    if (chosen !== undefined) return chosen.flatMap(inner => problemsOf(inner, path, source))
+    if (chosen !== undefined) return chosen.flatMap(inner => toProblems(inner, path, source))
   }
-  if (issue.code === 'invalid_key') return [invalidName(issue, path, source)]
-  return [{ path: path.join('.'), ...messageFor(issue, path, source) }]
+  if (issue.code === 'invalid_key') return [describeInvalidName(issue, path, source)]
+  return [{ path: path.join('.'), ...describeIssue(issue, path, source) }]
 }
 
-function messageFor(issue: Issue, path: Path, source: SettingsSource): Omit<ConfigProblem, 'path'> {
+function describeIssue(issue: Issue, path: Path, source: SettingsSource): Omit<ConfigProblem, 'path'> {
   let value: unknown = source.value
   for (const key of path) value = (value as Record<PropertyKey, unknown> | undefined)?.[key]
   const parent = path.slice(0, -1)
-  const messageWith = (text: string) => ({ message: `${nameOf(path)}: ${text}`, ...source.place(path) })
+  const messageWith = (text: string) => ({
+    message: `${formatPath(path)}: ${text}`,
+    ...source.place(path),
+  })
   if (isConflict(issue)) return messageWith(issue.message)
   if (value === undefined)
     return {
-      message: `${nameOf(parent)}: "${String(path.at(-1))}" is missing`,
+      message: `${formatPath(parent)}: "${String(path.at(-1))}" is missing`,
       ...source.place(parent),
     }
   if (value === null && issue.code === 'invalid_type')
     return messageWith('is empty; add settings, or delete the key')
-  const isSecret = isSecretSetting(path.join('.')) || mayShowSecret(JSON.stringify(value))
+  const isSecret = isSecretSetting(path.join('.')) || mayContainSecret(JSON.stringify(value))
   const isQuoted = issue.message.includes('"')
   return messageWith(isSecret || isQuoted ? issue.message : `${issue.message}, not ${shortJson(value)}`)
 }
@@ -82,8 +85,8 @@ const SYNONYMS = new Map([
   ['replicas', 'scale'],
 ])
 
-function unknownKey(key: string, path: Path, source: SourceWithSchema): ConfigProblem {
-  const objects = schemasAt(source.schema, path).filter(schema => schema instanceof z.ZodObject)
+function describeUnknownKey(key: string, path: Path, source: SourceWithSchema): ConfigProblem {
+  const objects = findSchemasAt(source.schema, path).filter(schema => schema instanceof z.ZodObject)
   const known = objects.flatMap(({ shape }) => Object.keys(shape))
   const place = source.place(path, key)
   const inside = path.length === 0 ? '' : ` in ${path.join('.')}`
@@ -94,7 +97,7 @@ function unknownKey(key: string, path: Path, source: SourceWithSchema): ConfigPr
 }
 
 /** Returns the problem for an invalid name that the user chose, such as a service name. */
-function invalidName(
+function describeInvalidName(
   issue: z.core.$ZodIssueInvalidKey,
   path: Path,
   source: SettingsSource,
@@ -104,10 +107,14 @@ function invalidName(
   const text =
     key === '' ? 'a key is empty; write KEY=VALUE' : `"${key}" is not allowed as a name: ${rule}`
   const parent = path.slice(0, -1)
-  return { path: path.join('.'), message: `${nameOf(parent)}: ${text}`, ...source.place(parent, key) }
+  return {
+    path: path.join('.'),
+    message: `${formatPath(parent)}: ${text}`,
+    ...source.place(parent, key),
+  }
 }
 
-function nameOf(path: Path): string {
+function formatPath(path: Path): string {
   return path.length === 0 ? 'the file' : path.join('.')
 }
 

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import * as z from 'zod'
 import { messageOf } from '../base/tools/index.ts'
 import { lastGoodKeyringPath, parseSecretJson } from '../gossip/serf/index.ts'
-import type { ConfigWorld } from './drivers/world.ts'
+import type { HostAccess } from './drivers/world.ts'
 import type { ProblemReporter } from './problems.ts'
 import type { Settings } from './schema.ts'
 
@@ -16,7 +16,7 @@ const KEY_RULE =
  */
 export function readKeys(
   { cluster: { encrypt, keyring }, state_dir }: Settings,
-  world: ConfigWorld,
+  host: HostAccess,
   report: ProblemReporter,
 ): { readonly keys: Uint8Array[] | undefined; readonly keyring: string | undefined } {
   if (encrypt !== undefined && keyring !== undefined) {
@@ -25,14 +25,14 @@ export function readKeys(
       'cannot be used together with a keyring; put the key in the keyring file instead',
     )
   }
-  if (keyring !== undefined) return { keyring, keys: readKeyring(keyring, world, report) }
+  if (keyring !== undefined) return { keyring, keys: readKeyring(keyring, host, report) }
   const key = readKey('cluster.encrypt', encrypt, report)
   if (key === undefined) return { keyring, keys: undefined }
   // The keyring's file name is derived from the `encrypt` key, so that changing that setting starts a
   // new keyring and invalidates all earlier keys.
   const id = createHash('sha256').update('muster keyring').update(key).digest('hex').slice(0, 16)
   const saved = `${state_dir}/keyring-${id}.json`
-  return { keyring: saved, keys: world.exists(saved) ? readKeyring(saved, world, report) : [key] }
+  return { keyring: saved, keys: host.exists(saved) ? readKeyring(saved, host, report) : [key] }
 }
 
 /** Reads the balancer key. Returns undefined if it is not set, or is invalid. */
@@ -61,7 +61,7 @@ function readKey(
   text: string | undefined,
   report: ProblemReporter,
 ): Uint8Array | undefined {
-  const key = keyFrom(text)
+  const key = parseKey(text)
   if (text !== undefined && key === undefined) report.problem(setting, `this is not a key; ${KEY_RULE}`)
   return key
 }
@@ -72,27 +72,27 @@ function readKey(
  */
 function readKeyring(
   path: string,
-  world: ConfigWorld,
+  host: HostAccess,
   report: ProblemReporter,
 ): Uint8Array[] | undefined {
   let text: string | undefined
   try {
-    text = world.readText(path)
+    text = host.readText(path)
     return parseKeyring(text)
   } catch (error) {
     const problem = `${path}: ${messageOf(error)}`
     const copyPath = lastGoodKeyringPath(path)
     const isDamaged = text !== undefined
-    const keys = isDamaged ? readCopy(copyPath, world) : undefined
+    const keys = isDamaged ? readKeyringCopy(copyPath, host) : undefined
     if (keys === undefined) report.problem('cluster.keyring', problem)
     else report.warn(`cluster.keyring: ${problem}; using the keys in ${copyPath} instead`)
     return keys
   }
 }
 
-function readCopy(path: string, world: ConfigWorld): Uint8Array[] | undefined {
+function readKeyringCopy(path: string, host: HostAccess): Uint8Array[] | undefined {
   try {
-    return parseKeyring(world.readText(path))
+    return parseKeyring(host.readText(path))
   } catch {
     return undefined
   }
@@ -107,13 +107,13 @@ function parseKeyring(text: string): Uint8Array[] {
   if (!Array.isArray(list) || list.length === 0)
     throw new SyntaxError('is not a JSON list with at least one key')
   return list.map((entry, index) => {
-    const key = keyFrom(entry)
+    const key = parseKey(entry)
     if (key === undefined) throw new SyntaxError(`entry ${index + 1} is not a key; ${KEY_RULE}`)
     return key
   })
 }
 
-function keyFrom(text: unknown): Uint8Array | undefined {
+function parseKey(text: unknown): Uint8Array | undefined {
   if (typeof text !== 'string' || !/^[A-Za-z0-9+/]+={0,2}$/.test(text)) return undefined
   const key = Buffer.from(text, 'base64')
   return [16, 24, 32].includes(key.length) ? new Uint8Array(key) : undefined
@@ -127,12 +127,12 @@ const TagsSchema = z.record(z.string(), z.string())
  */
 export function readTagsFile(
   path: string,
-  world: ConfigWorld,
+  host: HostAccess,
   report: ProblemReporter,
 ): Record<string, string> {
-  if (!world.exists(path)) return {}
+  if (!host.exists(path)) return {}
   try {
-    const tags = TagsSchema.safeParse(JSON.parse(world.readText(path)))
+    const tags = TagsSchema.safeParse(JSON.parse(host.readText(path)))
     if (tags.success) return tags.data
     throw new SyntaxError('is not a JSON map of strings to strings')
   } catch (error) {

@@ -1,4 +1,4 @@
-import { setAt, type Setting, valueFromText } from './settings.ts'
+import { setAtPath, type Setting, parseSettingValue } from './settings.ts'
 import { EMPTY_SOURCE, type SettingsSource } from './text-file.ts'
 
 /** The name of the service that runs the command given after `--` on the agent's command line. */
@@ -28,18 +28,20 @@ export function commandDefaults(command: readonly string[], { PORT }: Variables)
  * Builds the settings for a service that runs the command given after `--`. In a container, that
  * command is the image's `CMD`.
  */
-export function commandSource(command: readonly string[], env: Variables): SettingsSource {
+export function buildCommandSource(command: readonly string[], env: Variables): SettingsSource {
   if (command.length === 0) return EMPTY_SOURCE
   const service: Record<string, unknown> = { command: [...command] }
-  const given = [...VARIABLES].filter(([name]) => (env[name] ?? '') !== '')
-  for (const [name, { path, kind }] of given) {
+  const setVariables = [...VARIABLES].filter(([name]) => (env[name] ?? '') !== '')
+  for (const [name, { path, kind }] of setVariables) {
     const setting = { path, kind, flag: '', serfKey: '', placeholder: '', help: '' }
-    setAt(service, path, valueFromText(setting, [env[name] ?? '']))
+    setAtPath(service, path, parseSettingValue(setting, [env[name] ?? '']))
   }
   const place: SettingsSource['place'] = path => {
-    const name = given.find(([, setting]) => path.slice(2).join('.').startsWith(setting.path))?.[0]
-    const isOwn = path[0] === 'services' && path[1] === COMMAND_SERVICE
-    return isOwn ? { where: name ?? 'the command after --', details: [] } : undefined
+    const name = setVariables.find(([, setting]) =>
+      path.slice(2).join('.').startsWith(setting.path),
+    )?.[0]
+    const isCommandService = path[0] === 'services' && path[1] === COMMAND_SERVICE
+    return isCommandService ? { where: name ?? 'the command after --', details: [] } : undefined
   }
   return { ...EMPTY_SOURCE, value: { services: { [COMMAND_SERVICE]: service } }, place }
 }

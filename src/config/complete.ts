@@ -1,10 +1,10 @@
 import { isIP } from 'node:net'
-import { electedAddressesOf } from '../balancer/vip/schema.ts'
+import { listElectedAddresses } from '../balancer/vip/schema.ts'
 import { type Address, canonicalIp, isWildcard, messageOf } from '../base/tools/index.ts'
-import { isBalancer, poolTagsIn, poolTag, withBalancerRole } from '../cluster/tags/tags.ts'
-import { readEnvFiles, replicasOf, type ServiceSpec } from '../host/supervisor/index.ts'
+import { isBalancer, listPoolTags, poolTag, withBalancerRole } from '../cluster/tags/tags.ts'
+import { readEnvFiles, buildReplicaSpecs, type ServiceSpec } from '../host/supervisor/index.ts'
 import { parseHandler } from '../gossip/handlers/index.ts'
-import type { ConfigWorld } from './drivers/world.ts'
+import type { HostAccess } from './drivers/world.ts'
 import { readBalancerKey, readKeys, readTagsFile } from './cluster-files.ts'
 import type { ProblemReporter } from './problems.ts'
 import type { Settings } from './schema.ts'
@@ -45,16 +45,16 @@ const SOCKET_NAME_BYTES = 30
  */
 export function completeSettings(
   settings: Settings,
-  world: ConfigWorld,
+  host: HostAccess,
   report: ProblemReporter,
 ): CompleteSettings {
   const { node, api, run_dir, state_dir, balancer } = settings
   const socket = api.socket ?? `${run_dir}/agent.sock`
   checkPathLength('api.socket', socket, SOCKET_PATH_BYTES_MAX, report)
   checkPathLength('run_dir', run_dir, SOCKET_PATH_BYTES_MAX - SOCKET_NAME_BYTES, report)
-  const cluster = clusterOf(settings, world, report)
+  const cluster = completeClusterSettings(settings, host, report)
   checkAcme(settings, report)
-  checkSharedAddresses(settings, cluster, report)
+  checkVirtualIps(settings, cluster, report)
   checkPoolScales(settings, report)
   checkDashboardHost(settings, report)
   const { ip } = cluster.bind
@@ -66,14 +66,14 @@ export function completeSettings(
   return {
     ...settings,
     node: {
-      name: node.name ?? world.hostName(),
+      name: node.name ?? host.hostName(),
       isNamed: node.name !== undefined,
-      tags: tagsOf(settings, world, report),
+      tags: resolveTags(settings, host, report),
     },
     cluster,
     services: Object.entries(settings.services).flatMap(([name, service]) => {
-      const files = envFilesOf(name, service, world, report)
-      return replicasOf(name, service, ipFor(service)).map(spec => ({ ...spec, ...files }))
+      const files = readServiceEnvFiles(name, service, host, report)
+      return buildReplicaSpecs(name, service, ipFor(service)).map(spec => ({ ...spec, ...files }))
     }),
     balancer: balancer && {
       ...balancer,
@@ -83,32 +83,32 @@ export function completeSettings(
   }
 }
 
-function envFilesOf(
+function readServiceEnvFiles(
   name: string,
   service: Settings['services'][string],
-  world: ConfigWorld,
+  host: HostAccess,
   report: ProblemReporter,
 ): Pick<ServiceSpec, 'envFiles'> {
   if (service.env_file === undefined) return {}
   try {
-    return { envFiles: readEnvFiles(service, world) }
+    return { envFiles: readEnvFiles(service, host) }
   } catch (error) {
     report.problem(`services.${name}.env_file`, messageOf(error))
     return {}
   }
 }
 
-function clusterOf(settings: Settings, world: ConfigWorld, report: ProblemReporter) {
+function completeClusterSettings(settings: Settings, host: HostAccess, report: ProblemReporter) {
   const { cluster, state_dir } = settings
   const { join, retry_join, advertise } = cluster
-  const { keys, keyring } = readKeys(settings, world, report)
+  const { keys, keyring } = readKeys(settings, host, report)
   if ((cluster.retry_max ?? 0) > 0)
     report.warn('cluster.retry_max has no effect, because Muster never stops trying to join')
   const atLeast1s = (key: 'retry_interval' | 'broadcast_timeout') => {
     if (cluster[key] < 1000) report.warn(`cluster.${key} is too low; using 1s instead`)
     return Math.max(cluster[key], 1000)
   }
-  const bind = bindOf(settings, world, report)
+  const bind = resolveBindAddress(settings, host, report)
   return {
     ...cluster,
     join: [...new Set([...join, ...retry_join])],
@@ -128,9 +128,9 @@ function clusterOf(settings: Settings, world: ConfigWorld, report: ProblemReport
  * Returns the address to bind gossip to. If `cluster.interface` is set, a wildcard such as 0.0.0.0 is
  * replaced with one of that interface's addresses.
  */
-function bindOf(
+function resolveBindAddress(
   { cluster: { bind, interface: name }, balancer }: Settings,
-  world: ConfigWorld,
+  host: HostAccess,
   report: ProblemReporter,
 ): Address {
   if (name === undefined) return bind
@@ -138,24 +138,24 @@ function bindOf(
     report.problem('cluster.interface', sentence)
     return bind // a placeholder, because the problem prevents the agent from starting
   }
-  const addresses = world.addressesOf(name)
+  const addresses = host.listInterfaceAddresses(name)
   if (addresses === undefined)
     return problem(
-      `there is no network interface "${name}" with an address; this host's addresses are ${world.ownAddressesText()}`,
+      `there is no network interface "${name}" with an address; this host's addresses are ${host.ownAddressesText()}`,
     )
   if (!isWildcard(bind.ip)) {
     if (addresses.includes(bind.ip)) return bind
     return problem(`${name} does not have the address ${bind.ip}`)
   }
   const usable = addresses.filter(ip => !/^(fe80:|169\.254\.)/i.test(ip)) // exclude link-local addresses
-  const own = usable.filter(ip => balancer?.address.includes(ip) !== true)
-  const ip = own.find(address => isIP(address) === 4) ?? own[0]
+  const nonVirtual = usable.filter(ip => balancer?.address.includes(ip) !== true)
+  const ip = nonVirtual.find(address => isIP(address) === 4) ?? nonVirtual[0]
   return ip === undefined ? problem(`${name} has no address to bind to`) : { ip, port: bind.port }
 }
 
-function tagsOf(
+function resolveTags(
   { node, cluster, balancer }: Settings,
-  world: ConfigWorld,
+  host: HostAccess,
   report: ProblemReporter,
 ): Record<string, string> {
   const { tags_file } = cluster
@@ -164,9 +164,9 @@ function tagsOf(
       'cluster.tags_file',
       'cannot be used together with node.tags; put the tags in the tags file instead',
     )
-  for (const key of poolTagsIn(node.tags).map(([pool]) => poolTag(pool)))
+  for (const key of listPoolTags(node.tags).map(([pool]) => poolTag(pool)))
     report.problem('node.tags', `"${key}" is reserved for services; set services.<name>.pool instead`)
-  const tags = tags_file === undefined ? node.tags : readTagsFile(tags_file, world, report)
+  const tags = tags_file === undefined ? node.tags : readTagsFile(tags_file, host, report)
   // Other members identify load balancers by this role.
   return balancer === undefined ? tags : withBalancerRole(tags)
 }
@@ -180,12 +180,12 @@ function checkPoolScales({ balancer, node }: Settings, report: ProblemReporter):
       report.problem(`balancer.pools.${name}.scale`, NEEDS_ROLE)
 }
 
-function checkSharedAddresses(
+function checkVirtualIps(
   { balancer, api, node, services, run_dir }: Settings,
   { keys, balancer_key, bind, advertise }: CompleteSettings['cluster'],
   report: ProblemReporter,
 ): void {
-  if (balancer === undefined || electedAddressesOf(balancer).length === 0) return
+  if (balancer === undefined || listElectedAddresses(balancer).length === 0) return
   const setting = balancer.address.length > 0 ? 'balancer.address' : 'balancer.failover.hook'
   const problem = (sentence: string) => report.problem(setting, sentence)
   if (keys === undefined || balancer_key === undefined)
@@ -211,7 +211,7 @@ function checkSharedAddresses(
         ['bind', bind],
         ['tls.bind', tls?.bind ?? []],
       ] as const)
-        if (binds.some(text => ipOfBind(text) === ip))
+        if (binds.some(text => parseBindIp(text) === ip))
           report.problem(
             `balancer.frontends.${name}.${key}`,
             `specify only the port, such as ":80". If HAProxy listened on the virtual IP ${ip} itself, every move of that address would break all connections`,
@@ -220,7 +220,7 @@ function checkSharedAddresses(
 }
 
 /** Extracts the IP address from a `bind` value such as `ipv6@[fd00::50]:80 transparent`. */
-function ipOfBind(bind: string): string | undefined {
+function parseBindIp(bind: string): string | undefined {
   return canonicalIp(/^(?:\w+@)?\[?([\da-f.:]+)\]?:[\d-]+(?: |$)/i.exec(bind)?.[1] ?? '')
 }
 

@@ -30,12 +30,15 @@ interface Claimant {
 }
 
 /** Returns a problem for each setting of `own` that claims a domain that `other` also claims. */
-export function contestedNames(own: Claimant, other: Claimant): { path: string; message: string }[] {
-  const theirs = claimsOf(other)
-  return claimsOf(own).flatMap(claim => {
-    const rival = theirs.find(their => takes(claim, their) || takes(their, claim))
+export function findDomainConflicts(
+  own: Claimant,
+  other: Claimant,
+): { path: string; message: string }[] {
+  const theirs = getCachedClaims(other)
+  return getCachedClaims(own).flatMap(claim => {
+    const rival = theirs.find(their => capturesDomain(claim, their) || capturesDomain(their, claim))
     if (rival === undefined) return []
-    const { name } = takes(claim, rival) ? rival : claim
+    const { name } = capturesDomain(claim, rival) ? rival : claim
     const advice =
       claim.name === rival.name && name !== '*'
         ? 'Remove the duplicate from one of the applications'
@@ -45,9 +48,9 @@ export function contestedNames(own: Claimant, other: Claimant): { path: string; 
   })
 }
 
-const claimsOf = memoize(({ balancer }: Claimant) => claimsIn(balancer))
+const getCachedClaims = memoize(({ balancer }: Claimant) => listClaims(balancer))
 
-function takes(claim: Claim, other: Claim): boolean {
+function capturesDomain(claim: Claim, other: Claim): boolean {
   // Two default pools (both for `*`) aren't reported here, because the validation of the `balancer`
   // section already rejects them.
   if (claim.name === '*' && claim.hasPath) return other.name === '*'
@@ -60,8 +63,8 @@ function takes(claim: Claim, other: Claim): boolean {
   return isWildcard ? other.name.endsWith(claim.name.slice(1)) : claim.name === other.name
 }
 
-function claimsIn(balancer: unknown): Claim[] {
-  const ofPools = entriesAt(balancer, 'pools').flatMap(([pool, settings]) =>
+function listClaims(balancer: unknown): Claim[] {
+  const poolClaims = entriesAt(balancer, 'pools').flatMap(([pool, settings]) =>
     ['domains', 'redirect_from'].flatMap(key =>
       listAt(settings, key)
         .map(domain => splitDomain(String(domain)))
@@ -72,20 +75,20 @@ function claimsIn(balancer: unknown): Claim[] {
         })),
     ),
   )
-  const ofFrontends = entriesAt(balancer, 'frontends').flatMap(([frontend, settings]): Claim[] => {
+  const frontendClaims = entriesAt(balancer, 'frontends').flatMap(([frontend, settings]): Claim[] => {
     const at = `balancer.frontends.${frontend}`
     const routes = listAt(settings, 'routes').flatMap(route => {
-      const names = namesAt(route, 'host')
+      const names = listDomainsAt(route, 'host')
       return names.length === 0 ? ['*'] : names
     })
-    const certified = listAt(settings, 'tls').flatMap(tls => namesAt(tls, 'hosts'))
+    const certified = listAt(settings, 'tls').flatMap(tls => listDomainsAt(tls, 'hosts'))
     return [
       ...routes.map(name => ({ name, setting: `${at}.routes`, isRoute: true, frontend })),
       ...certified.map(name => ({ name, setting: `${at}.tls.hosts` })),
       ...listAt(settings, 'pool').map(() => ({ name: '*', setting: `${at}.pool`, frontend })),
     ]
   })
-  return [...ofPools, ...ofFrontends]
+  return [...poolClaims, ...frontendClaims]
 }
 
 function entriesAt(value: unknown, key: string): [string, unknown][] {
@@ -96,6 +99,6 @@ function listAt(value: unknown, key: string): unknown[] {
   return isRecord(value) ? [value[key] ?? []].flat() : []
 }
 
-function namesAt(value: unknown, key: string): string[] {
+function listDomainsAt(value: unknown, key: string): string[] {
   return listAt(value, key).map(name => hostOf(String(name)))
 }

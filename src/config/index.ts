@@ -4,9 +4,9 @@
  * all with their locations. Each module defines the schema of its own settings.
  */
 export { balancer as balancerSchema } from './balancer.ts'
-export { checkAgainst } from './check.ts'
+export { checkAgainstSchema } from './check.ts'
 export type { CompleteBalancerSettings } from './complete.ts'
-export type { ConfigWorld } from './drivers/world.ts'
+export type { HostAccess } from './drivers/world.ts'
 export type { ReleaseSets } from './release-sets.ts'
 export { loadLastGood, saveLastGood } from './last-good.ts'
 export {
@@ -14,15 +14,15 @@ export {
   type AgentConfig,
   type ConfigInput,
   loadConfig,
-  withReleaseSets,
+  reloadWithReleaseSets,
 } from './load.ts'
 export { assertNoProblems, ConfigError, type ConfigProblem } from './problems.ts'
-export { type NamedPath, pathsIn, programsIn, resolvePaths } from './schema-walk.ts'
+export { type NamedPath, listSettingPaths, listSettingPrograms, resolvePaths } from './schema-walk.ts'
 export { facilityNumber } from './schema.ts'
 export { SETTINGS } from './settings.ts'
-export { leavesOf, settingChanges } from './changes.ts'
-export { systemWorld } from './drivers/world.ts'
-export { distrustOf } from './root-paths.ts'
-export { mergeSources, yamlSource } from './source.ts'
+export { flattenSettings, listSettingChanges } from './changes.ts'
+export { systemHostAccess } from './drivers/world.ts'
+export { findTrustProblem } from './root-paths.ts'
+export { mergeSources, parseYamlSource } from './source.ts'
 export { EMPTY_SOURCE, type Path, type SettingsSource } from './text-file.ts'
-export { substitute, type Variables } from './variables.ts'
+export { substituteVariables, type Variables } from './variables.ts'

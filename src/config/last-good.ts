@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { type Log, messageOf, writeFileAtomic } from '../base/tools/index.ts'
-import { type ConfigWorld, systemWorld } from './drivers/world.ts'
+import { type HostAccess, systemHostAccess } from './drivers/world.ts'
 import { type AgentConfig, type ConfigInput, loadConfig } from './load.ts'
 
 const FILE = 'last-good-files.json'
@@ -25,18 +25,18 @@ export async function saveLastGood({ state_dir, texts }: AgentConfig, log: Log):
  */
 export function loadLastGood(
   input: ConfigInput,
-  world: ConfigWorld = systemWorld,
+  host: HostAccess = systemHostAccess,
 ): AgentConfig | undefined {
   try {
     // Read only the `state_dir:` line, because the rest of the file may be invalid.
-    const lineOf = (path: string) => /^state_dir:.*/m.exec(world.readText(path))?.[0] ?? '{}'
-    const { state_dir } = loadConfig({ ...input, textOf: lineOf }, world)
-    const copies = JSON.parse(world.readText(join(state_dir, FILE))) as Record<string, string>
+    const readStateDirLine = (path: string) => /^state_dir:.*/m.exec(host.readText(path))?.[0] ?? '{}'
+    const { state_dir } = loadConfig({ ...input, textOf: readStateDirLine }, host)
+    const copies = JSON.parse(host.readText(join(state_dir, FILE))) as Record<string, string>
     // Fall back to the saved copy, so that an application that makes its `env_file` unreadable can't
     // prevent the agent from starting.
-    const readEnvFile: ConfigWorld['readEnvFile'] = (path, user) => {
+    const readEnvFile: HostAccess['readEnvFile'] = (path, user) => {
       try {
-        return world.readEnvFile(path, user)
+        return host.readEnvFile(path, user)
       } catch (failure) {
         if (copies[path] === undefined) throw failure
         return copies[path]
@@ -44,7 +44,7 @@ export function loadLastGood(
     }
     // A file without a copy was added later, so treat it as empty.
     const textOf = (path: string) => copies[path] ?? '{}'
-    return loadConfig({ ...input, textOf }, { ...world, readEnvFile })
+    return loadConfig({ ...input, textOf }, { ...host, readEnvFile })
   } catch {
     return undefined
   }

@@ -1,17 +1,24 @@
 import { isIPv6 } from 'node:net'
-import { messageOf, nearest } from '../base/tools/index.ts'
-import { checkAgainst } from './check.ts'
-import { COMMAND_SERVICE, COMMAND_VARIABLES, commandDefaults, commandSource } from './command.ts'
+import { messageOf, findClosestMatch } from '../base/tools/index.ts'
+import { checkAgainstSchema } from './check.ts'
+import { COMMAND_SERVICE, COMMAND_VARIABLES, commandDefaults, buildCommandSource } from './command.ts'
 import { type CompleteSettings, completeSettings } from './complete.ts'
-import { type ConfigWorld, systemWorld } from './drivers/world.ts'
+import { type HostAccess, systemHostAccess } from './drivers/world.ts'
 import { type ReleaseSets, readReleaseSets } from './release-sets.ts'
 import { assertNoProblems, type ConfigProblem, type ProblemReporter } from './problems.ts'
 import { checkRootPaths } from './root-paths.ts'
 import { FileSchema } from './schema.ts'
 import { resolvePath, resolvePaths } from './schema-walk.ts'
-import { isRecord, setAt, type Setting, SETTINGS, valueFromText, variableOf } from './settings.ts'
-import { servicesDirSource } from './services-dir.ts'
-import { mergeSources, replacedLists, serfSource, yamlSource } from './source.ts'
+import {
+  isRecord,
+  setAtPath,
+  type Setting,
+  SETTINGS,
+  parseSettingValue,
+  toEnvVariableName,
+} from './settings.ts'
+import { readServicesDirSource } from './services-dir.ts'
+import { mergeSources, describeReplacedLists, parseSerfSource, parseYamlSource } from './source.ts'
 import { EMPTY_SOURCE, type SettingsSource } from './text-file.ts'
 import type { Variables } from './variables.ts'
 
@@ -76,14 +83,14 @@ export interface AgentConfig extends CompleteSettings {
  * environment variables, which override files.
  * @throws ConfigError that lists all the problems.
  */
-export function loadConfig(input: ConfigInput, world: ConfigWorld = systemWorld): AgentConfig {
-  const { textOf = (path: string) => world.readText(path) } = input
+export function loadConfig(input: ConfigInput, host: HostAccess = systemHostAccess): AgentConfig {
+  const { textOf = (path: string) => host.readText(path) } = input
   const texts: Record<string, string> = {}
   const problems: ConfigProblem[] = []
-  const files = filesOf(input, world, problems)
-  const workingDirectory = world.workingDirectory()
+  const files = listConfigFiles(input, host, problems)
+  const workingDirectory = host.workingDirectory()
   const { command = [] } = input
-  const env = withSecrets(input.env ?? {}, world, problems)
+  const env = withDockerSecrets(input.env ?? {}, host, problems)
   const isLikeSerf = files.length === 0 && command.length === 0
   const defaults = {
     ...commandDefaults(command, env),
@@ -93,53 +100,58 @@ export function loadConfig(input: ConfigInput, world: ConfigWorld = systemWorld)
   }
   const fileSources = files.map(path => {
     const read = () => (texts[path] = textOf(path))
-    return fileSource(path, read, world, problems)
+    return readFileSource(path, read, host, problems)
   })
-  const given = [
+  const operatorSources = [
     withAbsolutePaths({ ...EMPTY_SOURCE, value: defaults }, workingDirectory),
     ...fileSources,
-    withAbsolutePaths(environmentSource(env), workingDirectory),
-    commandSource(command, env),
-    withAbsolutePaths(flagSource(input.flags ?? {}), workingDirectory),
-  ].map(source => withIpAddresses(source, world))
-  const operators = mergeSources(given).value
-  const directories = servicesDirSource(operators, world)
+    withAbsolutePaths(buildEnvironmentSource(env), workingDirectory),
+    buildCommandSource(command, env),
+    withAbsolutePaths(buildFlagSource(input.flags ?? {}), workingDirectory),
+  ].map(source => withIpAddresses(source, host))
+  const operatorSettings = mergeSources(operatorSources).value
+  const directories = readServicesDirSource(operatorSettings, host)
   const {
     releaseSets,
     applications,
     secrets,
     sources: releases,
-  } = readReleaseSets(operators, input.releaseSets)
-  const sources = [...releases, directories, ...given]
+  } = readReleaseSets(operatorSettings, input.releaseSets)
+  const sources = [...releases, directories, ...operatorSources]
   // Validate each source on its own, because an invalid value is an error even if a later source
   // overrides it.
-  problems.push(...sources.flatMap(problemsAlone))
-  const all = withoutServices(mergeSources(sources), directories.down)
-  problems.push(...servicesWithoutCommand(all), ...given.flatMap(preDeploysIn))
+  problems.push(...sources.flatMap(validateSource))
+  const merged = withoutServices(mergeSources(sources), directories.down)
+  problems.push(
+    ...findServicesWithoutCommand(merged),
+    ...operatorSources.flatMap(findPreDeploySettings),
+  )
   assertNoProblems(problems)
-  const { value: settings, problems: conflicts } = checkAgainst(FileSchema, all)
+  const { value: settings, problems: conflicts } = checkAgainstSchema(FileSchema, merged)
   assertNoProblems(conflicts)
-  const warnings = [...all.warnings, ...replacedLists(fileSources)]
+  const warnings = [...merged.warnings, ...describeReplacedLists(fileSources)]
   const report: ProblemReporter = {
     problem(path, message) {
-      problems.push({ path, message: `${path}: ${message}`, ...all.place(path.split('.')) })
+      problems.push({ path, message: `${path}: ${message}`, ...merged.place(path.split('.')) })
     },
     warn: sentence => warnings.push(sentence),
   }
-  const readEnvFile: ConfigWorld['readEnvFile'] = (path, user) =>
-    (texts[path] = world.readEnvFile(path, user))
+  const readEnvFile: HostAccess['readEnvFile'] = (path, user) =>
+    (texts[path] = host.readEnvFile(path, user))
   const checked = settings as NonNullable<typeof settings>
-  const config = completeSettings(checked, { ...world, readEnvFile }, report)
-  checkRootPaths(config, files, world, report)
+  const config = completeSettings(checked, { ...host, readEnvFile }, report)
+  checkRootPaths(config, files, host, report)
   assertNoProblems(problems)
-  const userSettings = withoutDefaults(settings, all.value) as object
-  const whereIs = (path: string) => all.place(path.split('.'))?.where
+  const userSettings = withoutDefaults(settings, merged.value) as object
+  const whereIs = (path: string) => merged.place(path.split('.'))?.where
   const mainService = command.length === 0 ? undefined : COMMAND_SERVICE
   return freezeDeep({
     ...config,
     balancer: config.balancer && {
       ...config.balancer,
-      writtenSettings: pathsIn(isRecord(operators) ? operators['balancer'] : undefined),
+      writtenSettings: listKeyPaths(
+        isRecord(operatorSettings) ? operatorSettings['balancer'] : undefined,
+      ),
     },
     services: config.services.map(spec => ({
       ...spec,
@@ -161,29 +173,29 @@ export function loadConfig(input: ConfigInput, world: ConfigWorld = systemWorld)
  * of a mistake in them nor applies a half-finished edit.
  * @throws ConfigError if the resulting configuration is invalid.
  */
-export function withReleaseSets(
+export function reloadWithReleaseSets(
   input: ConfigInput,
   { texts }: AgentConfig,
   releaseSets: ReleaseSets,
-  world: ConfigWorld = systemWorld,
+  host: HostAccess = systemHostAccess,
 ): AgentConfig {
   const textOf = (path: string) => texts[path] ?? '{}'
   return loadConfig(
     { ...input, releaseSets, textOf },
-    { ...world, readEnvFile: path => texts[path] ?? '' },
+    { ...host, readEnvFile: path => texts[path] ?? '' },
   )
 }
 
 /**
- * Caches the values that `problemsAlone` found to be valid, because every deploy would otherwise
+ * Caches the values that `validateSource` found to be valid, because every deploy would otherwise
  * validate the unchanged settings of all other applications again.
  */
 const validValues = new WeakSet<object>()
 
-function problemsAlone(source: SettingsSource): readonly ConfigProblem[] {
+function validateSource(source: SettingsSource): readonly ConfigProblem[] {
   const { value } = source
   if (isRecord(value) && validValues.has(value)) return source.problems
-  const { problems } = checkAgainst(FileSchema, source, true)
+  const { problems } = checkAgainstSchema(FileSchema, source, true)
   if (isRecord(value) && problems.length === 0) validValues.add(value)
   return problems
 }
@@ -192,7 +204,7 @@ function problemsAlone(source: SettingsSource): readonly ConfigProblem[] {
  * Reports the services that have neither `command` nor `image`. It checks the merged sources, because a
  * service can have its command in one source, and its other settings in another.
  */
-function servicesWithoutCommand({ value, place }: SettingsSource): ConfigProblem[] {
+function findServicesWithoutCommand({ value, place }: SettingsSource): ConfigProblem[] {
   const { services } = value as { readonly services?: unknown }
   return Object.entries(isRecord(services) ? services : {}).flatMap(([name, service]) => {
     const path = ['services', name]
@@ -206,7 +218,7 @@ function servicesWithoutCommand({ value, place }: SettingsSource): ConfigProblem
  * Reports `pre_deploy` settings in the agent's configuration, where they would have no effect because
  * only a deploy uses them.
  */
-function preDeploysIn({ value, place }: SettingsSource): ConfigProblem[] {
+function findPreDeploySettings({ value, place }: SettingsSource): ConfigProblem[] {
   const services = isRecord(value) ? value['services'] : undefined
   return Object.entries(isRecord(services) ? services : {}).flatMap(([name, service]) =>
     ['pre_deploy', 'pre_deploy_timeout'].flatMap(key => {
@@ -229,9 +241,11 @@ function withoutServices(source: SettingsSource, names: readonly string[]): Sett
  * Returns the key path of every value. An array counts as a single value, and keys without a value are
  * omitted.
  */
-function pathsIn(value: unknown): string[][] {
+function listKeyPaths(value: unknown): string[][] {
   if (!isRecord(value)) return value == null ? [] : [[]]
-  return Object.entries(value).flatMap(([key, inner]) => pathsIn(inner).map(path => [key, ...path]))
+  return Object.entries(value).flatMap(([key, inner]) =>
+    listKeyPaths(inner).map(path => [key, ...path]),
+  )
 }
 
 /** Keeps only the settings that the user has written. */
@@ -241,8 +255,8 @@ function withoutDefaults(settings: unknown, written: unknown): unknown {
   return Object.fromEntries(keys.map(key => [key, withoutDefaults(settings[key], written[key])]))
 }
 
-function withAbsolutePaths(source: SettingsSource, folder: string): SettingsSource {
-  return { ...source, value: resolvePaths(source.value, [FileSchema], folder) }
+function withAbsolutePaths(source: SettingsSource, directory: string): SettingsSource {
+  return { ...source, value: resolvePaths(source.value, [FileSchema], directory) }
 }
 
 /**
@@ -254,36 +268,40 @@ const HOST_NAME = /^(?!localhost\b)([A-Za-z][\w.-]*)(:\d+)?$/
 /**
  * Resolves host names in `cluster.bind`, `advertise` and `rpc`, because Serf accepts names there, too.
  */
-function withIpAddresses(source: SettingsSource, world: ConfigWorld): SettingsSource {
+function withIpAddresses(source: SettingsSource, hostAccess: HostAccess): SettingsSource {
   const { cluster } = source.value as { readonly cluster?: unknown }
   if (!isRecord(cluster)) return source
   const replaced = { ...cluster }
   for (const key of ['bind', 'advertise', 'rpc']) {
     const text = cluster[key]
     const [, host, port = ''] = (typeof text === 'string' && HOST_NAME.exec(text)) || []
-    const ip = host === undefined ? undefined : world.ipOf(host)
+    const ip = host === undefined ? undefined : hostAccess.ipOf(host)
     if (ip !== undefined) replaced[key] = isIPv6(ip) && port !== '' ? `[${ip}]${port}` : `${ip}${port}`
   }
   return { ...source, value: { ...(source.value as object), cluster: replaced } }
 }
 
-function filesOf(input: ConfigInput, world: ConfigWorld, problems: ConfigProblem[]): string[] {
+function listConfigFiles(input: ConfigInput, host: HostAccess, problems: ConfigProblem[]): string[] {
   const { files = [], env = {} } = input
   if (files.length > 0)
     return files.flatMap(({ kind, path }) =>
-      kind === 'file' ? [path] : filesIn(path, world, problems),
+      kind === 'file' ? [path] : listFilesInDirectory(path, host, problems),
     )
   const path = env['MUSTER_CONFIG_FILE']
   if (path !== undefined && path !== '') return [path]
-  return world.exists(DEFAULT_FILE) ? [DEFAULT_FILE] : []
+  return host.exists(DEFAULT_FILE) ? [DEFAULT_FILE] : []
 }
 
-function filesIn(folder: string, world: ConfigWorld, problems: ConfigProblem[]): string[] {
+function listFilesInDirectory(
+  directory: string,
+  host: HostAccess,
+  problems: ConfigProblem[],
+): string[] {
   try {
-    const names = world.listFiles(folder).filter(name => /\.(json|ya?ml)$/.test(name))
-    return names.sort().map(name => `${folder.replace(/\/$/, '')}/${name}`)
+    const names = host.listFiles(directory).filter(name => /\.(json|ya?ml)$/.test(name))
+    return names.sort().map(name => `${directory.replace(/\/$/, '')}/${name}`)
   } catch (error) {
-    problems.push({ path: '', where: folder, message: `cannot be read: ${messageOf(error)}` })
+    problems.push({ path: '', where: directory, message: `cannot be read: ${messageOf(error)}` })
     return []
   }
 }
@@ -292,50 +310,50 @@ function filesIn(folder: string, world: ConfigWorld, problems: ConfigProblem[]):
  * Reads one configuration file. Relative paths are resolved against the file's directory in a YAML
  * file, and against the working directory in a Serf JSON file.
  */
-function fileSource(
+function readFileSource(
   path: string,
   read: () => string,
-  world: ConfigWorld,
+  host: HostAccess,
   problems: ConfigProblem[],
 ): SettingsSource {
-  const workingDirectory = world.workingDirectory()
+  const workingDirectory = host.workingDirectory()
   try {
     const text = read()
-    if (path.endsWith('.json')) return withAbsolutePaths(serfSource(path, text), workingDirectory)
-    const folder = resolvePath(workingDirectory, path).replace(/\/[^/]*$/, '') || '/'
-    const source = yamlSource(path, text)
+    if (path.endsWith('.json')) return withAbsolutePaths(parseSerfSource(path, text), workingDirectory)
+    const directory = resolvePath(workingDirectory, path).replace(/\/[^/]*$/, '') || '/'
+    const source = parseYamlSource(path, text)
     if (isRecord(source.value) && 'hosts' in source.value)
       throw new Error(
         'it has the key "hosts", so it is meant for muster deploy rather than for an agent',
       )
-    return withAbsolutePaths(source, folder)
+    return withAbsolutePaths(source, directory)
   } catch (error) {
     problems.push({ path: '', where: path, message: `cannot be read: ${messageOf(error)}` })
     return EMPTY_SOURCE
   }
 }
 
-function flagSource(flags: Readonly<Record<string, readonly string[]>>): SettingsSource {
+function buildFlagSource(flags: Readonly<Record<string, readonly string[]>>): SettingsSource {
   const settings = SETTINGS.filter(({ flag }) => flag !== '' && Object.hasOwn(flags, flag))
   const textsOf = ({ flag }: Setting) => flags[flag] ?? []
-  const source = textSource(settings, textsOf, ({ flag }) => `-${flag}`)
+  const source = buildTextSource(settings, textsOf, ({ flag }) => `-${flag}`)
   const hasRole = settings.some(({ flag }) => flag === 'role')
   return hasRole ? { ...source, warnings: ['-role is deprecated; use -tag role=… instead'] } : source
 }
 
-const KEY_VARIABLES = ['cluster.encrypt', 'cluster.balancer_key'].map(variableOf)
+const KEY_VARIABLES = ['cluster.encrypt', 'cluster.balancer_key'].map(toEnvVariableName)
 
 /**
  * Returns the environment variables with Docker secrets resolved. For example, if
  * `MUSTER_CLUSTER_ENCRYPT_FILE` names a file, `MUSTER_CLUSTER_ENCRYPT` is set to that file's contents.
  */
-function withSecrets(env: Variables, world: ConfigWorld, problems: ConfigProblem[]): Variables {
+function withDockerSecrets(env: Variables, host: HostAccess, problems: ConfigProblem[]): Variables {
   const all = { ...env }
   for (const variable of KEY_VARIABLES) {
     const where = `${variable}_FILE`
     const path = env[where]
     try {
-      if (path) all[variable] = world.readText(path).trim()
+      if (path) all[variable] = host.readText(path).trim()
     } catch (error) {
       problems.push({ path: '', where, message: `cannot read ${path}: ${messageOf(error)}` })
     }
@@ -343,18 +361,18 @@ function withSecrets(env: Variables, world: ConfigWorld, problems: ConfigProblem
   return all
 }
 
-function environmentSource(env: Variables): SettingsSource {
+function buildEnvironmentSource(env: Variables): SettingsSource {
   // The role has no environment variable, because it is set as a tag.
   const available = SETTINGS.filter(({ kind }) => kind !== 'role')
   const settings = available
-    .filter(({ path }) => (env[variableOf(path)] ?? '') !== '')
+    .filter(({ path }) => (env[toEnvVariableName(path)] ?? '') !== '')
     // Only flags such as `-disable-compression` are inverted. An environment variable such as
     // `MUSTER_CLUSTER_COMPRESS=false` sets the value directly.
     .map(
       (setting): Setting => (setting.kind === 'inverted' ? { ...setting, kind: 'boolean' } : setting),
     )
   const variables = [
-    ...available.map(({ path }) => variableOf(path)),
+    ...available.map(({ path }) => toEnvVariableName(path)),
     'MUSTER_CONFIG_FILE',
     ...KEY_VARIABLES.map(name => `${name}_FILE`),
     ...COMMAND_VARIABLES,
@@ -363,12 +381,13 @@ function environmentSource(env: Variables): SettingsSource {
     name => name.startsWith('MUSTER_') && !variables.includes(name),
   )
   const warnings = unknown.flatMap(name => {
-    const similar = nearest(name, variables)
+    const similar = findClosestMatch(name, variables)
     if (similar === undefined) return [] // the variable probably belongs to another program
     return [`the environment variable ${name} is not a setting; did you mean ${similar}?`]
   })
-  const textsOf = (setting: Setting) => splitVariable(setting, env[variableOf(setting.path)] ?? '')
-  return { ...textSource(settings, textsOf, ({ path }) => variableOf(path)), warnings }
+  const textsOf = (setting: Setting) =>
+    splitVariable(setting, env[toEnvVariableName(setting.path)] ?? '')
+  return { ...buildTextSource(settings, textsOf, ({ path }) => toEnvVariableName(path)), warnings }
 }
 
 /**
@@ -381,13 +400,14 @@ function splitVariable({ kind, path }: Setting, text: string): string[] {
   return parts.map(part => part.trim()).filter(part => part !== '')
 }
 
-function textSource(
+function buildTextSource(
   settings: readonly Setting[],
   textsOf: (setting: Setting) => readonly string[],
   nameOf: (setting: Setting) => string,
 ): SettingsSource {
   const value: Record<string, unknown> = {}
-  for (const setting of settings) setAt(value, setting.path, valueFromText(setting, textsOf(setting)))
+  for (const setting of settings)
+    setAtPath(value, setting.path, parseSettingValue(setting, textsOf(setting)))
   const place: SettingsSource['place'] = keys => {
     const wanted = keys.join('.')
     const setting = settings.find(({ path }) => wanted === path || wanted.startsWith(`${path}.`))

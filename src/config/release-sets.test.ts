@@ -3,8 +3,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { fakeWorld } from '../../test/support/fake-world.ts'
-import { pathsOf } from '../replicas/applications/schema.ts'
-import { readApplication, releaseFor } from '../application/index.ts'
+import { applicationPaths } from '../replicas/applications/schema.ts'
+import { readApplication, buildHostRelease } from '../application/index.ts'
 import { loadConfig } from './load.ts'
 
 const ID = 'a'.repeat(12)
@@ -21,14 +21,14 @@ function load(balancers: Readonly<Record<string, string>>) {
   const host = { destination: 'lb', ip: '10.0.0.1', stateDir, isBalancer: true }
   const releaseSets = Object.entries(balancers).map(([name, balancer]) => {
     const text = `{ name: ${name}, hosts: lb, services: { web: { image: a, port: 80, pool: web } }, balancer: ${balancer} }`
-    const release = releaseFor(
+    const release = buildHostRelease(
       readApplication([{ path: 'muster.yaml', text }], {}),
       host,
       [host],
       part => part,
     )
-    mkdirSync(pathsOf(stateDir, name).releases, { recursive: true })
-    writeFileSync(pathsOf(stateDir, name).release(ID), JSON.stringify(release))
+    mkdirSync(applicationPaths(stateDir, name).releases, { recursive: true })
+    writeFileSync(applicationPaths(stateDir, name).release(ID), JSON.stringify(release))
     return [name, { complete: ID, hasWorkers: true }]
   })
   const own = `{ state_dir: ${stateDir}, balancer: { frontends: { http: { bind: ":80" } }, pools: {} } }`

@@ -3,17 +3,17 @@ import { isDeepStrictEqual } from 'node:util'
 import { messageOf } from '../base/tools/index.ts'
 import type { ServiceSpec } from '../host/supervisor/index.ts'
 import {
-  applicationsIn,
+  listApplications,
   readPublicIps,
   readRelease,
   type ReleaseSet,
   runsDatabase,
-  savedReleaseSetOf,
-  settingsOf,
+  readSavedReleaseSet,
+  computeReleaseSetSettings,
   splitReleasedKeys,
 } from '../replicas/applications/index.ts'
-import { pathsOf } from '../replicas/applications/schema.ts'
-import { contestedNames } from './contested-names.ts'
+import { applicationPaths } from '../replicas/applications/schema.ts'
+import { findDomainConflicts } from './contested-names.ts'
 import { FileSchema } from './schema.ts'
 import { isRecord } from './settings.ts'
 import { isJoinedList } from './source.ts'
@@ -21,61 +21,67 @@ import { EMPTY_SOURCE, type Path, type SettingsSource } from './text-file.ts'
 
 export type ReleaseSets = Readonly<Record<string, ReleaseSet>>
 
-type OfApplication = Pick<
+type ApplicationFields = Pick<
   ServiceSpec,
   'application' | 'applicationFolder' | 'isDatabase' | 'mounts' | 'writableLayer' | 'secrets'
 >
 
-interface ReadReleaseSets {
+interface LoadedReleaseSets {
   readonly releaseSets: ReleaseSets
   readonly sources: readonly SettingsSource[]
   readonly secrets: readonly string[]
   /** Maps the name of each service to its application, and to its writable layer if it is a process. */
-  readonly applications: ReadonlyMap<string, OfApplication>
+  readonly applications: ReadonlyMap<string, ApplicationFields>
 }
 
 /**
  * Reads each application's release set and converts it to a settings source. Never throws, because
  * errors are returned in the sources.
- * @param operators The operator's settings, which specify the state and run directories.
+ * @param operatorSettings The operator's settings, which specify the state and run directories.
  * @param wanted The release sets to read. Defaults to each application's last completed release, in
  *   which case an unreadable release is skipped with a warning so that the agent still starts.
  */
-export function readReleaseSets(operators: unknown, wanted: ReleaseSets | undefined): ReadReleaseSets {
-  const { state_dir, run_dir, balancer } = operators as Readonly<Record<string, unknown>>
+export function readReleaseSets(
+  operatorSettings: unknown,
+  wanted: ReleaseSets | undefined,
+): LoadedReleaseSets {
+  const { state_dir, run_dir, balancer } = operatorSettings as Readonly<Record<string, unknown>>
   const stateDir = FileSchema.shape.state_dir.safeParse(state_dir).data ?? ''
   const runDir = FileSchema.shape.run_dir.safeParse(run_dir).data ?? ''
   const releaseSets: Record<string, ReleaseSet> = {}
   const sources: SettingsSource[] = []
-  const applications = new Map<string, OfApplication>()
+  const applications = new Map<string, ApplicationFields>()
   const secrets: string[] = []
   const claimants: { name: string; balancer: unknown }[] = []
   const publicIps = readPublicIps(stateDir)?.ips
   // Sort the applications, because a different order would change HAProxy's configuration file and
   // cause an unnecessary reload.
-  for (const name of (wanted === undefined ? namesIn(stateDir) : Object.keys(wanted)).sort()) {
+  for (const name of (wanted === undefined
+    ? listReadableApplications(stateDir)
+    : Object.keys(wanted)
+  ).sort()) {
     const where = `the release of ${name}`
     try {
-      const releaseSet = wanted?.[name] ?? savedReleaseSetOf(stateDir, runDir, name)
+      const releaseSet = wanted?.[name] ?? readSavedReleaseSet(stateDir, runDir, name)
       if (releaseSet === undefined) continue
       const key = JSON.stringify([stateDir, name, balancer, publicIps])
-      const known = readBefore.get(releaseSet)
+      const cached = releaseSetCache.get(releaseSet)
       const read =
-        known?.key === key
-          ? known
+        cached?.key === key
+          ? cached
           : { key, ...readReleaseSet(stateDir, name, releaseSet, balancer, publicIps) }
-      readBefore.set(releaseSet, read)
+      releaseSetCache.set(releaseSet, read)
       const { value, released } = read
-      const place = (path: Path) => (has(value, path) ? { where, details: [] } : undefined)
+      const place = (path: Path) => (hasPath(value, path) ? { where, details: [] } : undefined)
       const problems = sources
-        .flatMap(other => conflictsOf(other.value, value, []).map(path => ({ other, path })))
+        .flatMap(other => findConflictingPaths(other.value, value, []).map(path => ({ other, path })))
         .map(({ other, path }) => {
           const message = `${path.join('.')}: ${other.place(path)?.where} sets a different value, but a host can only have one value for this setting. Set it in only one application`
           return { path: path.join('.'), where, message }
         })
       const claimant = { name, balancer: value.balancer }
       for (const other of claimants)
-        problems.push(...contestedNames(claimant, other).map(problem => ({ ...problem, where })))
+        problems.push(...findDomainConflicts(claimant, other).map(problem => ({ ...problem, where })))
       claimants.push(claimant)
       secrets.push(...read.secrets)
       sources.push({ ...EMPTY_SOURCE, value, place, problems })
@@ -83,7 +89,7 @@ export function readReleaseSets(operators: unknown, wanted: ReleaseSets | undefi
       for (const [serviceName, service] of released)
         applications.set(serviceName, {
           application: name,
-          applicationFolder: pathsOf(stateDir, name).folder,
+          applicationFolder: applicationPaths(stateDir, name).folder,
           isDatabase: runsDatabase(service),
           mounts: service.mounts,
           secrets: read.secrets,
@@ -103,7 +109,7 @@ export function readReleaseSets(operators: unknown, wanted: ReleaseSets | undefi
  * Caches the settings of the release sets that are in use. Releases never change, so a deploy only has
  * to read the releases of the application that it deploys.
  */
-const readBefore = new WeakMap<
+const releaseSetCache = new WeakMap<
   ReleaseSet,
   ReturnType<typeof readReleaseSet> & { readonly key: string }
 >()
@@ -121,16 +127,22 @@ function readReleaseSet(
   publicIps: readonly string[] | undefined,
 ) {
   const secrets: string[] = []
-  const whole = settingsOf(releaseSet, id => {
+  const whole = computeReleaseSetSettings(releaseSet, id => {
     const release = readRelease(stateDir, name, id)
     secrets.push(...(release.origin?.secrets ?? []))
     return release
   })
   const { settings, released } = splitReleasedKeys(whole)
   const { balancer: pools, ...others } = settings
-  const own =
-    balancer !== undefined && pools && withFrontendsOf(balancer, withPublicIps(pools, publicIps))
-  return { value: { ...others, ...(own && { balancer: own }) }, released, secrets }
+  const applicationBalancer =
+    balancer !== undefined &&
+    pools &&
+    withOperatorFrontendsFirst(balancer, withPublicIps(pools, publicIps))
+  return {
+    value: { ...others, ...(applicationBalancer && { balancer: applicationBalancer }) },
+    released,
+    secrets,
+  }
 }
 
 /**
@@ -151,35 +163,39 @@ function withPublicIps(
  * Reorders the application's frontends so that the operator's frontends come first. The order matters
  * because the first frontend serves the domains of all applications.
  */
-function withFrontendsOf(operators: unknown, own: Readonly<Record<string, unknown>>): object {
-  const theirs = isRecord(operators) ? operators['frontends'] : undefined
-  if (!isRecord(theirs) || !isRecord(own['frontends'])) return own
-  const empty = Object.fromEntries(Object.keys(theirs).map(name => [name, {}]))
-  return { ...own, frontends: { ...empty, ...own['frontends'] } }
+function withOperatorFrontendsFirst(
+  operatorBalancer: unknown,
+  applicationBalancer: Readonly<Record<string, unknown>>,
+): object {
+  const operatorFrontends = isRecord(operatorBalancer) ? operatorBalancer['frontends'] : undefined
+  if (!isRecord(operatorFrontends) || !isRecord(applicationBalancer['frontends']))
+    return applicationBalancer
+  const empty = Object.fromEntries(Object.keys(operatorFrontends).map(name => [name, {}]))
+  return { ...applicationBalancer, frontends: { ...empty, ...applicationBalancer['frontends'] } }
 }
 
 /**
  * Lists the deployed applications. Returns none if the state directory is unreadable, for example when
  * an unprivileged user is only validating a file.
  */
-function namesIn(stateDir: string): string[] {
+function listReadableApplications(stateDir: string): string[] {
   try {
-    return stateDir === '' ? [] : applicationsIn(stateDir)
+    return stateDir === '' ? [] : listApplications(stateDir)
   } catch {
     return []
   }
 }
 
-function has(value: unknown, [key, ...rest]: Path): boolean {
+function hasPath(value: unknown, [key, ...rest]: Path): boolean {
   if (key === undefined || Array.isArray(value)) return true
-  return isRecord(value) && Object.hasOwn(value, key) && has(value[String(key)], rest)
+  return isRecord(value) && Object.hasOwn(value, key) && hasPath(value[String(key)], rest)
 }
 
 /**
  * Returns the paths at which merging `a` and `b` would silently overwrite a value with a different one.
  */
-function conflictsOf(a: unknown, b: unknown, path: Path): Path[] {
+function findConflictingPaths(a: unknown, b: unknown, path: Path): Path[] {
   if (isRecord(a) && isRecord(b))
-    return Object.keys(b).flatMap(key => conflictsOf(a[key], b[key], [...path, key]))
+    return Object.keys(b).flatMap(key => findConflictingPaths(a[key], b[key], [...path, key]))
   return a === undefined || isJoinedList(path.join('.')) || isDeepStrictEqual(a, b) ? [] : [path]
 }

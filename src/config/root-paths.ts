@@ -1,9 +1,9 @@
 import type { ServiceSpec } from '../host/supervisor/index.ts'
-import { pathsIn, pathsOfRootStep } from '../host/supervisor/schema.ts'
+import { findCommandPaths, listRootStepPaths } from '../host/supervisor/schema.ts'
 import type { CompleteSettings } from './complete.ts'
-import type { ConfigWorld } from './drivers/world.ts'
+import type { HostAccess } from './drivers/world.ts'
 import type { ProblemReporter } from './problems.ts'
-import { FILES } from './s6-service.ts'
+import { S6_FILES } from './s6-service.ts'
 
 /** The path of a file that root executes or reads as configuration, with the setting that names it. */
 type RootPath = readonly [setting: string, path: string | undefined]
@@ -22,10 +22,11 @@ const HAPROXY_FILE =
  */
 const MADE_BY_AGENT = ['state_dir', 'run_dir', 'balancer.config']
 
-const NOT_AS_ROOT = 'Remove `as_root` from this step, or make root the owner of that path'
-const MOVE =
+const ADVICE_NOT_AS_ROOT = 'Remove `as_root` from this step, or make root the owner of that path'
+const ADVICE_MOVE =
   'Make root the owner of that path, and keep it in a directory that only root can write to, such as /etc/muster'
-const SET_USER = 'Set `user` for this service too. If the service must run as root, set `user: root`'
+const ADVICE_SET_USER =
+  'Set `user` for this service too. If the service must run as root, set `user: root`'
 
 /**
  * Reports possible privilege escalations, which are files that root uses but that a service's user can
@@ -35,7 +36,7 @@ const SET_USER = 'Set `user` for this service too. If the service must run as ro
 export function checkRootPaths(
   config: CompleteSettings,
   files: readonly string[],
-  world: ConfigWorld,
+  host: HostAccess,
   report: ProblemReporter,
 ): void {
   const processes = config.services.filter(
@@ -45,7 +46,7 @@ export function checkRootPaths(
   if (withUser.length === 0) return
   const users = [...new Set(withUser.flatMap(({ user }) => user ?? []))]
   const check = ([setting, path]: RootPath, advice: string) => {
-    const writer = path === undefined ? undefined : world.writerOf(path, users)
+    const writer = path === undefined ? undefined : host.writerOf(path, users)
     if (writer === undefined || (writer.canOnlyCreate && MADE_BY_AGENT.includes(setting))) return
     const { name } = withUser.find(({ user }) => user === writer.user) ?? {}
     report.problem(
@@ -55,18 +56,19 @@ export function checkRootPaths(
   }
   // Check a command's program, and those of its arguments that are existing files. Any other argument
   // is probably either not a path, or a file that the command will create.
-  const checkWords = (setting: string, line: Command, advice: string, cwd?: string) => {
-    const [program, ...others] = pathsIn(line, cwd)
+  const checkCommand = (setting: string, line: Command, advice: string, cwd?: string) => {
+    const [program, ...others] = findCommandPaths(line, cwd)
     check([setting, program], advice)
     for (const path of others)
-      if (path !== undefined && world.isFile(path)) check([setting, path], advice)
+      if (path !== undefined && host.isFile(path)) check([setting, path], advice)
   }
-  for (const path of agentPaths(config, files, world)) check(path, MOVE)
+  for (const path of listAgentPaths(config, files, host)) check(path, ADVICE_MOVE)
   for (const [pool, { from }] of Object.entries(config.balancer?.pools ?? {})) {
-    const distrust = from?.file === undefined ? undefined : distrustOf(from.file, processes, world)
-    if (distrust !== undefined) report.problem(`balancer.pools.${pool}.from.file`, distrust)
+    const unsafeReason =
+      from?.file === undefined ? undefined : findTrustProblem(from.file, processes, host)
+    if (unsafeReason !== undefined) report.problem(`balancer.pools.${pool}.from.file`, unsafeReason)
   }
-  for (const [setting, line] of agentCommands(config)) checkWords(setting, line, MOVE)
+  for (const [setting, line] of listAgentCommands(config)) checkCommand(setting, line, ADVICE_MOVE)
   for (const {
     name,
     user,
@@ -79,15 +81,16 @@ export function checkRootPaths(
     env_file = [],
   } of processes) {
     for (const step of before.filter(({ as_root }) => as_root))
-      for (const path of pathsOfRootStep(step.command))
-        check([`services.${name}.before`, path], NOT_AS_ROOT)
+      for (const path of listRootStepPaths(step.command))
+        check([`services.${name}.before`, path], ADVICE_NOT_AS_ROOT)
     if (user !== undefined) continue
     const searched = SEARCH_PATHS.flatMap(
       variable => (env as Record<string, string | undefined>)[variable]?.split(':') ?? [],
-    ).map(absolute)
-    for (const path of [cwd, ...env_file, ...searched]) check([`services.${name}`, path], SET_USER)
+    ).map(asAbsolutePath)
+    for (const path of [cwd, ...env_file, ...searched])
+      check([`services.${name}`, path], ADVICE_SET_USER)
     for (const line of [command, finish?.command, pre_deploy, ...before.map(step => step.command)])
-      checkWords(`services.${name}`, line, SET_USER, cwd)
+      checkCommand(`services.${name}`, line, ADVICE_SET_USER, cwd)
   }
 }
 
@@ -95,20 +98,20 @@ export function checkRootPaths(
  * Checks that no service's user can modify a file that lists a pool's servers.
  * @returns An error message, or undefined if the file is safe or the agent isn't running as root.
  */
-export function distrustOf(
+export function findTrustProblem(
   path: string,
   services: readonly Pick<ServiceSpec, 'name' | 'user' | 'image'>[],
-  world: Pick<ConfigWorld, 'writerOf'>,
+  host: Pick<HostAccess, 'writerOf'>,
 ): string | undefined {
   const processes = services.filter(({ image }) => image === undefined)
   const users = [...new Set(processes.flatMap(({ user }) => user ?? []))]
-  const writer = users.length === 0 ? undefined : world.writerOf(path, users)
+  const writer = users.length === 0 ? undefined : host.writerOf(path, users)
   if (writer === undefined) return undefined
   const { name } = processes.find(({ user }) => user === writer.user) ?? {}
-  return `user ${writer.user} of service ${name} can change ${writer.path}, which would let the service send the pool's requests anywhere. ${MOVE}`
+  return `user ${writer.user} of service ${name} can change ${writer.path}, which would let the service send the pool's requests anywhere. ${ADVICE_MOVE}`
 }
 
-function agentCommands({
+function listAgentCommands({
   event_handlers,
   notify,
   acme,
@@ -128,22 +131,22 @@ function agentCommands({
   ]
 }
 
-function agentPaths(
+function listAgentPaths(
   config: CompleteSettings,
   files: readonly string[],
-  world: ConfigWorld,
+  host: HostAccess,
 ): RootPath[] {
   const { state_dir, run_dir, services_dir, balancer, acme } = config
   return [
     ...files.map((path): RootPath => ['', path]),
-    ...serviceDirectories(services_dir, world).map((path): RootPath => ['services_dir', path]),
+    ...listServiceScriptPaths(services_dir, host).map((path): RootPath => ['services_dir', path]),
     ['state_dir', state_dir],
     ['run_dir', run_dir],
     ['acme.ca', acme.ca],
-    ...filesIn('providers', config.providers),
-    ...filesIn('log.ship', config.log.ship),
+    ...listCredentialFiles('providers', config.providers),
+    ...listCredentialFiles('log.ship', config.log.ship),
     ['log.ship.file', config.log.ship.file?.path],
-    ...(balancer === undefined ? [] : haproxyPaths(balancer)),
+    ...(balancer === undefined ? [] : listHaproxyPaths(balancer)),
   ]
 }
 
@@ -152,7 +155,10 @@ function agentPaths(
  * as root and sends the tokens to those servers, so a user who swapped in a symlink or another
  * kubeconfig could make it leak any file.
  */
-function filesIn(section: string, servers: Readonly<Record<string, object | undefined>>): RootPath[] {
+function listCredentialFiles(
+  section: string,
+  servers: Readonly<Record<string, object | undefined>>,
+): RootPath[] {
   return Object.entries(servers).flatMap(([name, settings]) =>
     Object.entries(settings ?? {})
       .filter(([key]) => key === 'kubeconfig' || key.endsWith('_file'))
@@ -164,7 +170,7 @@ function filesIn(section: string, servers: Readonly<Record<string, object | unde
  * Returns the files that HAProxy opens as root. Other users must not be able to replace them. For
  * example, replacing an error page with a symlink could expose any file to clients.
  */
-function haproxyPaths(balancer: NonNullable<CompleteSettings['balancer']>): RootPath[] {
+function listHaproxyPaths(balancer: NonNullable<CompleteSettings['balancer']>): RootPath[] {
   const { frontends, pools, extra } = balancer
   const binds = Object.values(frontends).flatMap(({ bind, tls }) => [...bind, ...(tls?.bind ?? [])])
   const lines = [
@@ -177,12 +183,12 @@ function haproxyPaths(balancer: NonNullable<CompleteSettings['balancer']>): Root
   const namedIn = (setting: string, texts: readonly string[]) =>
     texts.flatMap(text => [...text.matchAll(HAPROXY_FILE)].map(([, path]): RootPath => [setting, path]))
   return [
-    ['balancer.template', absolute(balancer.template)],
+    ['balancer.template', asAbsolutePath(balancer.template)],
     ['balancer.config', balancer.config],
-    ['balancer.access_log', absolute(balancer.access_log)],
+    ['balancer.access_log', asAbsolutePath(balancer.access_log)],
     ...Object.entries(pools).flatMap(([name, pool]): RootPath[] => [
-      [`balancer.pools.${name}.error_page`, absolute(pool.error_page)],
-      [`balancer.pools.${name}.server_tls.ca`, absolute(pool.server_tls?.ca)],
+      [`balancer.pools.${name}.error_page`, asAbsolutePath(pool.error_page)],
+      [`balancer.pools.${name}.server_tls.ca`, asAbsolutePath(pool.server_tls?.ca)],
     ]),
     ...Object.entries(frontends).flatMap(([name, { tls }]) =>
       (tls?.certificates ?? []).map(
@@ -198,16 +204,18 @@ function haproxyPaths(balancer: NonNullable<CompleteSettings['balancer']>): Root
  * Returns `services_dir` and the paths of the scripts in it, even if they do not exist. A user who can
  * create a `run` or `log/run` script would get a new service that runs as root.
  */
-function serviceDirectories(directory: string | undefined, world: ConfigWorld): string[] {
+function listServiceScriptPaths(directory: string | undefined, host: HostAccess): string[] {
   if (directory === undefined) return []
-  const folders = world.readFolders(directory, FILES).filter(({ name }) => !name.startsWith('.'))
+  const subdirectories = host
+    .readFolders(directory, S6_FILES)
+    .filter(({ name }) => !name.startsWith('.'))
   const inside = ['log/run', 'log/finish', 'run', 'finish']
   return [
     directory,
-    ...folders.flatMap(({ name }) => inside.map(file => `${directory}/${name}/${file}`)),
+    ...subdirectories.flatMap(({ name }) => inside.map(file => `${directory}/${name}/${file}`)),
   ]
 }
 
-function absolute(value: unknown): string | undefined {
+function asAbsolutePath(value: unknown): string | undefined {
   return typeof value === 'string' && value.startsWith('/') ? value : undefined
 }

@@ -1,5 +1,5 @@
 import { SIGNALS } from '../host/supervisor/schema.ts'
-import type { FileStart, Folder } from './drivers/world.ts'
+import type { FileStart, ScannedDirectory } from './drivers/world.ts'
 
 const OWN_FILES: readonly string[] = [
   'run',
@@ -14,7 +14,7 @@ const OWN_FILES: readonly string[] = [
  * The files that Muster reads in an S6 service directory, including those in `log`, which is a service
  * directory itself.
  */
-export const FILES: readonly string[] = [...OWN_FILES, ...OWN_FILES.map(file => `log/${file}`)]
+export const S6_FILES: readonly string[] = [...OWN_FILES, ...OWN_FILES.map(file => `log/${file}`)]
 
 type Warn = (sentence: string) => void
 
@@ -38,18 +38,25 @@ interface NamedSettings {
  * @param runDir The directory in which to create the named pipe from the service to its logger.
  * @param warn Called with a message for each invalid file.
  */
-export function servicesIn(folder: Folder, path: string, runDir: string, warn: Warn): NamedSettings[] {
-  const { files, errors } = folder
-  const name = folder.name.replaceAll('.', '-') // service names can't contain dots, as in php8.3-fpm
+export function convertS6Directory(
+  directory: ScannedDirectory,
+  path: string,
+  runDir: string,
+  warn: Warn,
+): NamedSettings[] {
+  const { files, errors } = directory
+  const name = directory.name.replaceAll('.', '-') // service names can't contain dots, as in php8.3-fpm
   for (const error of errors) warn(error)
   if (files['run'] === undefined && errors.length === 0)
     warn('the run script is missing, so nothing is started')
-  const settings = settingsOf(folder.name, path, files, warn)
+  const settings = buildServiceSettings(directory.name, path, files, warn)
   const isDown = files['down'] !== undefined || files['run'] === undefined
   if (files['log/run'] === undefined) return [{ name, isDown, settings }]
   const pipe = `${runDir}/${name}.stdout`
   const logFiles = Object.fromEntries(OWN_FILES.map(file => [file, files[`log/${file}`]]))
-  const logger = settingsOf(`${folder.name}/log`, `${path}/log`, logFiles, text => warn(`log/${text}`))
+  const logger = buildServiceSettings(`${directory.name}/log`, `${path}/log`, logFiles, text =>
+    warn(`log/${text}`),
+  )
   const isLoggerDown = logFiles['down'] !== undefined
   return [
     { name, isDown, settings: withLogger(settings, pipe, isLoggerDown) },
@@ -61,7 +68,7 @@ type Files = Readonly<Record<string, FileStart | undefined>>
 
 /**
  * This environment variable makes s6-overlay's `with-contenv` program keep the existing environment
- * when a script calls it. A `with-contenv` in the `#!` line is handled by `commandOf` instead.
+ * when a script calls it. A `with-contenv` in the `#!` line is handled by `buildScriptCommand` instead.
  */
 const CONTENV = { S6_KEEP_ENV: '1' }
 
@@ -69,17 +76,17 @@ const CONTENV = { S6_KEEP_ENV: '1' }
  * Converts the files of one S6 service directory to a service's settings.
  * @param name The service's name in S6, such as `web` or `web/log`.
  */
-function settingsOf(name: string, path: string, files: Files, warn: Warn): Settings {
+function buildServiceSettings(name: string, path: string, files: Files, warn: Warn): Settings {
   if (files['run']?.isExecutable === false)
     warn('the run script is not executable; fix this with: chmod +x run')
-  const timeout = numberIn(files, 'timeout-kill', warn)
-  const signal = signalIn(files, warn)
+  const timeout = parseNumberFile(files, 'timeout-kill', warn)
+  const signal = parseDownSignal(files, warn)
   return {
-    command: [...commandOf('./run', files['run']), name],
+    command: [...buildScriptCommand('./run', files['run']), name],
     cwd: path,
     env: CONTENV,
-    ...readyOf(files, warn),
-    ...finishOf(files, warn),
+    ...buildReadySettings(files, warn),
+    ...buildFinishSettings(files, warn),
     // In S6, a `timeout-kill` of 0 means no limit. Muster uses its default timeout instead.
     stop: { ...(timeout && { timeout: `${timeout}ms` }), ...(signal && { signal }) },
   }
@@ -132,23 +139,26 @@ function asLogger(service: Settings, pipe: string): Settings {
  */
 const NO_TIMEOUT = '24h'
 
-function readyOf(files: Files, warn: Warn): object {
-  const fd = numberIn(files, 'notification-fd', warn)
+function buildReadySettings(files: Files, warn: Warn): object {
+  const fd = parseNumberFile(files, 'notification-fd', warn)
   if (fd === undefined) return {}
   if (fd >= 3 && fd <= 63) return { ready: { fd, timeout: NO_TIMEOUT } }
   warn('notification-fd has no effect, because it must be between 3 and 63')
   return {}
 }
 
-function finishOf(files: Files, warn: Warn): object {
+function buildFinishSettings(files: Files, warn: Warn): object {
   const { finish } = files
   if (finish?.isExecutable === false)
     warn('the finish script will not run, because it is not executable')
   if (finish?.isExecutable !== true) return {}
-  const timeoutMs = numberIn(files, 'timeout-finish', warn)
+  const timeoutMs = parseNumberFile(files, 'timeout-finish', warn)
   const timeout = timeoutMs === 0 ? NO_TIMEOUT : `${timeoutMs}ms`
   return {
-    finish: { command: commandOf('./finish', finish), ...(timeoutMs !== undefined && { timeout }) },
+    finish: {
+      command: buildScriptCommand('./finish', finish),
+      ...(timeoutMs !== undefined && { timeout }),
+    },
   }
 }
 
@@ -157,7 +167,7 @@ function finishOf(files: Files, warn: Warn): object {
  * program reads the container's environment variables from files that only s6-overlay's init writes.
  * Under Muster, services inherit the environment instead.
  */
-function commandOf(program: string, file: FileStart | undefined): string[] {
+function buildScriptCommand(program: string, file: FileStart | undefined): string[] {
   const interpreter = /^#!\s*\S*\/with-contenv\s+(.+)$/.exec(file?.firstLine ?? '')?.[1]
   if (interpreter === undefined || file?.isExecutable !== true) return [program]
   return [...interpreter.trim().split(/\s+/), program]
@@ -167,7 +177,7 @@ function commandOf(program: string, file: FileStart | undefined): string[] {
  * Parses the number in the file `name`. Returns undefined if the file is missing, or after warning that
  * it doesn't contain a number.
  */
-function numberIn(files: Files, name: string, warn: Warn): number | undefined {
+function parseNumberFile(files: Files, name: string, warn: Warn): number | undefined {
   const text = files[name]?.firstLine
   if (text === undefined) return undefined
   if (/^\d{1,9}$/.test(text)) return Number(text)
@@ -191,7 +201,7 @@ const SIGNAL_NUMBERS: Readonly<Record<string, string>> = {
  * Parses the signal in the `down-signal` file, which is either a number or a name such as TERM or
  * SIGTERM.
  */
-function signalIn(files: Files, warn: Warn): string | undefined {
+function parseDownSignal(files: Files, warn: Warn): string | undefined {
   const text = files['down-signal']?.firstLine.toUpperCase()
   if (text === undefined) return undefined
   const name = `SIG${SIGNAL_NUMBERS[text] ?? text.replace(/^SIG/, '')}`

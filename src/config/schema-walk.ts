@@ -1,13 +1,13 @@
 import * as z from 'zod'
-import { writeDuration } from '../base/tools/index.ts'
+import { formatGoDuration } from '../base/tools/index.ts'
 import { duration, pathSchemas } from '../base/tools/schema.ts'
 import { isRecord } from './settings.ts'
 import type { Path } from './text-file.ts'
 
 /** Returns the schemas of the value at `path`: one for each type that is allowed there. */
-export function schemasAt(schema: z.ZodType, path: readonly PropertyKey[]): z.ZodType[] {
+export function findSchemasAt(schema: z.ZodType, path: readonly PropertyKey[]): z.ZodType[] {
   let schemas = unwrap(schema)
-  for (const key of path) schemas = schemas.flatMap(parent => childrenOf(parent, String(key)))
+  for (const key of path) schemas = schemas.flatMap(parent => findChildSchemas(parent, String(key)))
   return schemas
 }
 
@@ -24,7 +24,7 @@ function unwrap(schema: unknown): z.ZodType[] {
   return isWrapper ? unwrap((schema as z.ZodOptional).unwrap()) : [schema as z.ZodType]
 }
 
-function childrenOf(schema: z.ZodType, key: string): z.ZodType[] {
+function findChildSchemas(schema: z.ZodType, key: string): z.ZodType[] {
   if (schema instanceof z.ZodObject)
     return Object.hasOwn(schema.shape, key) ? unwrap(schema.shape[key]) : []
   if (schema instanceof z.ZodRecord) return unwrap(schema.valueType)
@@ -44,7 +44,7 @@ function mapLeaves(
   at: Path = [],
 ): unknown {
   const mapChild = (child: unknown, key: string | number) => {
-    const childSchemas = schemas.flatMap(schema => childrenOf(schema, String(key)))
+    const childSchemas = schemas.flatMap(schema => findChildSchemas(schema, String(key)))
     return mapLeaves(child, childSchemas, change, [...at, key])
   }
   if (Array.isArray(value)) return value.map((child, index) => mapChild(child, index))
@@ -58,26 +58,26 @@ function mapLeaves(
  */
 export function withWrittenDurations(settings: object, schema: z.ZodType): object {
   return mapLeaves(settings, unwrap(schema), (value, schemas) =>
-    typeof value === 'number' && schemas.includes(duration.in) ? writeDuration(value) : value,
+    typeof value === 'number' && schemas.includes(duration.in) ? formatGoDuration(value) : value,
   ) as object
 }
 
 /**
  * Resolves the relative paths in `value` against a base directory.
- * @param otherFolderOf Returns a different base directory for a particular setting, or undefined to use
+ * @param chooseDirectory Returns a different base directory for a particular setting, or undefined to use
  *   the default.
  */
 export function resolvePaths(
   value: unknown,
   schemas: readonly z.ZodType[],
-  folder: string,
-  otherFolderOf: (setting: Path, isSecret: boolean) => string | undefined = () => undefined,
+  directory: string,
+  chooseDirectory: (setting: Path, isSecret: boolean) => string | undefined = () => undefined,
 ): unknown {
   return mapLeaves(value, schemas, (leaf, leafSchemas, setting) =>
     resolveLeaf(
       leaf,
       leafSchemas,
-      otherFolderOf(setting, kindOf(leafSchemas)?.isSecret === true) ?? folder,
+      chooseDirectory(setting, findPathKind(leafSchemas)?.isSecret === true) ?? directory,
     ),
   )
 }
@@ -93,13 +93,17 @@ export interface NamedPath {
  * Lists the file system paths in the settings: the absolute paths, and the relative paths that
  * `resolvePaths` would resolve. For a volume, only the source path is listed.
  */
-export function pathsIn(settings: unknown, schema: z.ZodType): NamedPath[] {
+export function listSettingPaths(settings: unknown, schema: z.ZodType): NamedPath[] {
   const found: NamedPath[] = []
   mapLeaves(settings, unwrap(schema), (leaf, schemas, setting) => {
-    const kind = kindOf(schemas)
+    const kind = findPathKind(schemas)
     if (kind === undefined || !String(resolveLeaf(leaf, schemas, '/')).startsWith('/')) return
-    const rest = kind.isPath === true ? /$/ : kind.isPath === 'with-dot' ? /:.*/ : /\s.*/
-    found.push({ setting, path: String(leaf).replace(rest, ''), isSecret: kind.isSecret === true })
+    const suffixPattern = kind.isPath === true ? /$/ : kind.isPath === 'with-dot' ? /:.*/ : /\s.*/
+    found.push({
+      setting,
+      path: String(leaf).replace(suffixPattern, ''),
+      isSecret: kind.isSecret === true,
+    })
   })
   return found
 }
@@ -108,24 +112,24 @@ export function pathsIn(settings: unknown, schema: z.ZodType): NamedPath[] {
  * Lists each setting that contains a command, together with the program that the command runs (its
  * first word).
  */
-export function programsIn(
+export function listSettingPrograms(
   settings: unknown,
   schema: z.ZodType,
 ): { setting: string; program: string }[] {
   const found: { setting: string; program: string }[] = []
   mapLeaves(settings, unwrap(schema), (leaf, schemas, setting) => {
-    if (kindOf(schemas)?.isPath === 'command')
+    if (findPathKind(schemas)?.isPath === 'command')
       found.push({ setting: setting.join('.'), program: String(leaf).replace(/\s.*/, '') })
   })
   return found
 }
 
-function kindOf(schemas: readonly z.ZodType[]) {
+function findPathKind(schemas: readonly z.ZodType[]) {
   return schemas.map(schema => pathSchemas.get(schema)).find(Boolean)
 }
 
-function resolveLeaf(value: unknown, schemas: readonly z.ZodType[], folder: string): unknown {
-  const kind = kindOf(schemas)?.isPath
+function resolveLeaf(value: unknown, schemas: readonly z.ZodType[], directory: string): unknown {
+  const kind = findPathKind(schemas)?.isPath
   if (typeof value !== 'string' || kind === undefined) return value
   if (kind === 'with-dot' && !value.startsWith('.')) return value
   if (kind === 'command' && !/^[\w.-]+(\/[\w.-]+)+(\s|$)/.test(value)) return value
@@ -133,14 +137,14 @@ function resolveLeaf(value: unknown, schemas: readonly z.ZodType[], folder: stri
   const isBuiltIn = schemas.some(
     schema => schema instanceof z.ZodEnum && schema.safeParse(value).success,
   )
-  return isBuiltIn ? value : resolvePath(folder, value)
+  return isBuiltIn ? value : resolvePath(directory, value)
 }
 
 /**
  * Resolves a relative path against a directory. HAProxy's special names, such as `@system-ca`, are
  * returned unchanged.
  */
-export function resolvePath(folder: string, path: string): string {
+export function resolvePath(directory: string, path: string): string {
   if (path === '' || path.startsWith('/') || path.startsWith('@')) return path
-  return path === '.' ? folder : `${folder.replace(/\/$/, '')}/${path.replace(/^(?:\.\/)+/, '')}`
+  return path === '.' ? directory : `${directory.replace(/\/$/, '')}/${path.replace(/^(?:\.\/)+/, '')}`
 }

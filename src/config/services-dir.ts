@@ -1,9 +1,9 @@
 import { messageOf } from '../base/tools/index.ts'
-import { checkAgainst } from './check.ts'
-import type { ConfigWorld } from './drivers/world.ts'
+import { checkAgainstSchema } from './check.ts'
+import type { HostAccess } from './drivers/world.ts'
 import { FileSchema } from './schema.ts'
 import { isRecord } from './settings.ts'
-import { FILES, servicesIn } from './s6-service.ts'
+import { S6_FILES, convertS6Directory } from './s6-service.ts'
 import { EMPTY_SOURCE, type SettingsSource } from './text-file.ts'
 
 interface ServicesDir extends SettingsSource {
@@ -24,7 +24,7 @@ const NONE: ServicesDir = { ...EMPTY_SOURCE, down: [] }
  * warning, so that the other services still run.
  * @param settings The merged settings from the operator's other sources.
  */
-export function servicesDirSource(settings: unknown, world: ConfigWorld): ServicesDir {
+export function readServicesDirSource(settings: unknown, host: HostAccess): ServicesDir {
   const given = settings as Readonly<Record<string, unknown>>
   const { services_dir: directory, run_dir } = given
   const runDir = FileSchema.shape.run_dir.safeParse(run_dir).data
@@ -33,13 +33,13 @@ export function servicesDirSource(settings: unknown, world: ConfigWorld): Servic
   const services: Record<string, object> = {}
   const down: string[] = []
   try {
-    for (const folder of world.readFolders(directory, FILES)) {
-      if (folder.name.startsWith('.')) continue
-      const path = `${directory}/${folder.name}`
+    for (const subdirectory of host.readFolders(directory, S6_FILES)) {
+      if (subdirectory.name.startsWith('.')) continue
+      const path = `${directory}/${subdirectory.name}`
       const warn = (sentence: string) => warnings.push(`${path}: ${sentence}`)
-      for (const { name, isDown, settings } of servicesIn(folder, path, runDir, warn)) {
+      for (const { name, isDown, settings } of convertS6Directory(subdirectory, path, runDir, warn)) {
         const source = { ...EMPTY_SOURCE, value: { services: { [name]: settings } } }
-        const [problem] = checkAgainst(FileSchema, source).problems
+        const [problem] = checkAgainstSchema(FileSchema, source).problems
         if (hasCommand(given['services'], name))
           warn(`is not used, because services.${name} has a different command`)
         else if (problem !== undefined) warn(`is not used: ${problem.message}`)
@@ -59,8 +59,8 @@ export function servicesDirSource(settings: unknown, world: ConfigWorld): Servic
   if (count > SERVICES_EXPECTED)
     warnings.push(`${directory}: contains ${count} services, which will take minutes to start`)
   const place: SettingsSource['place'] = ([section, name]) => {
-    const isOwn = section === 'services' && Object.hasOwn(services, String(name))
-    return isOwn ? { where: `${directory}/${String(name)}`, details: [] } : undefined
+    const isFromDirectory = section === 'services' && Object.hasOwn(services, String(name))
+    return isFromDirectory ? { where: `${directory}/${String(name)}`, details: [] } : undefined
   }
   return { ...EMPTY_SOURCE, value: { services }, place, warnings, down }
 }

@@ -203,7 +203,7 @@ export const SERF_KEYS_WITHOUT_EFFECT: Readonly<Record<string, string | undefine
  * Returns the name of the environment variable for a setting, such as `MUSTER_CLUSTER_BIND` for
  * `cluster.bind`.
  */
-export function variableOf(path: string): string {
+export function toEnvVariableName(path: string): string {
   return `MUSTER_${path.toUpperCase().replaceAll('.', '_')}`
 }
 
@@ -211,7 +211,7 @@ export function variableOf(path: string): string {
  * Converts the string values of a flag or environment variable to the setting's type. An invalid string
  * is returned unchanged, so that the schema reports it.
  */
-export function valueFromText(setting: Setting, texts: readonly string[]): unknown {
+export function parseSettingValue(setting: Setting, texts: readonly string[]): unknown {
   const last = texts.at(-1) ?? '' // if a flag is repeated, the last value wins
   switch (setting.kind) {
     case 'list':
@@ -224,7 +224,7 @@ export function valueFromText(setting: Setting, texts: readonly string[]): unkno
       return /^-?\d{1,15}$/.test(last) ? Number(last) : last
     case 'boolean':
     case 'inverted':
-      return booleanFrom(last, setting.kind === 'inverted')
+      return parseBoolean(last, setting.kind === 'inverted')
     case 'text':
       return CAN_BE_OFF.includes(setting.path) && last === 'false' ? false : last
   }
@@ -234,7 +234,7 @@ export function valueFromText(setting: Setting, texts: readonly string[]): unkno
  * Parses a boolean, accepting the strings that Go's `strconv.ParseBool` accepts. Any other string is
  * returned unchanged.
  */
-function booleanFrom(text: string, isInverted: boolean): unknown {
+function parseBoolean(text: string, isInverted: boolean): unknown {
   if (/^(1|t|true)$/i.test(text)) return !isInverted
   return /^(0|f|false)$/i.test(text) ? isInverted : text
 }
@@ -252,7 +252,7 @@ function splitTag(text: string): [string, string] {
  * Sets the value at a dotted path such as `cluster.bind`. If both the old and the new value are maps,
  * they are merged.
  */
-export function setAt(target: Record<string, unknown>, path: string, value: unknown): void {
+export function setAtPath(target: Record<string, unknown>, path: string, value: unknown): void {
   const keys = path.split('.')
   const last = keys.pop() as string
   let parent = target

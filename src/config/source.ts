@@ -1,11 +1,11 @@
 import { isDeepStrictEqual } from 'node:util'
 import { HIDDEN_PROBLEM, type ConfigProblem, PROBLEMS_SHOWN } from './problems.ts'
-import { isRecord, setAt, SERF_KEYS_WITHOUT_EFFECT, type Setting, SETTINGS } from './settings.ts'
+import { isRecord, setAtPath, SERF_KEYS_WITHOUT_EFFECT, type Setting, SETTINGS } from './settings.ts'
 import { parseText, type Path, type SettingsSource } from './text-file.ts'
 import { adviseOnKey } from './unknown-key.ts'
 
 /** Parses the text of a `muster.yaml`. Never throws, because errors are returned in `problems`. */
-export function yamlSource(name: string, text: string): SettingsSource {
+export function parseYamlSource(name: string, text: string): SettingsSource {
   const file = parseText(name, text)
   const problems = [...file.problems]
   if (text.trim() === '')
@@ -19,8 +19,8 @@ export function yamlSource(name: string, text: string): SettingsSource {
 }
 
 /** Parses a Serf configuration file. As in Serf, keys are case-insensitive. */
-export function serfSource(name: string, text: string): SettingsSource {
-  const file = parseText(name, textOfFirstValue(text))
+export function parseSerfSource(name: string, text: string): SettingsSource {
+  const file = parseText(name, extractFirstJsonValue(text))
   const problems = [...file.problems]
   const warnings: string[] = []
   const settings: Record<string, unknown> = {}
@@ -36,13 +36,13 @@ export function serfSource(name: string, text: string): SettingsSource {
         problems.push({ path: key, message: `${key} must be ${expected}`, ...file.place([key]) })
       else if (!isUnset(value)) {
         keyByPath.set(setting.path, key)
-        setAt(settings, setting.path, setting.kind === 'role' ? { role: value } : value)
+        setAtPath(settings, setting.path, setting.kind === 'role' ? { role: value } : value)
       }
     } else if (Object.hasOwn(SERF_KEYS_WITHOUT_EFFECT, lowerKey)) {
       const reason = SERF_KEYS_WITHOUT_EFFECT[lowerKey]
       if (reason !== undefined && !isUnset(value))
         warnings.push(`${name}: "${key}" has no effect: ${reason}`)
-    } else if (problems.length < PROBLEMS_SHOWN) problems.push(unknownSerfKey(key, file))
+    } else if (problems.length < PROBLEMS_SHOWN) problems.push(describeUnknownSerfKey(key, file))
     else problems.push(HIDDEN_PROBLEM)
   }
   const place: SettingsSource['place'] = path => {
@@ -74,7 +74,7 @@ export function mergeSources(sources: readonly SettingsSource[]): SettingsSource
   return {
     value: sources.reduce<unknown>((merged, { value }) => mergeValues(merged, value, ''), {}),
     place: (path, wrongKey) => {
-      const item = itemOfJoinedList(sources, path)
+      const item = locateJoinedListItem(sources, path)
       if (item !== undefined) return item.source.place(item.path, wrongKey)
       // Find the last source that has this path. If no source has it, try the parent's path.
       let searched = wrongKey === undefined ? path : [...path, wrongKey]
@@ -91,48 +91,50 @@ export function mergeSources(sources: readonly SettingsSource[]): SettingsSource
 }
 
 /** Returns a warning for each list that loses items because a later file replaces it. */
-export function replacedLists(files: readonly SettingsSource[]): string[] {
+export function describeReplacedLists(files: readonly SettingsSource[]): string[] {
   return files.flatMap((file, index) => {
     const earlier = mergeSources(files.slice(0, index))
-    return pathsOfLostItems(earlier.value, file.value, []).map(
+    return findListsThatLoseItems(earlier.value, file.value, []).map(
       path =>
         `${file.place(path)?.where}: ${path.join('.')} replaces the list in ${earlier.place(path)?.where}. To keep both, combine them into one list`,
     )
   })
 }
 
-function pathsOfLostItems(before: unknown, after: unknown, path: Path): Path[] {
+function findListsThatLoseItems(before: unknown, after: unknown, path: Path): Path[] {
   if (isRecord(before) && isRecord(after))
-    return Object.keys(after).flatMap(key => pathsOfLostItems(before[key], after[key], [...path, key]))
+    return Object.keys(after).flatMap(key =>
+      findListsThatLoseItems(before[key], after[key], [...path, key]),
+    )
   if (![before, after].some(Array.isArray) || JOINED_LIST.test(path.join('.'))) return []
-  const isKept = (item: unknown) => itemsOf(after).some(other => isDeepStrictEqual(other, item))
-  return itemsOf(before).every(isKept) ? [] : [path]
+  const isKept = (item: unknown) => toItems(after).some(other => isDeepStrictEqual(other, item))
+  return toItems(before).every(isKept) ? [] : [path]
 }
 
 /**
  * Finds the source that contributed an item of a concatenated list (see `JOINED_LIST`), and the item's
  * path within that source.
  */
-function itemOfJoinedList(sources: readonly SettingsSource[], path: Path) {
+function locateJoinedListItem(sources: readonly SettingsSource[], path: Path) {
   const at = path.findIndex((_, length) => JOINED_LIST.test(path.slice(0, length).join('.')))
   if (at < 0) return undefined
   let index = Number(path[at])
   for (const source of sources) {
     let list = source.value
     for (const key of path.slice(0, at)) list = isRecord(list) ? list[String(key)] : undefined
-    if (index < itemsOf(list).length) return { source, path: path.with(at, index) }
-    index -= itemsOf(list).length
+    if (index < toItems(list).length) return { source, path: path.with(at, index) }
+    index -= toItems(list).length
   }
   return undefined
 }
 
 /** Returns the items of a list. A single value is treated as a list with one item. */
-function itemsOf(list: unknown): unknown[] {
+function toItems(list: unknown): unknown[] {
   return [list ?? []].flat()
 }
 
 function mergeValues(before: unknown, after: unknown, path: string): unknown {
-  if (JOINED_LIST.test(path) && before !== undefined) return [...itemsOf(before), ...itemsOf(after)]
+  if (JOINED_LIST.test(path) && before !== undefined) return [...toItems(before), ...toItems(after)]
   if (!isRecord(before)) return after
   if (!isRecord(after)) return after ?? before // an empty section is null and changes nothing
   const merged: Record<string, unknown> = { ...before }
@@ -147,7 +149,7 @@ function isUnset(value: unknown): boolean {
 }
 
 /** Returns the text up to the end of its first JSON value, because Serf ignores the rest. */
-function textOfFirstValue(text: string): string {
+function extractFirstJsonValue(text: string): string {
   let depth = 0
   let quoted = false
   for (let i = 0; i < text.length; i++) {
@@ -160,7 +162,7 @@ function textOfFirstValue(text: string): string {
   return text
 }
 
-const isText = (value: unknown) => typeof value === 'string'
+const isString = (value: unknown) => typeof value === 'string'
 const isBoolean = (value: unknown) => typeof value === 'boolean'
 
 /**
@@ -168,16 +170,19 @@ const isBoolean = (value: unknown) => typeof value === 'boolean'
  * value's type.
  */
 const JSON_TYPES: Readonly<Record<Setting['kind'], readonly [string, (value: unknown) => boolean]>> = {
-  text: ['a string', isText],
-  role: ['a string', isText],
+  text: ['a string', isString],
+  role: ['a string', isString],
   number: ['a number', value => typeof value === 'number'],
   boolean: ['true or false', isBoolean],
   inverted: ['true or false', isBoolean],
-  list: ['a list of strings', value => Array.isArray(value) && value.every(isText)],
-  tags: ['a map of strings to strings', value => isRecord(value) && Object.values(value).every(isText)],
+  list: ['a list of strings', value => Array.isArray(value) && value.every(isString)],
+  tags: [
+    'a map of strings to strings',
+    value => isRecord(value) && Object.values(value).every(isString),
+  ],
 }
 
-function unknownSerfKey(key: string, file: SettingsSource): ConfigProblem {
+function describeUnknownSerfKey(key: string, file: SettingsSource): ConfigProblem {
   const usedKeys = SETTINGS.map(({ serfKey }) => serfKey).filter(serfKey => serfKey !== '')
   const known = [...new Set([...usedKeys, ...Object.keys(SERF_KEYS_WITHOUT_EFFECT)])].sort()
   const place = file.place([], key)

@@ -12,7 +12,7 @@ import {
   visit,
   type YAMLError,
 } from 'yaml'
-import { mayShowSecret, messageOf } from '../base/tools/index.ts'
+import { mayContainSecret, messageOf } from '../base/tools/index.ts'
 import { type ConfigProblem, HIDDEN_PROBLEM, PROBLEMS_SHOWN } from './problems.ts'
 
 /** The keys that lead to a setting, such as `['services', 'web', 'port']`. */
@@ -64,8 +64,8 @@ export function parseText(name: string, text: string): SettingsSource {
 function parseDocumentText(name: string, text: string): SettingsSource {
   const lines = new LineCounter()
   const document = parseDocument(text, { lineCounter: lines, uniqueKeys: true, prettyErrors: false })
-  const placeOf: PlaceOf = (start, end) => excerpt(name, text, lines, start, end)
-  const errors = [...document.errors, ...unsupportedNodes(document)]
+  const placeOf: PlaceOf = (start, end) => buildExcerpt(name, text, lines, start, end)
+  const errors = [...document.errors, ...findUnsupportedNodes(document)]
   if (errors.length > 0) {
     const problems = errors.map(({ message, pos }, index) =>
       index < PROBLEMS_SHOWN ? { path: '', message, ...placeOf(pos[0], pos[1]) } : HIDDEN_PROBLEM,
@@ -114,7 +114,7 @@ function isTooDeep(text: string): boolean {
  * Returns errors for YAML constructs that could exhaust memory: cyclic aliases, too many aliases, and
  * keys that are maps or lists. No setting needs them.
  */
-function unsupportedNodes(document: Document.Parsed): Pick<YAMLError, 'message' | 'pos'>[] {
+function findUnsupportedNodes(document: Document.Parsed): Pick<YAMLError, 'message' | 'pos'>[] {
   const errors: Pick<YAMLError, 'message' | 'pos'>[] = []
   let aliases = 0
   const addError = (node: unknown, message: string) => {
@@ -177,7 +177,13 @@ function findPlace(document: Document.Parsed, placeOf: PlaceOf, path: Path, wron
 /** Errors on lines longer than this are reported without an excerpt. */
 const EXCERPT_CHARS_MAX = 160
 
-function excerpt(name: string, text: string, lines: LineCounter, start: number, end: number): Place {
+function buildExcerpt(
+  name: string,
+  text: string,
+  lines: LineCounter,
+  start: number,
+  end: number,
+): Place {
   const { line, col } = lines.linePos(Math.min(start, text.length))
   const lineText = text.slice(lines.lineStarts[line - 1], lines.lineStarts[line]).replace(/\r?\n$/, '')
   const where = `${name}:${line}:${col}`
@@ -202,7 +208,7 @@ function isSecretLine(text: string, lines: LineCounter, line: number): boolean {
     const lineText = text.slice(lines.lineStarts[number - 1], lines.lineStarts[number])
     const indent = lineText.search(/[^\s-]/)
     if (indent === -1 || indent >= indentMin) continue // this line isn't a parent key
-    if (mayShowSecret(lineText)) return true
+    if (mayContainSecret(lineText)) return true
     indentMin = indent
   }
   return false

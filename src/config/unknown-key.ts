@@ -1,4 +1,4 @@
-import { nearest } from '../base/tools/index.ts'
+import { findClosestMatch } from '../base/tools/index.ts'
 
 const SUGGESTIONS_MAX = 3
 /**
@@ -31,17 +31,17 @@ export function adviseOnKey(key: string, known: readonly string[]): { hint: stri
  * keys that have the most words in common with `key`.
  */
 function findNearKeys(key: string, known: readonly string[]): string[] {
-  const misspelled = nearest(key, known)
+  const misspelled = findClosestMatch(key, known)
   if (misspelled !== undefined) return [misspelled]
-  const words = wordsOf(key)
+  const words = splitIntoWords(key)
   const isShared = (other: string) =>
     words.some(word => word.startsWith(other) || other.startsWith(word))
-  const scores = known.map(name => wordsOf(name).filter(isShared).length)
+  const scores = known.map(name => splitIntoWords(name).filter(isShared).length)
   const best = Math.max(1, ...scores)
   return known.filter((_, index) => scores[index] === best).slice(0, SUGGESTIONS_MAX)
 }
 
-function wordsOf(key: string): string[] {
+function splitIntoWords(key: string): string[] {
   return key
     .toLowerCase()
     .split(/[_.-]/)

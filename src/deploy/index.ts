@@ -4,19 +4,19 @@
  * `drivers/` and `host/` communicate through `protocol/`. See docs/decisions/0071.
  */
 export { Deployment } from './drivers/deployment.ts'
-export { dockerIn } from './drivers/docker.ts'
-export { execute, type Outcome, WentBackError } from './drivers/execute.ts'
-export { inspect, surveyCluster } from './drivers/inspect.ts'
+export { createDockerReader } from './drivers/docker.ts'
+export { execute, type Outcome, RolledBackError } from './drivers/execute.ts'
+export { inspectApplication, surveyCluster } from './drivers/inspect.ts'
 export { checkExportPath, checkImportPath } from './drivers/local-archives.ts'
 export { Session } from './drivers/session.ts'
-export { exportCommit, projectIn } from './drivers/source.ts'
-export { Connection, ConnectionError, hostnameOf } from './drivers/ssh.ts'
+export { exportCommit, openProject } from './drivers/source.ts'
+export { Connection, ConnectionError, resolveSshHostname } from './drivers/ssh.ts'
 export { StoredData } from './drivers/stored-data.ts'
-export { cacheFolder, type Output } from './drivers/work.ts'
+export { getCacheDirectory, type Output } from './drivers/work.ts'
 export { choiceText, writtenPathText } from './plan/data-sentences.ts'
 export type { Intent, Restore } from './plan/facts.ts'
-export { outsideViewOf, type Visit } from './plan/outside-view.ts'
-export { planFor } from './plan/plan.ts'
+export { buildOutsideView, type SiteProbe } from './plan/outside-view.ts'
+export { createPlan } from './plan/plan.ts'
 export {
   DeployRefusedError,
   isLater,
@@ -31,4 +31,4 @@ export {
 export { stepText } from './plan/step-text.ts'
 export { type Goal, type Plan, type Step, withoutInput } from './plan/steps.ts'
 export { findDataWithoutBackup } from './plan/written-files.ts'
-export { manualFolder, readServerFiles } from './protocol/drivers/own-files.ts'
+export { manualDirectory, readServerFiles } from './protocol/drivers/own-files.ts'

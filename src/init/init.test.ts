@@ -18,13 +18,13 @@ import { loadConfig } from '../config/index.ts'
 import { silentLog, systemClock, systemRandom } from '../base/tools/index.ts'
 import { Keyring } from '../gossip/memberlist/index.ts'
 import { startSerf } from '../gossip/serf/index.ts'
-import { givenKeys } from '../cli/options/key-input.ts'
+import { readKeyFileOption } from '../cli/options/key-input.ts'
 import { assertIsNewHost, CONFIG_FILE, configureHost } from './drivers/configure.ts'
-import { shellDirectory } from './drivers/host.ts'
+import { readLogicalWorkingDirectory } from './drivers/host.ts'
 import { DEFAULTS, type InitOptions } from './options.ts'
-import { musterYaml } from './muster-yaml.ts'
+import { renderAgentConfig } from './muster-yaml.ts'
 import { planInit } from './plan.ts'
-import { joinCommand } from './drivers/cluster.ts'
+import { buildJoinCommand } from './drivers/cluster.ts'
 
 /** The root directory of a fake host on which HAProxy is installed. */
 let root = ''
@@ -78,7 +78,7 @@ test('an operator can append services to the generated file, and add a pool to t
 test('a cluster can be created with existing keys', async () => {
   const [key, balancerKey] = [Buffer.alloc(32, 7), Buffer.alloc(32, 8)]
   write('/keys', `${key.toString('base64')}\n${balancerKey.toString('base64')}\n`)
-  await configure({ ...BALANCER, ...(await givenKeys({ keyFile: join(root, 'keys') })) })
+  await configure({ ...BALANCER, ...(await readKeyFileOption({ keyFile: join(root, 'keys') })) })
   expect([...(written().cluster.keys?.[0] ?? [])]).toEqual([...key])
   expect([...(written().cluster.balancer_key ?? [])]).toEqual([...balancerKey])
 })
@@ -87,14 +87,17 @@ test('only the join command for a load balancer includes the balancer key, and o
   const { setup } = await configure(BALANCER)
   const { key, balancerKey } = setup
   expect(written().cluster.balancer_key).toHaveLength(32)
-  expect(joinCommand({ ...setup, balancer: false }, 'sudo ')).toBe(
+  expect(buildJoinCommand({ ...setup, balancer: false }, 'sudo ')).toBe(
     `echo ${key} | sudo muster init --join 10.0.0.9 --key-file -`,
   )
-  expect(joinCommand(setup)).toBe(
+  expect(buildJoinCommand(setup)).toBe(
     `echo ${key} ${balancerKey} | muster init --join 10.0.0.9 --key-file - --balancer`,
   )
   write('/keys', `${key} ${balancerKey}\n`)
-  const second = { ...(await givenKeys({ keyFile: join(root, 'keys') })), join: ['127.0.0.1:1'] }
+  const second = {
+    ...(await readKeyFileOption({ keyFile: join(root, 'keys') })),
+    join: ['127.0.0.1:1'],
+  }
   await configure({ ...second, ...BALANCER })
   expect(readFileSync(join(root, CONFIG_FILE), 'utf8')).toContain(`balancer_key: ${balancerKey}`)
   await configure(second)
@@ -113,7 +116,8 @@ test('the generated file names the network interface rather than its address, un
     hasOwnHaproxyConfig: false,
     cluster: undefined,
   }
-  const yamlFor = (bind?: string) => musterYaml(planInit({ ...DEFAULTS, bind }, host, () => 'K').setup)
+  const yamlFor = (bind?: string) =>
+    renderAgentConfig(planInit({ ...DEFAULTS, bind }, host, () => 'K').setup)
   expect(yamlFor()).toContain('interface: eth0')
   expect(yamlFor()).not.toContain('10.0.0.9')
   expect(yamlFor('10.0.0.9')).toContain('bind: 10.0.0.9:7946')
@@ -210,7 +214,7 @@ test('a host can be set up while the host that it joins is down', async () => {
   const key = Buffer.alloc(32, 7).toString('base64')
   const { notes, setup } = await configure({ join: ['127.0.0.1:1'], key })
   expect(notes).toEqual([expect.stringContaining('127.0.0.1:1 is not responding')])
-  expect(joinCommand({ ...setup, balancer: true })).toBe(
+  expect(buildJoinCommand({ ...setup, balancer: true })).toBe(
     `echo ${key} | muster init --join 127.0.0.1:1 --join 10.0.0.9 --key-file - --balancer`,
   )
 })
@@ -224,5 +228,5 @@ test("the shell's working directory is reported without resolving symlinks such 
     process.chdir(before)
     vi.unstubAllEnvs()
   })
-  expect(shellDirectory()).toBe(current)
+  expect(readLogicalWorkingDirectory()).toBe(current)
 })

@@ -6,10 +6,10 @@ import type { Setup } from './plan.ts'
 /**
  * Returns the text of the agent's configuration file, with comments for the person who will edit it.
  */
-export function musterYaml(setup: Setup): string {
+export function renderAgentConfig(setup: Setup): string {
   const sections = [
     '# Configuration of the Muster agent on this host. After editing it, run muster plan and then muster apply.',
-    ...(setup.name === undefined ? [] : [`node:\n  name: ${scalar(setup.name)}\n`]),
+    ...(setup.name === undefined ? [] : [`node:\n  name: ${toYamlScalar(setup.name)}\n`]),
     clusterSection(setup),
     'firewall:\n  enabled: true # only hosts in the cluster can reach the services\n',
     ...(setup.balancer ? [balancerSection(setup)] : []),
@@ -21,15 +21,15 @@ function clusterSection(setup: Setup): string {
   const { join, key, balancerKey } = setup
   const lines = ['cluster:', ...addressLines(setup)]
   if (join.length > 0) lines.push('  join: # only one of these hosts needs to be reachable')
-  lines.push(...join.map(peer => `    - ${scalar(peer)}`))
+  lines.push(...join.map(peer => `    - ${toYamlScalar(peer)}`))
   lines.push('  rejoin_after_leave: true # after a reboot, also try to join previously known hosts')
   if (key !== undefined)
     lines.push(
-      `  encrypt: ${scalar(key)} # the cluster key; keep it secret. To see the current key: muster keys --list`,
+      `  encrypt: ${toYamlScalar(key)} # the cluster key; keep it secret. To see the current key: muster keys --list`,
     )
   if (balancerKey !== undefined)
     lines.push(
-      `  balancer_key: ${scalar(balancerKey)} # protects the certificates; keep it secret, and set it only on load balancers`,
+      `  balancer_key: ${toYamlScalar(balancerKey)} # protects the certificates; keep it secret, and set it only on load balancers`,
     )
   return [...lines, ''].join('\n')
 }
@@ -37,10 +37,10 @@ function clusterSection(setup: Setup): string {
 function addressLines({ bind, interface: name, gossipPort: port }: Setup): string[] {
   if (name === undefined)
     return [
-      `  bind: ${scalar(formatAddress({ ip: bind, port }))} # the address at which other hosts reach this host`,
+      `  bind: ${toYamlScalar(formatAddress({ ip: bind, port }))} # the address at which other hosts reach this host`,
     ]
   return [
-    `  interface: ${scalar(name)} # other hosts use the address of this interface, even if it changes`,
+    `  interface: ${toYamlScalar(name)} # other hosts use the address of this interface, even if it changes`,
     ...(port === GOSSIP_PORT ? [] : [`  bind: 0.0.0.0:${port}`]),
   ]
 }
@@ -49,12 +49,12 @@ function balancerSection({ listen }: Setup): string {
   return `balancer:
   frontends:
     http:
-      bind: ${scalar(listen)}
+      bind: ${toYamlScalar(listen)}
   pools: {} # muster deploy adds the pools of your applications. To add one manually: { web: { domains: [example.org] } }
 `
 }
 
 /** Formats a string as a YAML scalar, adding quotes only if they are needed. */
-function scalar(text: string): string {
+function toYamlScalar(text: string): string {
   return stringify(text, { lineWidth: 0, blockQuote: false }).trim()
 }

@@ -40,18 +40,18 @@ export function planInit(options: InitOptions, host: InitHostFacts, newKey: () =
     ...options,
     bind: options.bind ?? host.ips[0] ?? '',
     interface: options.bind === undefined ? host.interfaces?.get(host.ips[0] ?? '') : undefined,
-    gossipPort: freeGossipPort(host),
+    gossipPort: findFreeGossipPort(host),
     join: options.join.map(withPort),
     key: options.key ?? (host.cluster === undefined ? newKey() : undefined),
     balancerKey: options.balancer ? balancerKey : undefined,
     hasBalancer: options.balancer || hadBalancer,
   }
   const problems = [
-    ...(options.balancer ? balancerProblems(setup, host) : []),
-    ...serfProblems(host),
-    ...clusterProblems(setup, host),
+    ...(options.balancer ? listBalancerProblems(setup, host) : []),
+    ...listSerfProblems(host),
+    ...listClusterProblems(setup, host),
   ]
-  return { problems, notes: notesOn(setup, host), setup }
+  return { problems, notes: listNotes(setup, host), setup }
 }
 
 /**
@@ -64,35 +64,35 @@ function withPort(peer: string): string {
 }
 
 /** Finds a free gossip port. The port after it must also be free, because agents listen on both. */
-function freeGossipPort({ ports }: InitHostFacts): number {
+function findFreeGossipPort({ ports }: InitHostFacts): number {
   let port = GOSSIP_PORT
   while (ports.has(port) || ports.has(port + 1)) port += 2
   return port
 }
 
 /** Returns the reasons why this host cannot become a load balancer. */
-export function balancerProblems(options: InitOptions, host: InitHostFacts): InitProblem[] {
-  const port = portOf(options.listen)
+export function listBalancerProblems(options: InitOptions, host: InitHostFacts): InitProblem[] {
+  const port = parseBindPort(options.listen)
   const holder = host.ports.get(port)
   const busy = holder === undefined ? [] : [{ code: 'balancer-port', port, ...holder } as const]
-  return [...busy, ...haproxyProblems(options, host)]
+  return [...busy, ...listHaproxyProblems(options, host)]
 }
 
-function serfProblems({ ports }: InitHostFacts): InitProblem[] {
+function listSerfProblems({ ports }: InitHostFacts): InitProblem[] {
   const holder = ports.get(GOSSIP_PORT)
   return holder && /^serf\b/.test(holder.process) ? [{ code: 'serf-runs', ...holder }] : []
 }
 
-function portOf(bind: string): number {
+function parseBindPort(bind: string): number {
   return Number(/(\d+)(?: |$)/.exec(bind)?.[1])
 }
 
-function haproxyProblems({ force }: InitOptions, host: InitHostFacts): InitProblem[] {
+function listHaproxyProblems({ force }: InitOptions, host: InitHostFacts): InitProblem[] {
   if (!host.hasHaproxy) return [{ code: 'no-haproxy' }]
   return host.hasOwnHaproxyConfig && !force ? [{ code: 'own-haproxy' }] : []
 }
 
-function clusterProblems(setup: Setup, host: InitHostFacts): InitProblem[] {
+function listClusterProblems(setup: Setup, host: InitHostFacts): InitProblem[] {
   const { bind, key, name } = setup
   if (bind === '') return [{ code: 'no-ip' }]
   const { peer = '', state, members = [] } = host.cluster ?? {}
@@ -101,21 +101,21 @@ function clusterProblems(setup: Setup, host: InitHostFacts): InitProblem[] {
   const ownName = name ?? host.name
   const other = members.find(member => member.name === ownName && member.ip !== bind)
   if (other === undefined) return []
-  const freeName = nextName(ownName, new Set(members.map(member => member.name)))
+  const freeName = suggestFreeName(ownName, new Set(members.map(member => member.name)))
   return [{ code: 'name-taken', ...other, freeName }]
 }
 
 /**
  * Suggests a free name by counting up: `web-1` becomes `web-2`, or `web-3` if `web-2` is taken, too.
  */
-function nextName(name: string, taken: ReadonlySet<string>): string {
+function suggestFreeName(name: string, taken: ReadonlySet<string>): string {
   const [, stem, number] = /^(.*?)-?(\d{1,6})?$/.exec(name) ?? []
   let next = Number(number ?? 1) + 1
   while (taken.has(`${stem}-${next}`)) next++
   return `${stem}-${next}`
 }
 
-function notesOn(setup: Setup, { ips, ports, cluster }: InitHostFacts): Note[] {
+function listNotes(setup: Setup, { ips, ports, cluster }: InitHostFacts): Note[] {
   const { bind, gossipPort, key } = setup
   const notes: Note[] = []
   const holder = ports.get(GOSSIP_PORT) ?? ports.get(GOSSIP_PORT + 1)

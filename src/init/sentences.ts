@@ -20,7 +20,7 @@ type MessageOf<Table> = {
 type TakenPort = PortHolder & { readonly port: number }
 
 /** Returns the sentence for a problem or a note. */
-export function sentenceFor(message: InitProblem | Note): string {
+export function formatInitMessage(message: InitProblem | Note): string {
   const sentence = { ...PROBLEMS, ...NOTES }[message.code]
   return typeof sentence === 'string' ? sentence : sentence(message as never)
 }
@@ -75,5 +75,5 @@ const NOTES = {
  * The end of the warning about unencrypted traffic. It completes a sentence that lists the hosts that
  * are reached at a public address.
  */
-export const IN_CLEAR =
+export const UNENCRYPTED_TRAFFIC_WARNING =
   'at a public address, without encryption. Anyone on the network path can read cookies, passwords and database queries. A deploy only sets up WireGuard for a new cluster. For this existing cluster, connect the hosts with a private network or a tunnel, and set cluster.bind to their addresses in that network'

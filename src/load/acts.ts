@@ -82,20 +82,20 @@ export function addCounts(total: Counts, counts: Counts): void {
 }
 
 /** Returns the statistics of an act, both in total and for each kind of request that was sent. */
-export function statsOf({ name, counts }: Act): ActStats {
+export function computeActStats({ name, counts }: Act): ActStats {
   const sum = newCounts()
   for (const kind of KINDS) addCounts(sum, counts[kind])
   const sentKinds = KINDS.filter(kind => counts[kind].sent > 0)
   return {
     name,
-    ...kindStatsOf(sum),
+    ...computeKindStats(sum),
     posts: counts.post.sent + counts.browser.sent,
     postsAtKills: counts.post.atKills + counts.browser.atKills,
-    kinds: Object.fromEntries(sentKinds.map(kind => [kind, kindStatsOf(counts[kind])])),
+    kinds: Object.fromEntries(sentKinds.map(kind => [kind, computeKindStats(counts[kind])])),
   }
 }
 
-function kindStatsOf({ histogram, ...counts }: Counts): KindStats {
+function computeKindStats({ histogram, ...counts }: Counts): KindStats {
   const [p50Ms, p99Ms] = [histogram.quantileMs(0.5), histogram.quantileMs(0.99)]
   return { ...counts, latencies: { p50Ms, p99Ms, maxMs: histogram.maxMs } }
 }

@@ -5,11 +5,11 @@
  * fewer requests. Each request has an ID, which the server that executes it writes to a ledger. The
  * ledgers then reveal which requests were executed twice.
  */
-export { collectExecuted } from './drivers/collect-executed.ts'
+export { collectExecutedIds } from './drivers/collect-executed.ts'
 export { type Load, startLoad } from './drivers/load.ts'
 export type { LoadConfig } from './drivers/load-config.ts'
 export { isPost, type Kind, KINDS } from './kinds.ts'
 export type { ProcessLag } from './lag-meter.ts'
 export { type LoadStats, RequestLog } from './request-log.ts'
 export type { ActStats, KindStats } from './acts.ts'
-export { findObjections, lagWarning } from './verdict.ts'
+export { findObjections, formatLagWarning } from './verdict.ts'

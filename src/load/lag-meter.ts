@@ -31,13 +31,13 @@ export class LagMeter {
   tick(nowMs: number): void {
     const lateMs = Math.max(0, nowMs - this.#dueAtMs)
     this.#histogram.record(lateMs)
-    this.#stalledMs += stallOf(lateMs)
+    this.#stalledMs += toStallMs(lateMs)
     this.#dueAtMs = nowMs + this.#intervalMs
   }
 
   /** Returns the sum of all stalls, including the current one. */
   stalledMs(nowMs: number): number {
-    return this.#stalledMs + stallOf(nowMs - this.#dueAtMs)
+    return this.#stalledMs + toStallMs(nowMs - this.#dueAtMs)
   }
 
   lag(): ProcessLag {
@@ -45,6 +45,6 @@ export class LagMeter {
   }
 }
 
-function stallOf(lateMs: number): number {
+function toStallMs(lateMs: number): number {
   return lateMs > NORMAL_DELAY_MS ? lateMs : 0
 }

@@ -24,7 +24,7 @@ export class Pace {
    * Returns how many requests to send now, and counts them as sent.
    * @param factor a multiplier for the rate, applied to the time since the previous call
    */
-  take(nowMs: number, factor = 1): number {
+  takeDueRequests(nowMs: number, factor = 1): number {
     this.#due += Math.min(CATCH_UP_MS_MAX, Math.max(0, nowMs - this.#lastMs)) * this.#perMs * factor
     this.#lastMs = nowMs
     // The epsilon is needed because rounding errors can leave the sum slightly below a whole number.

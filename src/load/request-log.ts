@@ -1,5 +1,5 @@
 import { assert } from '../base/tools/index.ts'
-import { type Act, type ActStats, addCounts, newAct, statsOf } from './acts.ts'
+import { type Act, type ActStats, addCounts, newAct, computeActStats } from './acts.ts'
 import { isPost, type Kind, KINDS } from './kinds.ts'
 
 /** The result of a request, as the client sees it. */
@@ -268,7 +268,7 @@ export class RequestLog {
 
   /** Records a second echo of a WebSocket message. */
   recordDoubleEcho(sequence: number): void {
-    this.#actOf(sequence).counts.websocket.doubled++
+    this.#findAct(sequence).counts.websocket.doubled++
   }
 
   /** Returns the time of the last good response from `server`, or undefined if there was none. */
@@ -291,10 +291,10 @@ export class RequestLog {
       const goodKind = KINDS[(this.#goodPosts[sequence] ?? 0) - 1]
       if (times > 1) {
         doubled.push(this.idOf(sequence))
-        this.#actOf(sequence).counts[goodKind ?? 'post'].doubled++
+        this.#findAct(sequence).counts[goodKind ?? 'post'].doubled++
       } else if (isComplete && times === 0 && goodKind !== undefined) {
         unexecuted.push(this.idOf(sequence))
-        const counts = this.#actOf(sequence).counts[goodKind]
+        const counts = this.#findAct(sequence).counts[goodKind]
         counts.good--
         counts.lost++
       }
@@ -322,13 +322,13 @@ export class RequestLog {
     for (const act of this.#acts)
       for (const kind of KINDS) addCounts(total.counts[kind], act.counts[kind])
     return {
-      ...statsOf(total),
+      ...computeActStats(total),
       inFlight: this.#inFlight.size,
       unsent: this.#unsent,
       held: this.#held,
       perSecond: this.#thisSecond.goodBefore,
       byServer: Object.fromEntries([...this.#byServer].map(([server, { good }]) => [server, good])),
-      acts: this.#acts.map(statsOf),
+      acts: this.#acts.map(computeActStats),
       failures: [...this.#failures.lost.slice(0, LOST_LISTED_MAX), ...this.#failures.unknown],
       slow: this.#slow,
       slowOwn: this.#slowOwn,
@@ -380,7 +380,7 @@ export class RequestLog {
     return executions
   }
 
-  #actOf(sequence: number): Act {
+  #findAct(sequence: number): Act {
     return this.#acts.findLast(act => act.firstSequence <= sequence) as Act
   }
 

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { RequestLog } from './request-log.ts'
 import { LagMeter } from './lag-meter.ts'
-import { findObjections, lagWarning } from './verdict.ts'
+import { findObjections, formatLagWarning } from './verdict.ts'
 
 test('a stall of the load generator is measured both during and after it, and normal delays are ignored', () => {
   const meter = new LagMeter(5, 0)
@@ -17,9 +17,9 @@ test('a stall of the load generator is measured both during and after it, and no
 test('the result warns if the load generator fell behind, and says how many slow responses that explains', () => {
   const log = new RequestLog('r')
   log.finish(log.start('close', 0), { kind: 'good', server: undefined }, 500, { stalledMs: 400 })
-  const said = lagWarning(log.stats(500), { p99Ms: 30, maxMs: 400 })
+  const said = formatLagWarning(log.stats(500), { p99Ms: 30, maxMs: 400 })
   expect(said).toMatch('1 of the 1 responses')
-  expect(lagWarning(new RequestLog('r').stats(0), { p99Ms: 3, maxMs: 9 })).toBeUndefined()
+  expect(formatLagWarning(new RequestLog('r').stats(0), { p99Ms: 3, maxMs: 9 })).toBeUndefined()
 })
 
 test('a run fails if it has no responses or a doubled request, but not because of unknown requests during a kill', () => {

@@ -47,7 +47,7 @@ function unexecutedText({ unexecuted, kinds }: LoadStats): string {
 }
 
 /** Returns a warning if this process was too slow to send requests on time, and undefined otherwise. */
-export function lagWarning(
+export function formatLagWarning(
   { slow, slowOwn }: LoadStats,
   { p99Ms, maxMs }: ProcessLag,
 ): string | undefined {

@@ -9,7 +9,7 @@ import { programPath } from '../harness/programs.ts'
 import { loadOn, LONG_TIMEOUT_CHECK, Tier, untilReady } from '../harness/tier.ts'
 import { eventually } from '../harness/wait.ts'
 import type { SinkReport } from '../../src/cluster/api/index.ts'
-import { metricsText } from '../../src/cluster/api/server.ts'
+import { formatPrometheusMetrics } from '../../src/cluster/api/server.ts'
 import { REPORTS } from './support/reports.ts'
 
 const EXAMPLES = join(import.meta.dirname, '../../examples/prometheus')
@@ -128,7 +128,7 @@ test('an alert fires unless exactly one load balancer holds a virtual IP', {
   const seriesOf = (node: string, active: string[]) => {
     const sharedAddresses = [{ ip: '10.0.0.50', active, moves: 0, balancers: [], notes: [] }]
     const report = { ...REPORTS.first, node, sharedAddresses }
-    const text = metricsText(report, () => undefined)
+    const text = formatPrometheusMetrics(report, () => undefined)
     return [...text.matchAll(/^(muster_address_.*)} (\d+)$/gm)].map(([, start, value]) => ({
       series: `${start},instance="${node}"}`,
       values: `${value}x5`,
@@ -161,7 +161,7 @@ test('an alert fires if a log sink is far behind or has lost lines', { tags: 'sl
   }
   const samplesOf = (changes: Partial<SinkReport>) => {
     const report = { ...REPORTS.first, sinks: [{ ...well, needsLook: false, note: '', ...changes }] }
-    const text = metricsText(report, () => undefined)
+    const text = formatPrometheusMetrics(report, () => undefined)
     return [...text.matchAll(/^(muster_log_.*) (\d+)$/gm)]
   }
   const situation = (changes: Partial<SinkReport>, ...alerts: string[]) => ({

@@ -2,7 +2,7 @@
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { formatAddress } from '../../src/base/tools/index.ts'
-import { rpcSocketOf } from '../../src/cluster/api/index.ts'
+import { toRpcSocketPath } from '../../src/cluster/api/index.ts'
 import { connectRpc } from '../../src/gossip/serf/index.ts'
 import { MUSTER, programPath } from './programs.ts'
 import { TestProcess } from './test-process.ts'
@@ -44,7 +44,7 @@ export async function members(agent: ClusterAgent, by?: AgentKind): Promise<Memb
 
 async function askForMembers({ rpc, socket }: ClusterAgent): Promise<MemberRow[]> {
   const [ip, port] = rpc.split(':') as [string, string]
-  const target = socket === undefined ? { ip, port: Number(port) } : rpcSocketOf(socket)
+  const target = socket === undefined ? { ip, port: Number(port) } : toRpcSocketPath(socket)
   const client = await connectRpc(target, { timeoutMs: 10_000 })
   try {
     return (await client.members()).map(member => ({ ...member, addr: formatAddress(member) }))

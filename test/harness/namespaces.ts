@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
 import { promisify } from 'node:util'
 import { systemClock } from '../../src/base/tools/index.ts'
-import { killMarked, MARK } from '../../src/sandbox/drivers/leftovers.ts'
+import { killMarked, DEMO_MARKER_ENV } from '../../src/sandbox/drivers/leftovers.ts'
 import { programPath } from './programs.ts'
 
 const run = promisify(execFile)
@@ -181,7 +181,7 @@ export async function openLoopback(net = freshNet()): Promise<TierHosts> {
   const run = `${process.pid}/${net}`
   return {
     ...bareLoopback(net),
-    env: { [MARK]: run },
+    env: { [DEMO_MARKER_ENV]: run },
     [Symbol.asyncDispose]: () => killMarked(run, systemClock),
   }
 }

@@ -2,7 +2,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { apiRequest } from '../../src/cluster/api/index.ts'
 import type { DeployReport } from '../../src/replicas/rollout/responses.ts'
-import { pathsOf } from '../../src/replicas/applications/schema.ts'
+import { applicationPaths } from '../../src/replicas/applications/schema.ts'
 import type { TierAgent } from './tier.ts'
 import { eventually } from './wait.ts'
 
@@ -30,7 +30,7 @@ export async function beginDeploy(
   const id = String(number).padStart(12, '0')
   for (const host of hosts) {
     const ask = () => apiRequest(host.socket, 'GET /internal/application', { application })
-    const paths = pathsOf((await eventually(ask, Boolean)).stateDir, application)
+    const paths = applicationPaths((await eventually(ask, Boolean)).stateDir, application)
     mkdirSync(paths.releases, { recursive: true })
     const release = { databases: [], settings: { services: servicesOf(host) } }
     writeFileSync(paths.release(id), JSON.stringify(release))

@@ -7,11 +7,11 @@ import { existsSync, readFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { expect, test } from 'vitest'
 import { parse, parseAllDocuments, stringify } from 'yaml'
-import { checkAgainst } from '../../src/config/check.ts'
+import { checkAgainstSchema } from '../../src/config/check.ts'
 import { assertNoProblems } from '../../src/config/problems.ts'
 import { FileSchema } from '../../src/config/schema.ts'
 import { readApplication, withSecrets } from '../../src/application/index.ts'
-import { yamlSource } from '../../src/config/source.ts'
+import { parseYamlSource } from '../../src/config/source.ts'
 
 const ROOT = resolve(import.meta.dirname, '../..')
 const FENCE = /^ *```(.*)\n([\s\S]*?)^ *```$/gm
@@ -60,7 +60,8 @@ test('the index of decisions lists every decision', () => {
 })
 
 test.each(pages.flatMap(examplesOf))('the YAML at $place is valid', ({ place, format, text }) => {
-  if (format === '') assertNoProblems(checkAgainst(FileSchema, yamlSource(place, text)).problems)
+  if (format === '')
+    assertNoProblems(checkAgainstSchema(FileSchema, parseYamlSource(place, text)).problems)
   else if (format === 'application')
     checkApplication([stringify({ ...APPLICATION, ...(parse(text) as object) })])
   else if (format === 'staging') checkApplication([examplesOf('README.md')[0]?.text ?? '', text])

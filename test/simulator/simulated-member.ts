@@ -226,7 +226,7 @@ export class SimulatedMember {
 
   #streamPing({ to, ping }: Extract<SwimEffect, { kind: 'stream-ping' }>): void {
     this.#toPeer('stream', to, peer => {
-      if (peer.swim.answerStreamPing(ping) === undefined) return
+      if (peer.swim.respondToStreamPing(ping) === undefined) return
       peer.#toPeer('stream', this.address, asker => asker.swim.handleStreamAck(ping.seqNo))
     })
   }

@@ -40,7 +40,7 @@ export class VirtualClock implements Clock {
    * whether one has run
    */
   step(limitMs: number): boolean {
-    const dueMs = this.#alarms.nextMs()
+    const dueMs = this.#alarms.nextDueMs()
     if (dueMs === undefined || dueMs > limitMs) return false
     this.#nowMs = Math.max(this.#nowMs, dueMs)
     this.#alarms.runDue(this.#nowMs)

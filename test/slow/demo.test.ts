@@ -4,11 +4,11 @@ import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
-import { identify, type ProcessIdentity } from '../../src/base/tools/index.ts'
+import { identifyProcess, type ProcessIdentity } from '../../src/base/tools/index.ts'
 import { apiRequest } from '../../src/cluster/api/index.ts'
-import { workersOf } from '../../src/sandbox/index.ts'
+import { listWorkerPids } from '../../src/sandbox/index.ts'
 import { send } from '../harness/keys.ts'
-import { processesWith } from '../../src/sandbox/drivers/leftovers.ts'
+import { findProcessesWithEnv } from '../../src/sandbox/drivers/leftovers.ts'
 import { MUSTER } from '../harness/programs.ts'
 import { TestProcess } from '../harness/test-process.ts'
 import { eventually, until } from '../harness/wait.ts'
@@ -68,8 +68,8 @@ test('a demo that loses requests fails, and says which requests were lost, when 
   await demo.untilOutput('The traffic rises')
   const [sandbox = ''] = readdirSync(directory)
   const status = await apiRequest(join(directory, sandbox, 'balancer/a.sock'), 'GET /v1/status')
-  const master = identify(status.balancer?.haproxy.pid ?? 0) as ProcessIdentity
-  for (const worker of workersOf(master)) process.kill(worker, 'SIGKILL')
+  const master = identifyProcess(status.balancer?.haproxy.pid ?? 0) as ProcessIdentity
+  for (const worker of listWorkerPids(master)) process.kill(worker, 'SIGKILL')
   expect(await demo.exited).toBe(1)
   expect(demo.output).toMatch(
     /^lost: \d\d:\d\d:\d\d\.\d+ \S+ \w+-\d+ in "rising traffic": .+ after \d+ ms/m,
@@ -110,6 +110,6 @@ function startDemo({ inTerminal = false } = {}) {
     await demo.end('SIGINT')
     rmSync(directory, { recursive: true, force: true })
   })
-  const leftovers = () => [...readdirSync(directory), ...processesWith('TMPDIR', directory)]
+  const leftovers = () => [...readdirSync(directory), ...findProcessesWithEnv('TMPDIR', directory)]
   return { demo, directory, leftovers }
 }

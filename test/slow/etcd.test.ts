@@ -7,7 +7,10 @@ import { Etcd } from '../harness/etcd.ts'
 import { Tier } from '../harness/tier.ts'
 import { eventually } from '../harness/wait.ts'
 import { Scope } from '../../src/base/tools/index.ts'
-import { etcdRegistry, startEtcdProvider } from '../../src/balancer/providers/etcd/etcd-provider.ts'
+import {
+  createEtcdRegistry,
+  startEtcdProvider,
+} from '../../src/balancer/providers/etcd/etcd-provider.ts'
 import type { PoolContext } from '../../src/balancer/providers/provider.ts'
 import { untilListed, untilUnknown } from '../support/follow-provider.ts'
 import { poolContext } from '../support/provider-conformance.ts'
@@ -64,7 +67,7 @@ test('the provider logs in when etcd starts to require it, and again when its to
   const password_file = join(tier.directory, 'password')
   writeFileSync(password_file, 'open: sesame\n')
   const settings = { etcd: { address: [etcd.address], user: 'muster', password_file } }
-  const registry = etcdRegistry('/services/web', poolContext({ settings }))
+  const registry = createEtcdRegistry('/services/web', poolContext({ settings }))
   const count = async () => {
     for await (const { entries } of registry.watch(new AbortController().signal)) return entries.length
     return -1
@@ -130,7 +133,7 @@ test('the provider presents its client certificate, and reports a certificate th
 test('a compaction between listing and watching is not treated as a failure', async () => {
   await using tier = await Tier.open()
   const etcd = await Etcd.start(tier)
-  const registry = etcdRegistry(
+  const registry = createEtcdRegistry(
     '/web/',
     poolContext({ settings: { etcd: { address: [etcd.address] } } }),
   )

@@ -14,7 +14,11 @@ import {
   systemRandom,
 } from '../../src/base/tools/index.ts'
 import type { From } from '../../src/balancer/pool/schema.ts'
-import { type Provider, type RegistryAccess, STARTERS } from '../../src/balancer/providers/index.ts'
+import {
+  type Provider,
+  type RegistryAccess,
+  PROVIDER_STARTERS,
+} from '../../src/balancer/providers/index.ts'
 import {
   addPod,
   addService,
@@ -77,10 +81,10 @@ describe('in a shared Kubernetes cluster', () => {
       clock: systemClock,
       random: systemRandom,
       log: silentLog,
-      distrustOf: () => undefined,
+      findTrustProblem: () => undefined,
     }
     const pool = { pool: 'web', port: 3000, usesTls: false, lastServers: [], isSameList: true }
-    return STARTERS.kubernetes(
+    return PROVIDER_STARTERS.kubernetes(
       typeof from === 'string' ? { service: from } : from,
       { ...deps, ...pool, settings: {}, env, dockerSocket: '', ...access },
       scope,

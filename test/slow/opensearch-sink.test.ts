@@ -7,7 +7,7 @@ import { OpenSearch } from '../harness/opensearch.ts'
 import { Tier } from '../harness/tier.ts'
 import { silentLog, systemClock, systemRandom } from '../../src/base/tools/index.ts'
 import { elasticsearchSink } from '../../src/host/logs/drivers/sinks/elasticsearch.ts'
-import { indexAt } from '../../src/host/logs/index-template.ts'
+import { formatIndexName } from '../../src/host/logs/index-template.ts'
 import type { LogRecord } from '../../src/host/logs/index.ts'
 import { numberedRecords, REQUEST_RECORD } from '../support/log-record.ts'
 
@@ -140,10 +140,10 @@ test("a line whose text can't be indexed is counted as rejected, and the lines a
 
 test("lines for an old index that is read-only or closed go into today's index", async () => {
   const [record] = numberedRecords(1)
-  const old = indexAt('late-%Y.%m.%d', record?.atMs ?? 0)
+  const old = formatIndexName('late-%Y.%m.%d', record?.atMs ?? 0)
   await server.api('PUT', old, { settings: { 'index.blocks.write': true } })
   expect(await write('late-%Y.%m.%d', numberedRecords(2))).toEqual(ALL_IS_WELL)
   await server.api('POST', `${old}/_close`)
   expect(await write('late-%Y.%m.%d', numberedRecords(3))).toEqual(ALL_IS_WELL)
-  expect(await server.count(indexAt('late-%Y.%m.%d', Date.now()))).toBe(3)
+  expect(await server.count(formatIndexName('late-%Y.%m.%d', Date.now()))).toBe(3)
 })

@@ -10,8 +10,8 @@ import { sentencesIn, askMany, loadOn, LONG_TIMEOUT_CHECK, Tier, verdictOn } fro
 import { eventually } from '../harness/wait.ts'
 import { ZooKeeper } from '../harness/zookeeper.ts'
 import { Scope } from '../../src/base/tools/index.ts'
-import { REGISTRARS, STARTERS } from '../../src/balancer/providers/index.ts'
-import type { Registered } from '../../src/balancer/providers/registrar.ts'
+import { REGISTRARS, PROVIDER_STARTERS } from '../../src/balancer/providers/index.ts'
+import type { RegisteredInstance } from '../../src/balancer/providers/registrar.ts'
 import { untilListed } from '../support/follow-provider.ts'
 import { fragileService } from '../support/fragile-service.ts'
 import { poolContext } from '../support/provider-conformance.ts'
@@ -101,7 +101,7 @@ describe.each(STORES)('$registry', ({ registry, start, fields }) => {
     const context = { ...poolContext({ settings: { [registry]: settings } }), node, service: 'web' }
     const made = create?.(undefined, context)
     scope.defer(() => made?.close?.())
-    const instance = (port: number): Registered => {
+    const instance = (port: number): RegisteredInstance => {
       return {
         id: `${node}:${port}`,
         ip: '10.0.0.1',
@@ -191,7 +191,7 @@ describe.each(STORES)('$registry', ({ registry, start, fields }) => {
     await (await registrar(scope, 'a/b:1', settings)).set(1)
     await (await registrar(scope, 'a/b', settings)).set(2, 3)
     const context = poolContext({ settings: { [registry]: settings } })
-    const provider = await STARTERS[registry]('/services/web', context, scope)
+    const provider = await PROVIDER_STARTERS[registry]('/services/web', context, scope)
     await untilListed(provider, ['10.0.0.1:1 ready', '10.0.0.1:2 ready', '10.0.0.1:3 ready'])
     const lists: string[] = []
     provider.onChange(() => lists.push(JSON.stringify(provider.list())))

@@ -14,7 +14,7 @@ import { eventually, until } from '../harness/wait.ts'
 import { Scope, silentLog, systemClock, systemRandom } from '../../src/base/tools/index.ts'
 import type { PoolContext } from '../../src/balancer/providers/provider.ts'
 import { followRegistry } from '../../src/balancer/providers/registry-provider.ts'
-import { swarmRegistry } from '../../src/balancer/providers/swarm/swarm-provider.ts'
+import { createSwarmRegistry } from '../../src/balancer/providers/swarm/swarm-provider.ts'
 
 const HOST_PORT = '--publish=mode=host,target=3000'
 /** The host number of the test process's own address. */
@@ -312,13 +312,13 @@ function contextOf(more: Partial<PoolContext>): PoolContext {
     usesTls: false,
     lastServers: [],
     isSameList: true,
-    distrustOf: () => undefined,
+    findTrustProblem: () => undefined,
     ...more,
   }
 }
 
 function registryOf(service: string, more: Partial<PoolContext> = {}, network?: string) {
-  return swarmRegistry({ service, network }, contextOf(more))
+  return createSwarmRegistry({ service, network }, contextOf(more))
 }
 
 /** Starts a provider that is stopped when the test finishes. */

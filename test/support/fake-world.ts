@@ -1,12 +1,9 @@
-import type { ConfigWorld } from '../../src/config/index.ts'
+import type { HostAccess } from '../../src/config/index.ts'
 
 /**
  * A machine for tests. It has only the given files, by path, and one network interface, `eth0`.
  */
-export function fakeWorld(
-  files: Readonly<Record<string, string>>,
-  workingDirectory = '/',
-): ConfigWorld {
+export function fakeWorld(files: Readonly<Record<string, string>>, workingDirectory = '/'): HostAccess {
   const readText = (path: string) => {
     const text = files[path]
     if (text === undefined) throw new Error('ENOENT: no such file or directory')
@@ -27,7 +24,7 @@ export function fakeWorld(
     isFile: path => Object.hasOwn(files, path),
     ownAddressesText: () => 'none',
     hostName: () => 'host-1',
-    addressesOf: name => (name === 'eth0' ? ['fe80::1', '10.0.0.9', '10.0.0.1'] : undefined),
+    listInterfaceAddresses: name => (name === 'eth0' ? ['fe80::1', '10.0.0.9', '10.0.0.1'] : undefined),
     ipOf: hostName => (hostName === 'web7.internal' ? '10.0.0.7' : undefined),
     workingDirectory: () => workingDirectory,
   }

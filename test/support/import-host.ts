@@ -13,6 +13,6 @@ export function hostWith(files: Readonly<Record<string, string>> = {}): ImportHo
       if (user === 'root' || user === '0') return { name: 'root', home: '/root' }
       return user === 'shop' || user === '900' ? { name: 'shop', home: '/home/shop' } : undefined
     },
-    writersOf: path => (path.startsWith('/home/shop/') ? ['shop'] : []),
+    listWriters: path => (path.startsWith('/home/shop/') ? ['shop'] : []),
   }
 }

@@ -7,26 +7,34 @@ import {
   type Intent,
   type Outcome,
   type Plan,
-  planFor,
+  createPlan,
   type Restore,
   type Step,
 } from '../../src/deploy/index.ts'
 import { type Facts, type HostFacts, labelsOf, type Source } from '../../src/deploy/plan/facts.ts'
-import { neighboursToAsk } from '../../src/deploy/plan/neighbours.ts'
-import { hostsToDial } from '../../src/deploy/plan/network.ts'
+import { listNeighborsToQuery } from '../../src/deploy/plan/neighbours.ts'
+import { chooseHostsToDial } from '../../src/deploy/plan/network.ts'
 import { isRunningBalancer } from '../../src/deploy/plan/balancers.ts'
 import { findSecrets, mayReceive, type Request } from '../../src/deploy/plan/secrets.ts'
 import { newAgent } from '../../src/deploy/plan/setup.ts'
-import { siteOf } from '../../src/deploy/plan/site.ts'
+import { buildSite } from '../../src/deploy/plan/site.ts'
 import type { Delivery, StepOf, Switch, Transfer } from '../../src/deploy/plan/steps.ts'
 import type { RequestFor } from '../../src/deploy/protocol/operations.ts'
-import { type Agent, summaryOf, Survey, type System } from '../../src/deploy/protocol/survey.ts'
-import { bringsDatabases, historyBefore } from '../../src/replicas/applications/application.ts'
-import { releasesOf } from '../../src/replicas/applications/release-set.ts'
+import {
+  type Agent,
+  summarizeApplication,
+  Survey,
+  type System,
+} from '../../src/deploy/protocol/survey.ts'
+import {
+  changesDatabaseRelease,
+  computeEarlierDeploys,
+} from '../../src/replicas/applications/application.ts'
+import { resolveReleases } from '../../src/replicas/applications/release-set.ts'
 import type { Snapshot } from '../../src/replicas/backups/schema.ts'
-import { NO_VOLUMES, withDeploy } from '../../src/replicas/applications/volumes.ts'
-import { fullNameOf } from '../../src/cluster/tags/tags.ts'
-import { DATA_DIR, isBindMount, writable } from '../../src/host/volumes/index.ts'
+import { NO_VOLUMES, addDeployToVolumeTable } from '../../src/replicas/applications/volumes.ts'
+import { toFullName } from '../../src/cluster/tags/tags.ts'
+import { DATA_DIR, isBindMount, filterWritableMounts } from '../../src/host/volumes/index.ts'
 import type {
   Deploy,
   Release,
@@ -96,7 +104,7 @@ interface ModelApplication {
 /** Returns the key of a volume in `ModelHost.volumes`. */
 export function sourceOf(application: string, volume: string): string {
   if (volume === DATA_DIR) return `/var/lib/muster/apps/${application}/data`
-  return isBindMount(volume) ? volume : fullNameOf(application, volume)
+  return isBindMount(volume) ? volume : toFullName(application, volume)
 }
 
 export class ModelHost {
@@ -157,7 +165,7 @@ export class ModelHost {
     const { complete, stored, databases } = this.application(name)
     return (
       complete[0] &&
-      releasesOf({ complete: complete[0].release, databases }, id => stored.get(id) as Release).old
+      resolveReleases({ complete: complete[0].release, databases }, id => stored.get(id) as Release).old
     )
   }
 }
@@ -215,7 +223,7 @@ export class ModelSite {
   /** Returns the plan of a dry run. */
   plan(command: ModelCommand = {}, done: readonly Step[] = []): Plan {
     const intent = this.#intentOf(this.withTokens(command))
-    return planFor(intent, this.#factsOf(this.#sessionFor(intent)), done)
+    return createPlan(intent, this.#factsOf(this.#sessionFor(intent)), done)
   }
 
   /** Replaces `accepts` with the tokens that those refusals have now. */
@@ -276,7 +284,7 @@ export class ModelSite {
   }
 
   #runStep(step: Step, session: Session): Outcome | undefined {
-    if (this.stepsLeft-- <= 0) throw new Error('the laptop has died')
+    if (this.stepsLeft-- <= 0) throw new Error('the client has died')
     const fault = this.beforeStep(step)
     if (fault === 'fails' && (step.kind === 'switch' || step.kind === 'stage-stopped')) return 'failed'
     if (fault === 'fails') throw new Error(`${step.kind} has failed`)
@@ -384,8 +392,8 @@ export class ModelSite {
       skipped: intent.kind === 'restore' ? this.#askSkipped(intent) : undefined,
       ...this.others,
     }
-    const site = siteOf(intent, facts)
-    const { from, to } = hostsToDial(site)
+    const site = buildSite(intent, facts)
+    const { from, to } = chooseHostsToDial(site)
     const dialed = to.filter(({ muster }) => muster && from?.muster)
     const byHost = <T>(some: readonly HostFacts[], read: (host: HostFacts) => T) =>
       Object.fromEntries(some.map(host => [host.label, read(host)]))
@@ -396,7 +404,7 @@ export class ModelSite {
         from: from?.system.ips[0] ?? '',
       })),
       neighbours: Object.fromEntries(
-        neighboursToAsk(site).map(name => [
+        listNeighborsToQuery(site).map(name => [
           name,
           byHost(hosts, ({ label }) => this.reportOf(label, name)),
         ]),
@@ -462,7 +470,7 @@ export class ModelSite {
       releases: complete.map(({ release }) => stored.get(release) ?? null),
       applications: [...host.applications].flatMap(([other, own]) => {
         const release = own.stored.get(own.complete[0]?.release ?? '')
-        return release?.origin ? summaryOf(other, release) : []
+        return release?.origin ? summarizeApplication(other, release) : []
       }),
       members: [...this.#members].map(([node, agent]) => ({
         ...agent,
@@ -673,7 +681,7 @@ export class ModelSite {
     own.salt = salt ?? own.salt
     const { volumes } = this.host(label)
     for (const { mounts } of Object.values(release.settings.services))
-      for (const { volume } of writable(mounts)) {
+      for (const { volume } of filterWritableMounts(mounts)) {
         const source = sourceOf(name, volume)
         const hasHad = own.volumes.volumes.some(each => each.name === volume && each.host === label)
         // A lost volume stays lost, unless the operator has accepted that.
@@ -686,9 +694,9 @@ export class ModelSite {
     const own = host.application(name)
     const [deploy, release] = [{ ...offer, atMs: 0 }, own.stored.get(offer.release)]
     assert(release, `${label} lacks the release`)
-    own.complete = [deploy, ...historyBefore(deploy, own.complete)]
-    if (bringsDatabases(deploy, own)) own.databases = offer.databases ?? offer.release
-    own.volumes = withDeploy(own.volumes, offer.number, release)
+    own.complete = [deploy, ...computeEarlierDeploys(deploy, own.complete)]
+    if (changesDatabaseRelease(deploy, own)) own.databases = offer.databases ?? offer.release
+    own.volumes = addDeployToVolumeTable(own.volumes, offer.number, release)
     own.written = []
   }
 }

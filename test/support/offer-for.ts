@@ -4,13 +4,13 @@ import { expect } from 'vitest'
 import {
   type Docker,
   Draft,
-  propose,
+  proposeApplication,
   type Question,
   readApplication,
   withSecrets,
 } from '../../src/application/index.ts'
 import { systemRandom } from '../../src/base/tools/index.ts'
-import { dockerIn, projectIn } from '../../src/deploy/index.ts'
+import { createDockerReader, openProject } from '../../src/deploy/index.ts'
 import { folderWith } from './folder-with.ts'
 
 export const SITE = {
@@ -30,11 +30,11 @@ const RECORDED = `${import.meta.dirname}/compose-outputs.txt`
 export async function offerFor(
   files: Parameters<typeof folderWith>[0],
   answers?: Record<string, string>,
-  laptop: Partial<Draft['laptop']> = {},
+  client: Partial<Draft['client']> = {},
   site: Draft['site'] = SITE,
 ) {
   const folder = folderWith(files)
-  const project = projectIn(folder)
+  const project = openProject(folder)
   const ask = async ({ text, default: likely, check }: Question) => {
     const answer = Object.entries(answers ?? {}).find(([part]) => text.includes(part))?.[1] ?? likely
     expect(check?.(answer)).toBeUndefined()
@@ -50,9 +50,9 @@ export async function offerFor(
     exported: [],
     nodeMajor: '20',
     random: systemRandom,
-    ...laptop,
+    ...client,
   })
-  await propose(project, draft)
+  await proposeApplication(project, draft)
   const [{ services, secrets }, text] = [draft, draft.text()]
   expect(
     withSecrets(readApplication([{ path: 'muster.yaml', text }], secrets), secrets, () => '').unset,
@@ -82,7 +82,7 @@ function recordedDocker(folder: string, files: object): Docker {
         .find(each => each.startsWith(hash))
       if (line !== undefined) return JSON.parse(line.slice(hash.length))
       expect.soft(process.env['RECORD'], 'this input of Compose is not recorded').toBeDefined()
-      const output = await dockerIn(folder, () => undefined).compose(...input)
+      const output = await createDockerReader(folder, () => undefined).compose(...input)
       if (process.env['RECORD'])
         writeFileSync(RECORDED, `${hash} ${JSON.stringify(output)}\n`, { flag: 'a' })
       return output

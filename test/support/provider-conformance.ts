@@ -8,7 +8,7 @@ import {
   systemClock,
   systemRandom,
 } from '../../src/base/tools/index.ts'
-import { refusalOf, type WantedServer } from '../../src/balancer/pool/index.ts'
+import { findRefusalReason, type WantedServer } from '../../src/balancer/pool/index.ts'
 import type {
   Listing,
   PoolContext,
@@ -22,7 +22,7 @@ export const NO_ACCESS: RegistryAccess = { settings: {}, env: {}, dockerSocket: 
 export function poolContext(more: Partial<PoolContext> = {}): PoolContext {
   const deps = { clock: systemClock, random: systemRandom, log: silentLog }
   const pool = { pool: 'web', port: 3000, lastServers: [], isSameList: true, usesTls: false }
-  return { ...deps, ...NO_ACCESS, ...pool, distrustOf: () => undefined, ...more }
+  return { ...deps, ...NO_ACCESS, ...pool, findTrustProblem: () => undefined, ...more }
 }
 
 /** A provider, and a way to change its source. All servers are in pool `web`. */
@@ -45,7 +45,7 @@ export function providerConformance(name: string, open: (scope: Scope) => Promis
     const addresses = [await rig.add('first'), await rig.add('second')]
     await reported.untilAlive(addresses)
     const servers = serversIn(rig.provider.list())
-    expect(servers.map(refusalOf)).toEqual([undefined, undefined])
+    expect(servers.map(findRefusalReason)).toEqual([undefined, undefined])
     expect(servers.map(({ pool, state }) => `${pool} ${state}`)).toEqual(['web ready', 'web ready'])
     expect(serversIn(rig.provider.list())).toEqual(servers)
   })

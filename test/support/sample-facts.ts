@@ -6,7 +6,7 @@ import {
   type Alert,
   type DrainReport,
   type HistoryRecord,
-  whyLines,
+  buildWhyLines,
 } from '../../src/cluster/api/index.ts'
 import type {
   Facts,
@@ -15,7 +15,7 @@ import type {
   ServiceFacts,
 } from '../../src/operator/diagnostics/alerts/facts.ts'
 import { ALERT_TYPES } from '../../src/operator/diagnostics/alerts/rules/table.ts'
-import { answerFrom } from '../../src/operator/diagnostics/alerts/states.ts'
+import { buildWhyResult } from '../../src/operator/diagnostics/alerts/states.ts'
 import { SENTENCES } from '../../src/operator/diagnostics/alerts/to-sentence.ts'
 
 const NOW = Date.parse('2026-11-21T12:00:00Z')
@@ -168,7 +168,7 @@ export const raised = (...alerts: Facts['raised']) => node({ raised: alerts })
 export const cluster = (more: object) => node({ cluster: { ...CLUSTER, ...more } })
 
 /** Returns the sentences of `muster why`. */
-export const linesOf = (facts: Facts) => whyLines(answerFrom(facts)).map(({ text }) => text)
+export const linesOf = (facts: Facts) => buildWhyLines(buildWhyResult(facts)).map(({ text }) => text)
 
 /** Returns for example `check-fails warning` for each alert. */
 export const codesOf = (alerts: readonly Alert[]) =>

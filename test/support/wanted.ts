@@ -1,9 +1,11 @@
 import type { TierAgent } from '../harness/tier.ts'
 import { apiRequest } from '../../src/cluster/api/index.ts'
-import { balancerViewIn } from '../../src/cluster/tags/index.ts'
+import { toBalancerAnnouncement } from '../../src/cluster/tags/index.ts'
 
 /** Returns the number of replicas that a balancer announces for a pool. */
 export async function wantedOn({ socket, name }: TierAgent, pool: string): Promise<number | undefined> {
   const { members } = await apiRequest(socket, 'GET /v1/members')
-  return balancerViewIn(members.find(member => member.name === name) ?? { tags: {} })?.wanted.get(pool)
+  return toBalancerAnnouncement(
+    members.find(member => member.name === name) ?? { tags: {} },
+  )?.wanted.get(pool)
 }

@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
-import { type Order, PlanStaleError, type Preview } from '../../balancer/haproxy/index.ts'
+import { type ActivationRequest, PlanStaleError, type Preview } from '../../balancer/haproxy/index.ts'
 import type { SettingsWithTemplate } from '../balancer/balancer-config.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import { type AgentConfig, loadConfig } from '../../config/index.ts'
@@ -37,7 +37,7 @@ function siteWith(server: string): AgentConfig {
  * every change unless the plan is stale.
  */
 class Site {
-  readonly orders: Order[] = []
+  readonly orders: ActivationRequest[] = []
   readonly outcomes: string[] = []
   services: string[] = []
   preview: Preview | Promise<Preview> = PREVIEW
@@ -57,7 +57,7 @@ class Site {
     const balancing = {
       applied: this.applied,
       plan: () => Promise.resolve(this.preview),
-      apply: (next: SettingsWithTemplate, order: Order) => {
+      apply: (next: SettingsWithTemplate, order: ActivationRequest) => {
         if (order.expected !== undefined && order.expected !== PREVIEW.id)
           throw new PlanStaleError(order.expected)
         this.applied = balancing.applied = next
@@ -150,10 +150,10 @@ test('a change to container routes does not apply edited files, or a change that
   const site = await new Site().start()
   const { configuring } = site
   site.written = siteWith('20s')
-  await configuring.applyAgain('labels', 'labels of containers')
+  await configuring.reapplyBalancer('labels', 'labels of containers')
   expect(site.serverMs).toBe(30_000)
   await configuring.apply({ dryRun: false })
   await site.undo?.('web has failed')
-  await configuring.applyAgain('labels', 'labels of containers')
+  await configuring.reapplyBalancer('labels', 'labels of containers')
   expect(site.serverMs).toBe(30_000)
 })

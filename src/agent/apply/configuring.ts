@@ -4,18 +4,23 @@ import type { Certificates } from '../../balancer/acme/index.ts'
 import { type ApplyReport, type PlanReport, RefusedError } from '../../cluster/api/index.ts'
 import { hasCode, JobQueue, messageOf, MusterError } from '../../base/tools/index.ts'
 import { type RaisedAlert, reasonFields } from '../../operator/diagnostics/index.ts'
-import type { Order, Preview, Receipt } from '../../balancer/haproxy/index.ts'
+import type { ActivationRequest, Preview, Receipt } from '../../balancer/haproxy/index.ts'
 import { type BalancerProblem, toBalancerProblem } from '../../balancer/haproxy/sentences.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
 import type { SettingsWithTemplate } from '../balancer/balancer-config.ts'
 import type { Balancing } from '../balancer/balancing.ts'
-import { acmeHosts } from '../certificates/start-certificates.ts'
-import { type AgentConfig, ConfigError, type ReleaseSets, settingChanges } from '../../config/index.ts'
+import { listAcmeDomains } from '../certificates/start-certificates.ts'
+import {
+  type AgentConfig,
+  ConfigError,
+  type ReleaseSets,
+  listSettingChanges,
+} from '../../config/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
 import { type EventHandlers, parseHandler } from '../../gossip/handlers/index.ts'
-import { type Overrides, scaledNamesIn } from '../../replicas/autoscaler/index.ts'
+import { type Overrides, listScaledNames } from '../../replicas/autoscaler/index.ts'
 import type { HostServices } from '../services/services.ts'
-import { keyAlerts, restartKeys, tagsAfterReload, withCurrentRole } from './reload.ts'
+import { keyAlerts, listSettingsNeedingRestart, mergeReloadedTags, withCurrentRole } from './reload.ts'
 
 interface ApplyQuery {
   readonly user?: string | undefined
@@ -130,10 +135,10 @@ export class Configuring {
    */
   async checkReleaseSet(application: string, releaseSet: ReleaseSet): Promise<void> {
     const next = this.withReleaseSet(application, releaseSet)
-    this.#deps.services.assertApplicable(next.services, this.#tagsAfter(next))
+    this.#deps.services.assertApplicable(next.services, this.#computeTags(next))
     // Planning is expensive, because it covers all pools.
     if (isDeepStrictEqual(next.balancer, this.#active.balancer)) return
-    const { refusal } = (await this.#planBalancer(balancerSettingsIn(next))) ?? {}
+    const { refusal } = (await this.#planBalancer(toBalancerSettings(next))) ?? {}
     if (refusal !== undefined) throw new RefusedError(refusal)
   }
 
@@ -149,20 +154,20 @@ export class Configuring {
       // If the pending `muster apply` were rolled back, it would also restore the previous release.
       if (services.mayRollBack)
         throw new RefusedError('another "muster apply" is still in progress on this host')
-      const all = this.withReleaseSet(application, releaseSet)
+      const withRelease = this.withReleaseSet(application, releaseSet)
       // Keep the other applications' services as they are now, because `muster restart` may have given
       // them newer values from an `env_file`.
       const others = services.wanted.filter(spec => spec.application !== application)
-      const own = all.services.filter(spec => spec.application === application)
-      const next = { ...all, services: [...others, ...own] }
-      services.assertApplicable(next.services, this.#tagsAfter(next))
+      const applicationServices = withRelease.services.filter(spec => spec.application === application)
+      const next = { ...withRelease, services: [...others, ...applicationServices] }
+      services.assertApplicable(next.services, this.#computeTags(next))
       const { balancer } = next
       const { balancer: before, acme } = this.#active
       if (balancer && !isDeepStrictEqual([balancer, next.acme], [before, acme])) {
         const causes = [{ what: 'muster deploy', configuration: application }]
         await this.#applyBalancer({ settings: balancer }, next, { actor, causes })
       }
-      await this.#applyOthers(next)
+      await this.#applyHostSettings(next)
     })
   }
 
@@ -173,7 +178,7 @@ export class Configuring {
   async plan(): Promise<PlanReport> {
     const problem = this.#lastProblem
     const next = this.readFiles()
-    const plan = this.#planFor(next, await this.#planBalancer(balancerSettingsIn(next)))
+    const plan = this.#buildPlan(next, await this.#planBalancer(toBalancerSettings(next)))
     const hasChanges = plan.method !== 'nothing' || plan.settings.length + plan.services.length > 0
     // If the files match the active configuration again, clear the alert about the last failure. Keep
     // it if another change failed while the plan was being computed.
@@ -193,28 +198,28 @@ export class Configuring {
   async apply(query: ApplyQuery, readConfig = () => this.readFiles()): Promise<ApplyReport> {
     if (query.dryRun) return { plan: await this.plan(), isApplied: false }
     const { balancing, services } = this.#deps
-    return this.#change(query, async actor => {
-      const next = readConfig() // if this throws, `#change` records the error in the event log
-      services.assertApplicable(next.services, this.#tagsAfter(next)) // fail before HAProxy is changed
+    return this.#runChange(query, async actor => {
+      const next = readConfig() // if this throws, `#runChange` records the error in the event log
+      services.assertApplicable(next.services, this.#computeTags(next)) // fail before HAProxy is changed
       // Don't use a configuration as the rollback target until its instances are ready.
       const fallback = (services.mayRollBack ? this.#fallback : undefined) ?? {
         config: { ...this.#active, services: services.wanted },
         balancer: balancing?.applied,
       }
-      const nextBalancer = balancerSettingsIn(next)
+      const nextBalancer = toBalancerSettings(next)
       // Errors can be ignored here, because `balancing.apply` throws the same errors below.
       const balancerPlan = await this.#planBalancer(nextBalancer).catch(() => undefined)
-      const plan = this.#planFor(next, balancerPlan)
+      const plan = this.#buildPlan(next, balancerPlan)
       const changes = plan.settings.filter(({ path }) => path.startsWith('balancer.'))
-      const causes = [{ what: actor }, ...changes.slice(0, SETTINGS_IN_RECEIPT_MAX).map(causeOf)]
+      const causes = [{ what: actor }, ...changes.slice(0, SETTINGS_IN_RECEIPT_MAX).map(toReceiptCause)]
       const { plan: expected, reload } = query
       const receipt =
         nextBalancer &&
         balancing &&
         (await this.#applyBalancer(nextBalancer, next, { actor, causes, expected, reload }))
       this.#fallback = { ...fallback }
-      await this.#applyOthers(next, this.#undoTo(this.#fallback, actor))
-      return reportOf(plan, receipt)
+      await this.#applyHostSettings(next, this.#createRollback(this.#fallback, actor))
+      return buildApplyReport(plan, receipt)
     })
   }
 
@@ -224,7 +229,7 @@ export class Configuring {
    * @param what The cause of the change, which is recorded in the receipt.
    * @throws any error of `Balancing.apply`
    */
-  async applyAgain(actor: string, what: string): Promise<void> {
+  async reapplyBalancer(actor: string, what: string): Promise<void> {
     const { balancing } = this.#deps
     await this.#queue.run(async () => {
       await balancing?.apply(balancing.applied, { actor, causes: [{ what }] })
@@ -239,12 +244,12 @@ export class Configuring {
    * Checks the configuration files, and returns the problem if they are invalid or HAProxy rejects the
    * settings.
    */
-  async fileProblem(): Promise<BalancerProblem | undefined> {
+  async findFileProblem(): Promise<BalancerProblem | undefined> {
     try {
       const { refusal } = await this.plan()
       return refusal === undefined ? undefined : { code: 'config-refused', message: refusal }
     } catch (failure) {
-      const problem = problemOf(failure)
+      const problem = classifyFailure(failure)
       // Ignore errors that say nothing about the files, such as HAProxy not responding.
       return problem.code === 'template' || problem.code === 'config-invalid' ? problem : undefined
     }
@@ -259,7 +264,7 @@ export class Configuring {
     try {
       return keyAlerts(this.#atStart, clusterKey, this.readFiles())
     } catch {
-      return [] // `fileProblem` reports invalid files
+      return [] // `findFileProblem` reports invalid files
     }
   }
 
@@ -270,10 +275,10 @@ export class Configuring {
   async #applyBalancer(
     next: SettingsWithTemplate,
     { acme, providers }: AgentConfig,
-    order: Order,
+    order: ActivationRequest,
   ): Promise<Receipt | undefined> {
     const { balancing, certificates } = this.#deps
-    const hosts = acmeHosts(next.settings)
+    const hosts = listAcmeDomains(next.settings)
     await certificates?.prepare(hosts, acme)
     const receipt = await balancing?.apply(next, order, providers)
     certificates?.configure(hosts, acme)
@@ -286,12 +291,12 @@ export class Configuring {
     return next && (await this.#deps.balancing?.plan(next))
   }
 
-  #planFor(next: AgentConfig, balancerPlan: Preview | undefined): PlanReport {
+  #buildPlan(next: AgentConfig, balancerPlan: Preview | undefined): PlanReport {
     return {
       ...(balancerPlan ?? EMPTY_BALANCER_PLAN),
-      settings: settingChanges(this.#active.origin.settings, next),
+      settings: listSettingChanges(this.#active.origin.settings, next),
       ...this.#deps.services.preview(next.services),
-      restart: restartKeys(this.#atStart, next),
+      restart: listSettingsNeedingRestart(this.#atStart, next),
     }
   }
 
@@ -299,13 +304,13 @@ export class Configuring {
    * Returns a function that rolls back an `apply` by restoring `fallback`. The function does nothing if
    * there has been another `apply` in the meantime, and it never rejects.
    */
-  #undoTo(fallback: Fallback, actor: string): (reason: string) => Promise<void> {
+  #createRollback(fallback: Fallback, actor: string): (reason: string) => Promise<void> {
     const { balancing, eventLog } = this.#deps
     const { config, balancer } = fallback
     const undo = async (reason: string) => {
       if (this.#fallback !== fallback) return
       this.#lastProblem = { code: 'config-invalid', message: reason }
-      await this.#applyOthers(config)
+      await this.#applyHostSettings(config)
       if (balancer !== undefined && !isDeepStrictEqual(balancer, balancing?.applied))
         await this.#applyBalancer(balancer, config, { actor, causes: [{ what: 'a failed apply' }] })
       eventLog.append({ kind: 'command', actor, command: 'apply', outcome: `undone: ${reason}` })
@@ -324,22 +329,22 @@ export class Configuring {
    * Applies all settings except those of the load balancer.
    * @param undo Rolls back the change if a new instance fails. See `HostServices.change`.
    */
-  async #applyOthers(next: AgentConfig, undo?: (reason: string) => Promise<void>): Promise<void> {
+  async #applyHostSettings(next: AgentConfig, undo?: (reason: string) => Promise<void>): Promise<void> {
     const { services, handlers, tags, saveFiles } = this.#deps
-    const ownTags = this.#tagsAfter(next)
+    const ownTags = this.#computeTags(next)
     services.change(next.services, ownTags, undo)
     const { balancer } = this.#active // adding or removing the load balancer requires a restart
     this.#active = { ...next, balancer: balancer && (next.balancer ?? balancer) }
-    this.#deps.overrides?.configure(scaledNamesIn(this.#active))
+    this.#deps.overrides?.configure(listScaledNames(this.#active))
     handlers.replace(next.event_handlers.map(parseHandler))
     await this.#deps.shipping?.configure({ log: next.log })
     await tags.set(ownTags)
     await saveFiles(next)
   }
 
-  #tagsAfter(next: AgentConfig): Record<string, string> {
+  #computeTags(next: AgentConfig): Record<string, string> {
     const { ownTags } = this.#deps.tags
-    const tags = tagsAfterReload(ownTags, this.#active.node.tags, next.node.tags)
+    const tags = mergeReloadedTags(ownTags, this.#active.node.tags, next.node.tags)
     const hasBalancer = this.#deps.balancing !== undefined
     const willHaveBalancer = next.balancer !== undefined // the role doesn't change until the agent restarts
     return hasBalancer === willHaveBalancer ? tags : withCurrentRole(tags, ownTags)
@@ -349,7 +354,7 @@ export class Configuring {
    * Waits for the previous change to finish, runs `makeChange`, and records the outcome in the event
    * log.
    */
-  async #change(
+  async #runChange(
     query: ApplyQuery,
     makeChange: (actor: string) => Promise<ApplyReport>,
   ): Promise<ApplyReport> {
@@ -362,19 +367,19 @@ export class Configuring {
         this.#lastProblem = undefined
         return made
       })
-      const settings = settingsActivatedBy(report.plan)
+      const settings = listActivatedSettings(report.plan)
       eventLog.append({
         kind: 'command',
         actor,
         command: 'apply',
-        outcome: outcomeOf(report),
+        outcome: describeOutcome(report),
         settings,
       })
       return report
     } catch (failure) {
       const refusal = messageWithoutExcerpts(failure)
       if (!(failure instanceof RefusedError) && needsAlert(failure, actor))
-        this.#lastProblem = { code: alertCodeOf(failure), message: refusal }
+        this.#lastProblem = { code: chooseAlertCode(failure), message: refusal }
       eventLog.append({
         kind: 'command',
         actor,
@@ -387,11 +392,11 @@ export class Configuring {
   }
 }
 
-function balancerSettingsIn({ balancer }: AgentConfig): SettingsWithTemplate | undefined {
+function toBalancerSettings({ balancer }: AgentConfig): SettingsWithTemplate | undefined {
   return balancer && { settings: balancer }
 }
 
-function problemOf(failure: unknown): BalancerProblem {
+function classifyFailure(failure: unknown): BalancerProblem {
   const code = failure instanceof MusterError ? failure.code : ''
   return toBalancerProblem({ code, message: messageOf(failure) })
 }
@@ -409,8 +414,8 @@ function needsAlert(failure: unknown, actor: string): boolean {
  * Returns the alert code for a failure. A failure without a specific code is reported as
  * `config-invalid`.
  */
-function alertCodeOf(failure: unknown): BalancerProblem['code'] {
-  const { code } = problemOf(failure)
+function chooseAlertCode(failure: unknown): BalancerProblem['code'] {
+  const { code } = classifyFailure(failure)
   return code === 'template' || code === 'config-refused' ? code : 'config-invalid'
 }
 
@@ -426,11 +431,11 @@ function messageWithoutExcerpts(failure: unknown): string {
   return problems.join('; ')
 }
 
-function causeOf({ path, where }: PlanReport['settings'][number]) {
+function toReceiptCause({ path, where }: PlanReport['settings'][number]) {
   return { what: 'configuration', configuration: where === undefined ? path : `${path} (${where})` }
 }
 
-function reportOf(plan: PlanReport, receipt: Receipt | undefined): ApplyReport {
+function buildApplyReport(plan: PlanReport, receipt: Receipt | undefined): ApplyReport {
   if (receipt === undefined) return { plan, isApplied: true }
   const changes = receipt.changes.map(change => ({ ...change, ...reasonFields(change.reason) }))
   return { plan, isApplied: true, receipt: { ...receipt, changes } }
@@ -440,12 +445,12 @@ function reportOf(plan: PlanReport, receipt: Receipt | undefined): ApplyReport {
  * Returns the paths of the changed settings that take effect immediately, without a restart of the
  * agent.
  */
-function settingsActivatedBy({ settings, restart }: PlanReport): string[] {
+function listActivatedSettings({ settings, restart }: PlanReport): string[] {
   const paths = settings.map(({ path }) => path)
   return paths.filter(path => !restart.some(key => `${path}.`.startsWith(`${key}.`)))
 }
 
-function outcomeOf({ receipt, plan }: ApplyReport): string {
+function describeOutcome({ receipt, plan }: ApplyReport): string {
   const parts = receipt === undefined ? [] : [`applied, receipt ${receipt.id}`]
   if (plan.services.length > 0) parts.push(`applied to services: ${plan.services.join('; ')}`)
   if (parts.length > 0) return parts.join('; ')

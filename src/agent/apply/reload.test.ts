@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
-import { tagsAfterReload, withCurrentRole } from './reload.ts'
+import { mergeReloadedTags, withCurrentRole } from './reload.ts'
 
 test('a reload changes only the tags that differ in the configuration, and keeps tags that were set at run time', () => {
   const own = { role: 'web', said: 'over rpc', rack: 'changed over rpc', old: '1' }
   const before = { role: 'web', rack: 'a', old: '1' }
   const next = { role: 'cache', rack: 'a', fresh: '2' }
-  expect(tagsAfterReload(own, before, next)).toEqual({
+  expect(mergeReloadedTags(own, before, next)).toEqual({
     role: 'cache',
     said: 'over rpc',
     rack: 'changed over rpc',

@@ -7,7 +7,7 @@ type Tags = Readonly<Record<string, string>>
  * Returns this node's tags after a reload has changed the configured tags from `before` to `next`. All
  * other tags are kept, such as those that were set with `muster tags`.
  */
-export function tagsAfterReload(ownTags: Tags, before: Tags, next: Tags): Record<string, string> {
+export function mergeReloadedTags(ownTags: Tags, before: Tags, next: Tags): Record<string, string> {
   const tags = { ...ownTags }
   for (const key of new Set([...Object.keys(before), ...Object.keys(next)])) {
     const value = next[key]
@@ -29,7 +29,7 @@ export function withCurrentRole(newTags: Tags, currentTags: Tags): Record<string
 }
 
 /** Returns the keys of the changed settings that only take effect after the agent restarts. */
-export function restartKeys(running: AgentConfig, next: AgentConfig): string[] {
+export function listSettingsNeedingRestart(running: AgentConfig, next: AgentConfig): string[] {
   // Compare `node.name` only if it is set explicitly, because its default is the hostname.
   const values: readonly (readonly [string, unknown, unknown])[] = [
     ['node.name', running.node.isNamed && running.node.name, next.node.isNamed && next.node.name],
@@ -46,7 +46,7 @@ export function restartKeys(running: AgentConfig, next: AgentConfig): string[] {
     ['run_dir', running.run_dir, next.run_dir],
     ['event_log', running.event_log, next.event_log],
     ['log.format', running.log.format, next.log.format],
-    ['log.syslog', facilityOf(running), facilityOf(next)],
+    ['log.syslog', findSyslogFacility(running), findSyslogFacility(next)],
   ]
   return values.filter(([, a, b]) => JSON.stringify(a) !== JSON.stringify(b)).map(([key]) => key)
 }
@@ -67,6 +67,6 @@ export function keyAlerts(
   return isSameBalancerKey ? [] : [{ code: 'next-balancer-key' }]
 }
 
-function facilityOf({ log }: AgentConfig): string | undefined {
+function findSyslogFacility({ log }: AgentConfig): string | undefined {
   return log.syslog ? log.syslog_facility : undefined
 }

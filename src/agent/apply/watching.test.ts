@@ -5,7 +5,7 @@ import { expect, test } from 'vitest'
 import type { ApplyReport } from '../../cluster/api/index.ts'
 import { type Clock, Scope, silentLog, systemClock } from '../../base/tools/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
-import { startWatching } from './watching.ts'
+import { startWatchingConfig } from './watching.ts'
 import { until } from '../../../test/harness/wait.ts'
 
 /** A clock whose timers all fire after 5 ms, so that the files are polled 200 times a second. */
@@ -34,7 +34,7 @@ test('when the configuration names a new template, the agent watches that templa
   }
   const clock: Clock = { ...quick, after: (delayMs, fn) => (looks++, quick.after(delayMs, fn)) }
   const scope = new Scope()
-  startWatching(watched, { clock, log: silentLog }, scope)
+  startWatchingConfig(watched, { clock, log: silentLog }, scope)
   const severalLooks = async () => {
     const from = looks
     await until(() => looks > from + 5)
@@ -79,7 +79,7 @@ test('the agent applies changed files only while `balancer.watch` is enabled', a
     },
   }
   const scope = new Scope()
-  startWatching(watched, { clock, log: silentLog }, scope)
+  startWatchingConfig(watched, { clock, log: silentLog }, scope)
   await severalLooks()
   await writeFile(yaml, 'two')
   await severalLooks()

@@ -1,7 +1,7 @@
 import { type Deps, type Log, messageOf, type Scope, sleep } from '../../base/tools/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
 import type { Configuring } from './configuring.ts'
-import { type FileVersions, readVersions } from './drivers/file-versions.ts'
+import { type FileVersions, readFileVersions } from './drivers/file-versions.ts'
 
 const POLL_MS = 1_000
 
@@ -12,7 +12,7 @@ type Configurable = Pick<Configuring, 'active' | 'apply'>
  * HAProxy template or a certificate changes. The files are polled once a second, because the kernel
  * doesn't report changes on network file systems or in newly mounted directories.
  */
-export function startWatching(
+export function startWatchingConfig(
   configuring: Configurable,
   deps: Omit<Deps, 'random'>,
   scope: Scope,
@@ -37,11 +37,12 @@ async function watch(
       return
     }
     const paths = watchedPaths(active)
-    const current = await readVersions(paths)
+    const current = await readFileVersions(paths)
     if (applied === undefined) log.info({ paths }, 'watching the configuration')
     // An editor may still be writing the files, so wait until two consecutive polls see the same
     // versions.
-    const isChanged = applied !== undefined && differs(current, applied) && !differs(current, previous)
+    const isChanged =
+      applied !== undefined && hasChangedFile(current, applied) && !hasChangedFile(current, previous)
     if (isChanged) await apply(configuring, log) // if this fails, it is retried when the files next change
     // After a change, record all current versions as applied. Otherwise, only add the files that
     // weren't watched before.
@@ -65,7 +66,7 @@ function watchedPaths({ files, balancer }: AgentConfig): string[] {
  * Returns true if any file's version has changed. Files that aren't in `before` are ignored, because
  * they have only just been added to the watch list.
  */
-function differs(now: FileVersions, before: FileVersions): boolean {
+function hasChangedFile(now: FileVersions, before: FileVersions): boolean {
   return [...now].some(([path, version]) => before.has(path) && before.get(path) !== version)
 }
 

@@ -8,7 +8,7 @@ import { makeRunFiles, preview } from '../../../test/support/preview.ts'
 import type { WantedServer } from '../../balancer/pool/index.ts'
 import { type Random, seededRandom } from '../../base/tools/index.ts'
 import { loadConfig } from '../../config/index.ts'
-import { balancerConfigOf } from './balancer-config.ts'
+import { toBalancerConfig } from './balancer-config.ts'
 
 /** Change `COUNT` and `SEED` to test other configurations. */
 const COUNT = 60
@@ -80,7 +80,7 @@ async function complaintsOfHaproxy(serversOf: (pools: readonly string[]) => Want
   const config = loadConfig({ files: [{ kind: 'file', path: file }] })
   if (config.balancer === undefined) throw new Error('no balancer')
   const place = { runDir: directory, hasIpv6: true }
-  const own = { ...balancerConfigOf(config, { settings: config.balancer }, '10.0.0.9'), ...place }
+  const own = { ...toBalancerConfig(config, { settings: config.balancer }, '10.0.0.9'), ...place }
   await makeRunFiles(directory)
   const cfg = join(directory, 'haproxy.cfg')
   writeFileSync(cfg, await preview({ ...own, max_connections: 500 }, serversOf(Object.keys(own.pools))))

@@ -5,7 +5,7 @@
 import { CertificateFiles } from '../../balancer/acme/index.ts'
 import { type Deps, formatAddress } from '../../base/tools/index.ts'
 import type { BalancerConfig } from '../../balancer/haproxy/index.ts'
-import { acmeHosts } from '../certificates/start-certificates.ts'
+import { listAcmeDomains } from '../certificates/start-certificates.ts'
 import type { AgentConfig, CompleteBalancerSettings } from '../../config/index.ts'
 
 /** The load balancer's settings, together with the contents of the user's HAProxy template. */
@@ -20,14 +20,14 @@ export interface SettingsWithTemplate {
  * are already present or the template is built in.
  * @throws TemplateError
  */
-export async function withTemplateText(given: SettingsWithTemplate): Promise<SettingsWithTemplate> {
+export async function loadTemplateText(given: SettingsWithTemplate): Promise<SettingsWithTemplate> {
   const { settings, template } = given
-  if (template !== undefined || isBuiltIn(settings.template)) return given
+  if (template !== undefined || isBuiltInTemplate(settings.template)) return given
   const { readTemplate } = await import('../../balancer/haproxy/index.ts')
   return { settings, template: await readTemplate(settings.template) }
 }
 
-function isBuiltIn(template: string): template is 'slots' | 'named' {
+function isBuiltInTemplate(template: string): template is 'slots' | 'named' {
   return template === 'slots' || template === 'named'
 }
 
@@ -35,7 +35,7 @@ function isBuiltIn(template: string): template is 'slots' | 'named' {
  * Converts the agent's settings to the configuration of the `haproxy` module.
  * @param ip This node's IP address.
  */
-export function balancerConfigOf(
+export function toBalancerConfig(
   {
     run_dir,
     state_dir,
@@ -50,7 +50,7 @@ export function balancerConfigOf(
   return {
     ...settings,
     acme: { placeholder: files.placeholder, list: files.list, accountMap: files.accountMap },
-    template: isBuiltIn(nameOrPath) ? nameOrPath : { path: nameOrPath, source: templateText },
+    template: isBuiltInTemplate(nameOrPath) ? nameOrPath : { path: nameOrPath, source: templateText },
     sharesAddress: settings.address.length > 0 || settings.failover.hook !== null,
     dashboardHost: dashboard.host,
     configPath,
@@ -63,12 +63,13 @@ export function balancerConfigOf(
  * Writes the initial certificate files for `tls.hosts`, because HAProxy rejects a configuration that
  * refers to missing files.
  */
-export async function writePlaceholder(
+export async function writePlaceholderCertificate(
   { state_dir }: AgentConfig,
   settings: CompleteBalancerSettings,
   log: Deps['log'],
 ): Promise<void> {
-  if (acmeHosts(settings).length > 0) await new CertificateFiles(state_dir).makeFirstFiles(log)
+  if (listAcmeDomains(settings).length > 0)
+    await new CertificateFiles(state_dir).createInitialFiles(log)
 }
 
 /**
@@ -78,21 +79,24 @@ export async function writePlaceholder(
  * @throws any error of `assertStartable`. The message of a `BindError` begins with the name of the
  *   setting that contains the address.
  */
-export async function checkBalancing(config: AgentConfig, deps: Omit<Deps, 'random'>): Promise<void> {
+export async function assertBalancerCanStart(
+  config: AgentConfig,
+  deps: Omit<Deps, 'random'>,
+): Promise<void> {
   const { balancer: settings, cluster } = config
   if (settings === undefined) return
   const { assertStartable, BindError } = await import('../../balancer/haproxy/index.ts')
-  await writePlaceholder(config, settings, deps.log)
+  await writePlaceholderCertificate(config, settings, deps.log)
   try {
-    await assertStartable(balancerConfigOf(config, { settings }, cluster.bind.ip), deps)
+    await assertStartable(toBalancerConfig(config, { settings }, cluster.bind.ip), deps)
   } catch (cause) {
     if (!(cause instanceof BindError)) throw cause
-    const setting = settingWithAddress(cause.address, settings)
+    const setting = findSettingForAddress(cause.address, settings)
     throw new BindError(`${setting}: ${cause.message}`, cause.address, { cause })
   }
 }
 
-function settingWithAddress(
+function findSettingForAddress(
   address: string,
   { frontends, stats, template }: CompleteBalancerSettings,
 ): string {

@@ -3,14 +3,14 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, expect, test } from 'vitest'
 import { preview } from '../../../test/support/preview.ts'
-import { BUILT_IN_TEMPLATES, haproxySpec } from '../../balancer/haproxy/index.ts'
+import { BUILT_IN_TEMPLATES, buildHaproxySpec } from '../../balancer/haproxy/index.ts'
 import { loadTemplate } from '../../balancer/haproxy/load-template.ts'
 import { silentLog } from '../../base/tools/index.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 import { loadConfig } from '../../config/index.ts'
 import { jsonSchema, type JsonSchema } from '../../../schema/document.ts'
 import { ServerView } from '../../balancer/providers/gossip/servers.ts'
-import { balancerConfigOf } from './balancer-config.ts'
+import { toBalancerConfig } from './balancer-config.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'mbk-'))
 afterAll(() => rmSync(directory, { recursive: true }))
@@ -314,12 +314,12 @@ async function outcome(balancer: object): Promise<string> {
     const config = configWith(balancer)
     const settings = config.balancer
     if (settings === undefined) return 'no balancer'
-    const own = balancerConfigOf(config, { settings: settings }, '10.0.0.9')
+    const own = toBalancerConfig(config, { settings: settings }, '10.0.0.9')
     const view = new ServerView(settings, '10.0.0.9', silentLog)
-    const command = haproxySpec(own, own.haproxy ?? 'haproxy').command.join(' ')
+    const command = buildHaproxySpec(own, own.haproxy ?? 'haproxy').command.join(' ')
     return `${command}\n${await preview(
       own,
-      view.serversOf([MEMBER], () => 0),
+      view.listServers([MEMBER], () => 0),
     )}`
   } catch (refusal) {
     return `refused: ${(refusal as Error).message}`
@@ -334,7 +334,7 @@ async function unusedIn(balancer: object, source: string): Promise<readonly stri
   const config = configWith({ ...balancer, template })
   const settings = config.balancer as NonNullable<typeof config.balancer>
   const render = await loadTemplate(
-    balancerConfigOf(config, { settings, template: source }, '10.0.0.9'),
+    toBalancerConfig(config, { settings, template: source }, '10.0.0.9'),
   )
   return render.unusedSettings ?? []
 }

@@ -14,14 +14,14 @@ import type {
   BalancerConfig,
   BalancerStatus,
   PassCause,
-  Order,
+  ActivationRequest,
   Preview,
   Receipt,
   ServerStatistics,
   ServerStatus,
 } from '../../balancer/haproxy/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
-import { allowedIn, memberOf, toNamedServer } from '../../balancer/pool/index.ts'
+import { createAllowedServerTest, toMemberName, toNamedServer } from '../../balancer/pool/index.ts'
 import { type LabeledServerStatus, LabelRoutes, type RoutePlan } from '../../balancer/routes/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
@@ -29,24 +29,24 @@ import type { AgentConfig, CompleteBalancerSettings } from '../../config/index.t
 import type { ProviderSettings } from '../../balancer/providers/schema.ts'
 import { BalancerDrains, type BalancerForDrains, type Maintenance } from '../../balancer/drain/index.ts'
 import {
-  concurrenciesIn,
-  deployingPoolsIn,
-  localReplicasIn,
-  unreadyPoolsIn,
+  computePoolConcurrencies,
+  listDeployingPools,
+  getLocalReplicas,
+  listUnreadyPools,
 } from '../../cluster/tags/index.ts'
 import type { Peers } from '../../cluster/peers/index.ts'
 import type { SharedState } from '../../cluster/state/index.ts'
 import type { AllowedMembers } from '../../replicas/scheduler/index.ts'
 import type { DockerProvider, Providers } from '../../balancer/providers/index.ts'
 import {
-  balancerConfigOf,
+  toBalancerConfig,
   type SettingsWithTemplate,
-  withTemplateText,
-  writePlaceholder,
+  loadTemplateText,
+  writePlaceholderCertificate,
 } from './balancer-config.ts'
 import type { EventLogWriter } from '../event-log/event-log-writer.ts'
 import { AccessLogReader, CountsExchange, Metrics, TrafficStore } from '../../balancer/metrics/index.ts'
-import { haproxyProcessOf } from './haproxy-process.ts'
+import { createHaproxyProcess } from './haproxy-process.ts'
 
 interface StartDeps extends Omit<Deps, 'random'> {
   readonly providers: Providers
@@ -150,8 +150,8 @@ export class Balancing implements BalancerForDrains {
     for (const name of [...forced.map(({ server }) => server), ...this.#expelled])
       if (!members.has(name)) members.set(name, 'left')
     this.#invalidTagCount = cluster?.invalidTagCount ?? 0
-    const concurrencies = concurrenciesIn(this.#deps.allowed.members())
-    const deployingPools = deployingPoolsIn(this.#deps.allowed.members())
+    const concurrencies = computePoolConcurrencies(this.#deps.allowed.members())
+    const deployingPools = listDeployingPools(this.#deps.allowed.members())
     const options = {
       members,
       lists,
@@ -160,10 +160,10 @@ export class Balancing implements BalancerForDrains {
       deployingPools,
       joinedAtMs: cluster?.joinedAtMs,
     }
-    const admitted = this.#routes.admitServers(servers, this.balancer.frontendTest())
+    const admitted = this.#routes.admitServers(servers, this.balancer.createFrontendMatcher())
     this.balancer.setServers(this.drains.markDrained(admitted), options)
     this.#routes.rememberUsedPools(admitted, () =>
-      this.#deps.serf.members().flatMap(member => unreadyPoolsIn(member)),
+      this.#deps.serf.members().flatMap(member => listUnreadyPools(member)),
     )
   }
 
@@ -174,7 +174,7 @@ export class Balancing implements BalancerForDrains {
   expelAbsentMembers(): void {
     const present = new Set(this.#deps.serf.members().map(({ name }) => name))
     const servers = this.balancer.status().pools.flatMap(pool => pool.servers)
-    this.#expelled = servers.map(memberOf).filter(name => !present.has(name))
+    this.#expelled = servers.map(toMemberName).filter(name => !present.has(name))
     this.updateServers()
   }
 
@@ -184,16 +184,16 @@ export class Balancing implements BalancerForDrains {
    */
   alerts(): RaisedAlert[] {
     const all = [
-      ...this.#tooFewFiles(),
+      ...this.#fileLimitAlerts(),
       ...this.#deps.providers.alerts(),
       ...this.#routes.alerts(),
-      ...this.#refusedWithoutServer(),
-      ...this.#downInTemplate(),
+      ...this.#disallowedHostAlerts(),
+      ...this.#templateServerAlerts(),
     ]
     return all.slice(0, ALERTS_MAX)
   }
 
-  #tooFewFiles(): RaisedAlert[] {
+  #fileLimitAlerts(): RaisedAlert[] {
     const [wanted, limit] = [this.settings().max_connections, this.balancer.fileLimit()]
     return wanted === undefined || limit === undefined ? [] : [{ code: 'open-files', wanted, ...limit }]
   }
@@ -203,14 +203,14 @@ export class Balancing implements BalancerForDrains {
    * service's pool doesn't allow. Such a host may never start a replica, so the usual alert about a
    * refused server would never mention it.
    */
-  #refusedWithoutServer(): RaisedAlert[] {
+  #disallowedHostAlerts(): RaisedAlert[] {
     const { serf } = this.#deps
-    const isAllowed = allowedIn(this.settings().pools)
+    const isAllowed = createAllowedServerTest(this.settings().pools)
     const others = serf
       .members()
       .filter(({ name, status }) => status === 'alive' && name !== serf.local().name)
     return others.flatMap(({ name, ip, ...member }) =>
-      [...localReplicasIn(member).values()].flatMap(({ pool, serving }) =>
+      [...getLocalReplicas(member).values()].flatMap(({ pool, serving }) =>
         pool === undefined || serving > 0 || isAllowed({ pool, ip })
           ? []
           : { code: 'server-not-allowed', member: name, server: name, pool, ip },
@@ -222,7 +222,7 @@ export class Balancing implements BalancerForDrains {
    * Returns alerts for servers that are down and are only listed in a user's template, because no
    * member reports the state of those servers.
    */
-  #downInTemplate(): RaisedAlert[] {
+  #templateServerAlerts(): RaisedAlert[] {
     if (['slots', 'named'].includes(this.settings().template)) return []
     return this.balancer.status().pools.flatMap(({ name: pool, staticServers }) =>
       staticServers
@@ -255,11 +255,11 @@ export class Balancing implements BalancerForDrains {
    * @throws any error of `Balancer.plan`
    */
   async plan(next: SettingsWithTemplate): Promise<Preview> {
-    await writePlaceholder(this.#config, next.settings, this.#deps.log)
+    await writePlaceholderCertificate(this.#config, next.settings, this.#deps.log)
     const plan = this.#routes.plan(next.settings)
     let preview = await this.#preview(next, plan.settings)
     const reduced =
-      preview.refusal === undefined ? undefined : await this.#withoutRefusedRoutes(next, plan)
+      preview.refusal === undefined ? undefined : await this.#planWithoutRefusedRoutes(next, plan)
     if (reduced !== undefined) preview = await this.#preview(next, reduced.settings)
     const { before, after } = preview
     // Mask the secrets lazily, because masking is slow with many pools and a deploy only reads
@@ -276,32 +276,32 @@ export class Balancing implements BalancerForDrains {
   }
 
   /**
-   * Applies new settings to the load balancer. The template file is read again unless `given` includes
+   * Applies new settings to the load balancer. The template file is read again unless `requested` includes
    * its contents. If HAProxy rejects some routes from container labels, the settings are applied
    * without those routes.
-   * @param access The new `providers` section, or undefined to keep the current one.
+   * @param providerSettings The new `providers` section, or undefined to keep the current one.
    * @returns the receipt, or undefined if nothing had to change.
    * @throws any error of `Balancer.apply`, in which case the previous configuration stays active.
    */
   async apply(
-    given: SettingsWithTemplate,
-    order: Order,
-    access?: ProviderSettings,
+    requested: SettingsWithTemplate,
+    order: ActivationRequest,
+    providerSettings?: ProviderSettings,
   ): Promise<Receipt | undefined> {
     const { balancer, providers } = this.#deps
-    const next = await withTemplateText(given)
+    const next = await loadTemplateText(requested)
     const activate = (plan: RoutePlan<CompleteBalancerSettings>) =>
-      this.#routes.activate(plan, settings => balancer.apply(this.#configOf(next, settings), order))
+      this.#routes.activate(plan, settings => balancer.apply(this.#buildConfig(next, settings), order))
     const plan = this.#routes.plan(next.settings)
     const receipt = await activate(plan).catch(async (failure: unknown) => {
       const isRefused = hasCode(failure, 'BALANCER_CONFIG_REFUSED')
-      const reduced = isRefused ? await this.#withoutRefusedRoutes(next, plan) : undefined
+      const reduced = isRefused ? await this.#planWithoutRefusedRoutes(next, plan) : undefined
       if (reduced === undefined) throw failure
       return await activate(reduced)
     })
     this.#applied = next
     this.#settingsChanges.notify()
-    const configured = providers.configure(this.settings(), access)
+    const configured = providers.configure(this.settings(), providerSettings)
     // Don't wait for the providers, or a member could join a new pool that excludes cluster members.
     this.updateServers()
     await configured
@@ -309,7 +309,7 @@ export class Balancing implements BalancerForDrains {
     return receipt
   }
 
-  #withoutRefusedRoutes(next: SettingsWithTemplate, plan: RoutePlan<CompleteBalancerSettings>) {
+  #planWithoutRefusedRoutes(next: SettingsWithTemplate, plan: RoutePlan<CompleteBalancerSettings>) {
     return this.#routes.planWithoutRefused(
       plan,
       async settings => (await this.#preview(next, settings)).refusal,
@@ -317,7 +317,7 @@ export class Balancing implements BalancerForDrains {
   }
 
   #preview(next: SettingsWithTemplate, settings: CompleteBalancerSettings): Promise<Preview> {
-    return this.balancer.plan(this.#configOf(next, settings))
+    return this.balancer.plan(this.#buildConfig(next, settings))
   }
 
   /** Returns the active settings, including the label routes. */
@@ -365,7 +365,7 @@ export class Balancing implements BalancerForDrains {
 
   async countFailed(pool: string): Promise<number> {
     const sinceLastSample = await this.metrics.countNewFailures(pool)
-    return sinceLastSample + (this.metrics.ofPool(pool)?.totals.failed ?? 0)
+    return sinceLastSample + (this.metrics.poolSeries(pool)?.totals.failed ?? 0)
   }
 
   isSticky(pool: string): boolean {
@@ -390,8 +390,8 @@ export class Balancing implements BalancerForDrains {
     return Object.assign(status, { pools, refused: status.refused + this.#invalidTagCount })
   }
 
-  #configOf(next: SettingsWithTemplate, settings: CompleteBalancerSettings): BalancerConfig {
-    return balancerConfigOf(this.#config, { ...next, settings }, this.#deps.serf.local().ip)
+  #buildConfig(next: SettingsWithTemplate, settings: CompleteBalancerSettings): BalancerConfig {
+    return toBalancerConfig(this.#config, { ...next, settings }, this.#deps.serf.local().ip)
   }
 
   #withDrainReason(pool: string, server: ServerStatus): ServerStatus {
@@ -434,8 +434,8 @@ export async function startBalancing(
       deps.log.info({ service: 'haproxy' }, balancer?.addMemberNames(line) ?? line)
   }
   scope.defer(supervisor.onOutput('balancer', print))
-  const haproxyProcess = haproxyProcessOf(supervisor)
-  const balancerConfig = balancerConfigOf(config, { ...initial, settings }, ip)
+  const haproxyProcess = createHaproxyProcess(supervisor)
+  const balancerConfig = toBalancerConfig(config, { ...initial, settings }, ip)
   const balancerDeps = { clock, log, haproxyProcess, maintenance: deps.maintenance.pages() }
   balancer = scope.use(await haproxy.startBalancer(balancerConfig, balancerDeps, signal))
   eventLogWriter.recordMissedChanges(balancer.status())
@@ -443,8 +443,8 @@ export async function startBalancing(
   scope.defer(balancer.onCheck(change => eventLogWriter.recordCheck(change)))
   scope.defer(balancer.onDetection(change => eventLogWriter.recordDetection(change)))
   const paths = haproxy.socketPaths(balancerConfig)
-  const endpointsOf = (server: string) => balancer?.endpointsOf(server)
-  const longSessions = () => haproxy.longSessions(paths, clock)
+  const endpointsOf = (server: string) => balancer?.findAnnouncedEndpoints(server)
+  const longSessions = () => haproxy.readLongSessions(paths, clock)
   const balancing = new Balancing(config, initial, routes, {
     clock,
     log,
@@ -455,9 +455,9 @@ export async function startBalancing(
     balancer,
     eventLog: eventLogWriter.eventLog,
     state: deps.state,
-    countRequests: haproxy.requestCounter(paths, clock, endpointsOf),
+    countRequests: haproxy.createRequestCounter(paths, clock, endpointsOf),
     serverStatistics: () =>
-      haproxy.serverStatistics(paths, clock, endpointsOf, slot => balancer.isFreeSlot(slot)),
+      haproxy.readServerStatistics(paths, clock, endpointsOf, slot => balancer.isFreeSlot(slot)),
     longSessions,
     store: scope.use(new TrafficStore(join(config.state_dir, 'traffic'), { clock, log })),
     metrics: new Metrics({
@@ -465,8 +465,8 @@ export async function startBalancing(
       log,
       balancer,
       accessLog: new AccessLogReader(supervisor, balancer),
-      notableVisitors: () => haproxy.notableVisitors(paths, clock, balancer?.fileLimit()),
-      serverCounters: before => haproxy.serverCounters(paths, clock, endpointsOf, before),
+      notableVisitors: () => haproxy.readNotableClients(paths, clock, balancer?.fileLimit()),
+      serverCounters: before => haproxy.readServerCounters(paths, clock, endpointsOf, before),
       longSessions,
     }),
   })
@@ -480,7 +480,7 @@ export async function startBalancing(
   scope.defer(providers.onChange(causes => balancing.updateServers(causes)))
   scope.defer(
     balancer.onCheck(({ pool, server, address, after }) => {
-      if (after === 'down') providers.doubt(toNamedServer(pool, server, address))
+      if (after === 'down') providers.onChecksFailing(toNamedServer(pool, server, address))
     }),
   )
   balancing.updateServers()

@@ -13,7 +13,7 @@ const ACCESS_LOG_BYTES_MAX = 64 * 2 ** 20
 const RESTART = { min: 20, max: 2_000, stable: 5_000, quarantine_after: 0 }
 
 /** Returns an adapter that runs HAProxy under the supervisor, like any other service. */
-export function haproxyProcessOf(supervisor: Supervisor): HaproxyProcess {
+export function createHaproxyProcess(supervisor: Supervisor): HaproxyProcess {
   return {
     start({ name, command, stopSignal, stopTimeoutMs }, pidToAdopt) {
       const haproxy = makeServiceSpec(name, command, {

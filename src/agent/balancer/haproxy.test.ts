@@ -7,9 +7,9 @@ import { type BalancerConfig, startBalancer } from '../../balancer/haproxy/index
 import { silentLog, systemClock, systemRandom } from '../../base/tools/index.ts'
 import { type ServiceSpec, startSupervisor, type Supervisor } from '../../host/supervisor/index.ts'
 import { loadConfig } from '../../config/index.ts'
-import { balancerConfigOf } from './balancer-config.ts'
+import { toBalancerConfig } from './balancer-config.ts'
 import { settingsOf } from '../../../test/support/balancer-settings.ts'
-import { haproxyProcessOf } from './haproxy-process.ts'
+import { createHaproxyProcess } from './haproxy-process.ts'
 
 const deps = { clock: systemClock, random: systemRandom, log: silentLog }
 
@@ -26,7 +26,7 @@ test('an agent with a different state directory adopts the running HAProxy inste
   }
   const start = async (stateDir: string, configPath: string) => {
     const supervisor = await startSupervisor({ stateDir, runDir: config.runDir }, deps)
-    const haproxyProcess = haproxyProcessOf(supervisor)
+    const haproxyProcess = createHaproxyProcess(supervisor)
     return {
       supervisor,
       balancer: await startBalancer({ ...config, configPath }, { ...deps, haproxyProcess }),
@@ -54,7 +54,7 @@ test('the agent searches for HAProxy itself unless `balancer.haproxy` is set', a
     await writeFile(path, yaml)
     const config = loadConfig({ files: [{ kind: 'file', path }] })
     return (
-      config.balancer && balancerConfigOf(config, { settings: config.balancer }, '10.0.0.9').haproxy
+      config.balancer && toBalancerConfig(config, { settings: config.balancer }, '10.0.0.9').haproxy
     )
   }
   expect(await pathFor('balancer: {}')).toBeUndefined()
@@ -73,6 +73,6 @@ test('the agent never stops restarting HAProxy, even if its port stays in use', 
     stopSignal: 'SIGUSR1',
     stopTimeoutMs: 1,
   } as const
-  await haproxyProcessOf(supervisor as unknown as Supervisor).start(spec)
+  await createHaproxyProcess(supervisor as unknown as Supervisor).start(spec)
   expect(restarts).toMatchObject([{ quarantine_after: 0 }])
 })

@@ -25,7 +25,7 @@ export async function readOpenRequests({
     // that doesn't belong to another pool.
     const otherPools = pools.map(({ name }) => name).filter(name => name !== pool)
     const counts = [...(requests.get(address)?.servers ?? [])]
-    const own = counts.filter(([server]) => !otherPools.includes(poolOf(server)))
-    return sumOf(own, ([, count]) => count)
+    const poolCounts = counts.filter(([server]) => !otherPools.includes(poolOf(server)))
+    return sumOf(poolCounts, ([, count]) => count)
   }
 }

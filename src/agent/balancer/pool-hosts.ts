@@ -1,8 +1,8 @@
 /** Provides the failover logic with the list of hosts, and with the hosts that each pool depends on. */
-import type { hostNamesOf } from '../../balancer/haproxy/index.ts'
+import type { listPublicDomains } from '../../balancer/haproxy/index.ts'
 import type { ClusterHost, PoolHosts } from '../../balancer/vip/index.ts'
-import { networkTest, parseHostPort } from '../../base/tools/index.ts'
-import { localReplicasIn, poolsIn } from '../../cluster/tags/index.ts'
+import { createNetworkMatcher, parseHostPort } from '../../base/tools/index.ts'
+import { getLocalReplicas, listAnnouncedPools } from '../../cluster/tags/index.ts'
 import type { Serf, SerfMember } from '../../gossip/serf/index.ts'
 import type { Topology } from '../../replicas/applications/index.ts'
 import type { Balancing } from './balancing.ts'
@@ -11,7 +11,7 @@ import type { Balancing } from './balancing.ts'
  * Lists the cluster's hosts. Hosts that are named in a release come first, because a member can't forge
  * those entries.
  */
-export function clusterHostsOf(serf: Serf, topologies: readonly Topology[]): ClusterHost[] {
+export function listClusterHosts(serf: Serf, topologies: readonly Topology[]): ClusterHost[] {
   const members = serf.members().filter(({ status }) => status !== 'left')
   const { port } = serf.local()
   const released = new Set(topologies.flatMap(({ hosts }) => hosts))
@@ -34,11 +34,11 @@ export function clusterHostsOf(serf: Serf, topologies: readonly Topology[]): Clu
  * Returns, for each pool, its servers and the IP addresses of the hosts that run it or can start it on
  * demand.
  */
-export function poolHostsOf(
+export function listPoolHosts(
   balancing: Balancing,
   serf: Serf,
   topologies: readonly Topology[],
-  namesOf: typeof hostNamesOf,
+  namesOf: typeof listPublicDomains,
 ): PoolHosts[] {
   const released = new Map(topologies.flatMap(({ pools }) => [...pools]))
   const members = serf
@@ -46,12 +46,12 @@ export function poolHostsOf(
     .filter(({ status }) => status !== 'left')
     .map(member => ({
       ip: member.ip,
-      pools: poolsIn(member),
-      asleep: sleepingPoolsOf(member),
+      pools: listAnnouncedPools(member),
+      asleep: listScaleToZeroPools(member),
     }))
   return balancing.balancer.status().pools.map(({ name: pool, servers, staticServers }) => {
     const settings = balancing.settings().pools[pool]
-    const isAllowed = networkTest(settings?.allow_servers)
+    const isAllowed = createNetworkMatcher(settings?.allow_servers)
     const ipsWith = (key: 'pools' | 'asleep') =>
       members.flatMap(member => (member[key].includes(pool) && isAllowed(member.ip) ? member.ip : []))
     const { hosts = [], backing = [] } = released.get(pool) ?? {}
@@ -74,6 +74,6 @@ export function poolHostsOf(
  * Returns the pools of the member's services that can scale to zero. In these pools, a request can
  * start the first replica.
  */
-export function sleepingPoolsOf(member: SerfMember): string[] {
-  return [...localReplicasIn(member).values()].flatMap(({ min, pool = [] }) => (min === 0 ? pool : []))
+export function listScaleToZeroPools(member: SerfMember): string[] {
+  return [...getLocalReplicas(member).values()].flatMap(({ min, pool = [] }) => (min === 0 ? pool : []))
 }

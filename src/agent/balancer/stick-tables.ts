@@ -5,7 +5,7 @@
 import type { Duplex } from 'node:stream'
 import { backoffMs, type Clock, type Log, messageOf, sleep } from '../../base/tools/index.ts'
 import type { BalancerStreams } from '../../cluster/peers/index.ts'
-import { otherBalancers } from '../../cluster/tags/index.ts'
+import { listOtherBalancers } from '../../cluster/tags/index.ts'
 import type { RaisedAlert } from '../../operator/diagnostics/index.ts'
 import type { Balancer, TableLink } from '../../balancer/haproxy/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
@@ -105,7 +105,7 @@ export class StickTables {
     if (!balancer.hasSharedTables()) return this.#setPartners([])
     // Keep a link that still works, even if gossip no longer lists its member as a live load balancer.
     const linked = [...this.#partners].filter(([, { link }]) => link !== undefined)
-    this.#setPartners([...otherBalancers(serf), ...linked.map(([name]) => name)])
+    this.#setPartners([...listOtherBalancers(serf), ...linked.map(([name]) => name)])
   }
 
   #setPartners(names: readonly string[]): void {
@@ -132,7 +132,7 @@ export class StickTables {
     let isLogged = false
     while (!signal.aborted) {
       try {
-        if (await this.#link(partner, await streams.open(name, signal))) pauses = 0
+        if (await this.#runLink(partner, await streams.open(name, signal))) pauses = 0
       } catch (failure) {
         if (!isLogged && this.#isOverdue(partner))
           log.warn(
@@ -147,15 +147,15 @@ export class StickTables {
 
   #accept(name: string): ((stream: Duplex) => void) | undefined {
     const partner = this.#partners.get(name)
-    return partner && (stream => void this.#link(partner, stream))
+    return partner && (stream => void this.#runLink(partner, stream))
   }
 
   /**
    * Runs a link over `stream`, and resolves when the link closes.
    * @returns true if HAProxy received the partner's table entries over this link.
    */
-  async #link(partner: Partner, stream: Duplex): Promise<boolean> {
-    const number = partner.number ?? this.#freeNumber()
+  async #runLink(partner: Partner, stream: Duplex): Promise<boolean> {
+    const number = partner.number ?? this.#findFreeLinkNumber()
     if (number === undefined || partner.gone.signal.aborted) {
       stream.destroy()
       return false
@@ -175,7 +175,7 @@ export class StickTables {
     return hasWorked
   }
 
-  #freeNumber(): number | undefined {
+  #findFreeLinkNumber(): number | undefined {
     const taken = new Set([...this.#partners.values()].map(({ number }) => number))
     for (let number = 1; number <= this.#deps.linksMax; number++) if (!taken.has(number)) return number
     return undefined

@@ -10,11 +10,11 @@ import {
   isCertificateFault,
 } from '../../balancer/acme/sentences.ts'
 import type { CertificateReport } from '../../cluster/api/index.ts'
-import { type Clock, groupBy, temporaryStorageOf } from '../../base/tools/index.ts'
+import { type Clock, groupBy, detectTemporaryStorage } from '../../base/tools/index.ts'
 import { reasonFields } from '../../operator/diagnostics/index.ts'
 import type { Balancer } from '../../balancer/haproxy/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
-import { otherBalancers } from '../../cluster/tags/index.ts'
+import { listOtherBalancers } from '../../cluster/tags/index.ts'
 
 interface ReportDeps {
   readonly clock: Clock
@@ -42,13 +42,13 @@ const CLOCK_DIFFERENCE_MS_MIN = 5 * 60_000
  * Returns a status message for each certificate: first those that Muster orders, then the user's own
  * certificate files that HAProxy has loaded.
  */
-export function certificateMessages({
+export function describeCertificates({
   certificates,
   balancing,
   serf,
   clock,
 }: ReportDeps): CertificateMessage[] {
-  const aheadMs = clockAheadMs({ certificates, serf })
+  const aheadMs = computeClockAheadMs({ certificates, serf })
   const [node, nowMs] = [serf.local().name, clock.wallMs() - aheadMs]
   // If this host's clock is ahead, it may have tried to renew a certificate that isn't due yet. Hide
   // that order's error, because the real problem is the clock.
@@ -62,36 +62,38 @@ export function certificateMessages({
   const areUnused = ownFiles.length === loaded?.length
   return [
     ...managed.map(status => {
-      const message = managedMessage(status, nowMs)
+      const message = describeManagedCertificate(status, nowMs)
       return areUnused ? { ...message, code: 'certificate-unused' as const } : message
     }),
     ...ownFiles.map((file): CertificateMessage => {
-      const code = endCode(file, nowMs) ?? 'certificate-valid'
+      const code = findExpiryCode(file, nowMs) ?? 'certificate-valid'
       const also = code === 'certificate-valid' ? undefined : ({ code: 'certificate-own' } as const)
-      return { code, name: file.path, until: isoOf(file.endsAtMs), balancers: [node], also }
+      return { code, name: file.path, until: toIsoTime(file.endsAtMs), balancers: [node], also }
     }),
   ]
 }
 
 export function certificateAlerts(deps: ReportDeps): CertificateAlert[] {
   const { canShare, certificates, serf, stateDir } = deps
-  const alerts: CertificateAlert[] = foldFaults(certificateMessages(deps).filter(isCertificateFault))
+  const alerts: CertificateAlert[] = mergeSimilarFaults(
+    describeCertificates(deps).filter(isCertificateFault),
+  )
   const hasHosts = certificates?.hasHosts === true
-  if (hasHosts && !canShare && otherBalancers(serf).length > 0)
+  if (hasHosts && !canShare && listOtherBalancers(serf).length > 0)
     alerts.push({ code: 'certificates-without-key' })
-  const isOnlyCopy = hasHosts && !(canShare && otherBalancers(serf).length > 0)
-  const place = isOnlyCopy ? temporaryStorageOf(join(stateDir, 'certificates')) : undefined
+  const isOnlyCopy = hasHosts && !(canShare && listOtherBalancers(serf).length > 0)
+  const place = isOnlyCopy ? detectTemporaryStorage(join(stateDir, 'certificates')) : undefined
   if (place !== undefined) alerts.push({ code: 'certificates-not-kept', stateDir, place })
   const silent = certificates?.silentBalancers() ?? []
   if (silent.length > 0) alerts.push({ code: 'certificates-unshared', silent })
-  return [...alerts, ...alertsAboutOthers(deps)]
+  return [...alerts, ...otherBalancerAlerts(deps)]
 }
 
 /**
  * Merges the faults of many domains into one alert if they have the same code and cause.
  * `muster why NAME` still explains each domain separately.
  */
-function foldFaults(faults: readonly CertificateFault[]): CertificateFault[] {
+function mergeSimilarFaults(faults: readonly CertificateFault[]): CertificateFault[] {
   const groups = groupBy(faults, ({ code, also, isNew }) => `${code} ${also?.code ?? isNew}`)
   return [...groups.values()].flatMap(group =>
     group.length > SAME_ALERTS_MAX
@@ -104,16 +106,16 @@ function foldFaults(faults: readonly CertificateFault[]): CertificateFault[] {
  * Returns an alert for each other load balancer whose clock differs from this one's, or whose agent
  * doesn't respond and which has an expired certificate.
  */
-function alertsAboutOthers(deps: ReportDeps): CertificateAlert[] {
+function otherBalancerAlerts(deps: ReportDeps): CertificateAlert[] {
   const node = deps.serf.local().name
-  const nowMs = deps.clock.wallMs() - clockAheadMs(deps)
-  return otherBalancersKnown(deps).flatMap(
+  const nowMs = deps.clock.wallMs() - computeClockAheadMs(deps)
+  return listOtherBalancerStates(deps).flatMap(
     ([balancer, { aheadMs, endsAtMs, isSilent }]): CertificateAlert[] => {
       if (isSilent) {
         const [host, endMs = 0] = [...endsAtMs].find(([, ms]) => ms <= nowMs) ?? []
         return host === undefined
           ? []
-          : [{ code: 'certificate-stale', balancer, host, until: isoOf(endMs) }]
+          : [{ code: 'certificate-stale', balancer, host, until: toIsoTime(endMs) }]
       }
       if (Math.abs(aheadMs) < CLOCK_DIFFERENCE_MS_MIN) return []
       const [ahead, behind] = aheadMs > 0 ? [node, balancer] : [balancer, node]
@@ -129,8 +131,8 @@ function alertsAboutOthers(deps: ReportDeps): CertificateAlert[] {
  * Returns how far this host's clock is ahead of all other responding load balancers, which is the
  * smallest of the differences. Returns 0 if that is less than `CLOCK_DIFFERENCE_MS_MIN`.
  */
-function clockAheadMs(deps: Pick<ReportDeps, 'certificates' | 'serf'>): number {
-  const answering = otherBalancersKnown(deps).filter(([, { isSilent }]) => !isSilent)
+function computeClockAheadMs(deps: Pick<ReportDeps, 'certificates' | 'serf'>): number {
+  const answering = listOtherBalancerStates(deps).filter(([, { isSilent }]) => !isSilent)
   const aheadMs = Math.min(...answering.map(([, known]) => known.aheadMs))
   return answering.length > 0 && aheadMs >= CLOCK_DIFFERENCE_MS_MIN ? aheadMs : 0
 }
@@ -139,20 +141,20 @@ function clockAheadMs(deps: Pick<ReportDeps, 'certificates' | 'serf'>): number {
  * Returns the last known state of the other load balancers that are alive or have failed. A load
  * balancer that left the cluster is omitted, because it has stopped its HAProxy.
  */
-function otherBalancersKnown({ certificates, serf }: Pick<ReportDeps, 'certificates' | 'serf'>) {
+function listOtherBalancerStates({ certificates, serf }: Pick<ReportDeps, 'certificates' | 'serf'>) {
   const mayServe = (balancer: string) =>
     serf.members().some(({ name, status }) => name === balancer && ['alive', 'failed'].includes(status))
   return (certificates?.lastKnown() ?? []).filter(([balancer]) => mayServe(balancer))
 }
 
-function managedMessage(status: CertificateStatus, nowMs: number): CertificateMessage {
+function describeManagedCertificate(status: CertificateStatus, nowMs: number): CertificateMessage {
   const { host: name, certificate, balancers, isPending, isNew, orderedBy, problem } = status
   const common = { name, balancers, isPending, orderedBy, also: problem && { ...problem, name } }
   if (certificate === undefined) return { code: 'certificate-missing', isNew, ...common }
   const { endsAtMs, renewAtMs } = certificate
   const code =
-    endCode(certificate, nowMs) ?? (problem ? 'certificate-not-renewed' : 'certificate-valid')
-  return { code, until: isoOf(endsAtMs), renewal: isoOf(renewAtMs), ...common }
+    findExpiryCode(certificate, nowMs) ?? (problem ? 'certificate-not-renewed' : 'certificate-valid')
+  return { code, until: toIsoTime(endsAtMs), renewal: toIsoTime(renewAtMs), ...common }
 }
 
 /**
@@ -160,17 +162,20 @@ function managedMessage(status: CertificateStatus, nowMs: number): CertificateMe
  * "Soon" means within two weeks, or within the last sixth of the certificate's lifetime if that is
  * shorter.
  */
-function endCode({ startsAtMs, endsAtMs }: { startsAtMs: number; endsAtMs: number }, nowMs: number) {
+function findExpiryCode(
+  { startsAtMs, endsAtMs }: { startsAtMs: number; endsAtMs: number },
+  nowMs: number,
+) {
   if (nowMs >= endsAtMs) return 'certificate-expired'
   const warnBeforeMs = Math.min(WARN_BEFORE_MS, (endsAtMs - startsAtMs) / 6)
   return nowMs >= endsAtMs - warnBeforeMs ? 'certificate-expires' : undefined
 }
 
-export function certificateReport(message: CertificateMessage): CertificateReport {
+export function toCertificateReport(message: CertificateMessage): CertificateReport {
   const { name, until, renewal, balancers, isPending = false } = message
   return { name, until, renewal, balancers, isPending, ...reasonFields(message) }
 }
 
-function isoOf(ms: number): string {
+function toIsoTime(ms: number): string {
   return new Date(ms).toISOString()
 }

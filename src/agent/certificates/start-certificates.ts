@@ -7,7 +7,7 @@ import type { Serf } from '../../gossip/serf/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
 import { joinEarly } from '../../cluster/node/index.ts'
-import { otherBalancers } from '../../cluster/tags/index.ts'
+import { listOtherBalancers } from '../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../cluster/peers/index.ts'
 
 interface CertificatesDeps extends Deps {
@@ -24,7 +24,7 @@ const RESPONSE_MS_MAX = 5_000
 const HOOK_MS_MAX = 600_000
 
 /** Returns the domains for which Muster obtains certificates. */
-export function acmeHosts({ frontends }: Pick<BalancerSettings, 'frontends'>): string[] {
+export function listAcmeDomains({ frontends }: Pick<BalancerSettings, 'frontends'>): string[] {
   return [...new Set(Object.values(frontends).flatMap(({ tls }) => tls?.hosts ?? []))]
 }
 
@@ -56,7 +56,7 @@ export async function startCertificates(
       eventLog.append({ kind: 'command', ...record, isRoutine: record.refusal === undefined }),
     askOthers: async known => {
       if (!canShare) return { asked: [], isJoining: false }
-      const names = otherBalancers(serf)
+      const names = listOtherBalancers(serf)
       const options = { timeoutMs: RESPONSE_MS_MAX, signal: stopped.signal }
       const { responses } = await peers.askEach(
         names,
@@ -73,19 +73,19 @@ export async function startCertificates(
   let balancers = ''
   const wakeIfBalancersChange = () => {
     const before = balancers
-    balancers = otherBalancers(serf).sort().join()
+    balancers = listOtherBalancers(serf).sort().join()
     if (balancers !== before) certificates.wake()
   }
   scope.defer(serf.onChange(wakeIfBalancersChange))
-  await certificates.prepare(acmeHosts(settings), acme, async () => {
+  await certificates.prepare(listAcmeDomains(settings), acme, async () => {
     if (canShare && wantsToJoin) await joinEarly(config, deps)
   })
-  certificates.configure(acmeHosts(settings), acme)
+  certificates.configure(listAcmeDomains(settings), acme)
   return certificates
 }
 
 /** Orders and renews certificates in the background, and loads them into HAProxy. */
-export function keepCertificates(
+export function startCertificateRenewal(
   certificates: Certificates,
   { balancer, supervisor }: { readonly balancer: Balancer; readonly supervisor: Supervisor },
   scope: Scope,

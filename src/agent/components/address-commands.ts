@@ -6,7 +6,7 @@ import type { NodeContext } from './context.ts'
  * Adds the API that lets operators list and move virtual IPs from any host.
  * @param addresses Undefined if this node isn't a load balancer.
  */
-export function manageAddresses(node: NodeContext, addresses: SharedAddresses | undefined): void {
+export function addVirtualIpCommands(node: NodeContext, addresses: SharedAddresses | undefined): void {
   node.components.add({
     api: addressCommands({ ...node, addresses }),
     alerts: () => addresses?.problems() ?? [],

@@ -11,14 +11,14 @@ import {
   type HealthFacts,
   releaseLeftovers,
   type SharedAddresses,
-  Sharing,
+  VirtualIpController,
 } from '../../balancer/vip/index.ts'
 import type { AddressMessage } from '../../balancer/vip/sentences.ts'
 import type { Applications } from '../../replicas/applications/index.ts'
 import type { Balancing } from '../balancer/balancing.ts'
-import { clusterHostsOf, poolHostsOf, sleepingPoolsOf } from '../balancer/pool-hosts.ts'
+import { listClusterHosts, listPoolHosts, listScaleToZeroPools } from '../balancer/pool-hosts.ts'
 import type { StickTables } from '../balancer/stick-tables.ts'
-import { portsOf } from './applications.ts'
+import { findFrontendPorts } from './applications.ts'
 import type { NodeContext } from './context.ts'
 
 /**
@@ -48,7 +48,7 @@ const CLAIM_CALL: Call<Claim, never> = {
  * Starts sharing the virtual IPs in `balancer.address` with the other load balancers.
  * @returns undefined if this node isn't a load balancer.
  */
-export async function shareAddresses(
+export async function startVirtualIps(
   node: NodeContext,
   balancing: Balancing | undefined,
   stickTables: StickTables | undefined,
@@ -65,17 +65,17 @@ export async function shareAddresses(
   const sockets = haproxy.socketPaths({ runDir: config.run_dir })
   const wantsToJoin = config.cluster.join.length > 0
   const isJoining = () => wantsToJoin && serf.members().length === 1
-  const namesOf = memoize(haproxy.hostNamesOf)
+  const namesOf = memoize(haproxy.listPublicDomains)
   scope.defer(supervisor.onOutput('vip', line => log.debug({ service: 'keepalived' }, line)))
   const sharing = scope.use(
-    await Sharing.start({
+    await VirtualIpController.start({
       clock,
       log,
       supervisor,
       node: serf.local(),
       directory,
       cluster: {
-        balancers: () => balancerStatesOf(serf),
+        balancers: () => listOtherBalancerStatuses(serf),
         isJoining,
         ask: (other, since, signal) =>
           peers.ask(
@@ -84,7 +84,7 @@ export async function shareAddresses(
             { since },
             { signal, timeoutMs: REPORT_MS_MAX },
           ),
-        tell: (other, body, signal) =>
+        sendReport: (other, body, signal) =>
           peers
             .ask(other, 'POST /internal/address-report', { body }, { signal, timeoutMs: REPORT_MS_MAX })
             .catch(() => undefined),
@@ -92,15 +92,15 @@ export async function shareAddresses(
       },
       settings: () => balancing.settings(),
       domains: () => namesOf(balancing.settings().pools),
-      ports: () => portsOf(balancing),
-      hosts: () => clusterHostsOf(serf, applications.topologies()),
-      pools: () => poolHostsOf(balancing, serf, applications.topologies(), haproxy.hostNamesOf),
-      health: () => healthOf(node, balancing, isJoining()),
+      ports: () => findFrontendPorts(balancing),
+      hosts: () => listClusterHosts(serf, applications.topologies()),
+      pools: () => listPoolHosts(balancing, serf, applications.topologies(), haproxy.listPublicDomains),
+      health: () => collectHealthFacts(node, balancing, isJoining()),
       learningFrom: () => stickTables?.learningFrom() ?? [],
       explain: ({ reason }) => reason && toSentence(reason),
-      isFrontend: address => balancing.balancer.frontendTest()(address),
+      isFrontend: address => balancing.balancer.createFrontendMatcher()(address),
       endKeepAlive: () => endKeepAlive(balancing, node),
-      requestAges: () => haproxy.requestAges(sockets, clock).catch(() => new Map()),
+      requestAges: () => haproxy.readOldWorkerClientAges(sockets, clock).catch(() => new Map()),
     }),
   )
   scope.defer(balancing.onSettings(sharing.wake))
@@ -108,16 +108,16 @@ export async function shareAddresses(
   scope.defer(supervisor.onChange(({ owner }) => owner === 'balancer' && sharing.wake()))
   scope.defer(
     peers.answer(CLAIM_CALL, ({ balancer, ips }) => {
-      sharing.takeGossipClaim(balancer, ips)
+      sharing.receiveGossipClaim(balancer, ips)
       return undefined
     }),
   )
-  logChanges(sharing, node)
+  logVirtualIpChanges(sharing, node)
   components.add({
     api: {
       'GET /internal/address-report': ({ since }) => sharing.report(since),
       'POST /internal/address-report': ({ body }) => {
-        sharing.takeReport(body)
+        sharing.receiveReport(body)
         return {}
       },
     },
@@ -135,7 +135,7 @@ export async function shareAddresses(
 const CONNECTIONS_BREAK =
   'connections to the virtual IP are still open, and will be closed when this load balancer stops; balancer.failover.drain and stop_timeout limit the wait'
 
-function balancerStatesOf(serf: Serf): Map<string, 'alive' | 'failed' | 'left'> {
+function listOtherBalancerStatuses(serf: Serf): Map<string, 'alive' | 'failed' | 'left'> {
   const self = serf.local().name
   const balancers = serf.members().filter(({ name, tags }) => name !== self && isBalancer(tags))
   return new Map(
@@ -150,7 +150,7 @@ function isLive({ state }: { readonly state: string }): boolean {
   return state === 'ready'
 }
 
-function healthOf(
+function collectHealthFacts(
   { node, serf, supervisor }: NodeContext,
   balancing: Balancing,
   isJoining: boolean,
@@ -162,10 +162,12 @@ function healthOf(
   const others = serf.members().filter(({ name, status }) => name !== node && status !== 'left')
   // Pools that can scale to zero only count as live if there is a failover hook, because only then do
   // probes show immediately whether their hosts are reachable.
-  const asleep =
+  const scaleToZeroPools =
     balancing.settings().failover.hook === null
       ? []
-      : serf.members().flatMap(member => (member.status === 'alive' ? sleepingPoolsOf(member) : []))
+      : serf
+          .members()
+          .flatMap(member => (member.status === 'alive' ? listScaleToZeroPools(member) : []))
   return {
     haproxy: isRunning ? (haproxy.state === 'unreachable' ? 'unresponsive' : 'running') : 'down',
     isDrained: balancing.drains
@@ -173,7 +175,9 @@ function healthOf(
       .some(({ server, pool }) => server === node && pool === undefined),
     livePools: pools.filter(
       pool =>
-        pool.servers.some(isLive) || pool.staticServers.some(isLive) || asleep.includes(pool.name),
+        pool.servers.some(isLive) ||
+        pool.staticServers.some(isLive) ||
+        scaleToZeroPools.includes(pool.name),
     ).length,
     // In a cluster of two, this node never counts as isolated after joining, because the other member
     // would be just as isolated.
@@ -206,7 +210,10 @@ async function endKeepAlive({ balancer }: Balancing, { log }: NodeContext): Prom
  * Logs every move of a virtual IP, and every problem when it first appears. The event log also records
  * the moves, and any virtual IP that has either two active load balancers or none.
  */
-function logChanges(sharing: Sharing, { log: agentLog, eventLog, scope }: NodeContext): void {
+function logVirtualIpChanges(
+  sharing: VirtualIpController,
+  { log: agentLog, eventLog, scope }: NodeContext,
+): void {
   const log = componentLog(agentLog, 'address')
   const record = (why: AddressMessage & { readonly ip: string }) =>
     eventLog.append({ kind: 'address', address: why.ip, what: toSentence(why), why })
@@ -220,7 +227,7 @@ function logChanges(sharing: Sharing, { log: agentLog, eventLog, scope }: NodeCo
   )
   scope.defer(
     sharing.onPass(() => {
-      const problems = new Map(sharing.problems().map(problem => [keyOf(problem), problem]))
+      const problems = new Map(sharing.problems().map(problem => [toProblemKey(problem), problem]))
       for (const [key, problem] of problems) {
         if (logged.has(key)) continue
         log.warn({}, toSentence(problem))
@@ -236,6 +243,6 @@ function logChanges(sharing: Sharing, { log: agentLog, eventLog, scope }: NodeCo
  * when a conflict between two active load balancers is resolved (`agoMs` > 0), but stays the same as
  * `agoMs` grows.
  */
-function keyOf(problem: AddressProblem): string {
+function toProblemKey(problem: AddressProblem): string {
   return JSON.stringify('agoMs' in problem ? { ...problem, agoMs: Math.sign(problem.agoMs) } : problem)
 }

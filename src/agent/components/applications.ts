@@ -1,33 +1,38 @@
 import { formatAddress, groupBy, isLoopback, isPrivate } from '../../base/tools/index.ts'
 import type { AccessRecord } from '../../balancer/haproxy/index.ts'
-import { memberOf } from '../../balancer/pool/index.ts'
+import { toMemberName } from '../../balancer/pool/index.ts'
 import { type Handlers, NotFoundError } from '../../cluster/api/index.ts'
-import { completeNumberIn } from '../../cluster/tags/index.ts'
+import { getCompletedDeployNumber } from '../../cluster/tags/index.ts'
 import { findRoutes } from '../../operator/diagnostics/index.ts'
 import { AccessLogReader } from '../../balancer/metrics/index.ts'
 import type { Backups } from '../../replicas/backups/index.ts'
-import { visitsIn } from '../../replicas/rollout/index.ts'
+import { aggregateVisits } from '../../replicas/rollout/index.ts'
 import type { PoolTraffic } from '../../replicas/rollout/responses.ts'
 import type { ServiceContext } from '../../replicas/applications/responses.ts'
 import { DockerClient } from '../../base/docker/index.ts'
 import type { Firewall } from '../../host/firewall/index.ts'
-import { cgroupParentOf, variablesOf, volumeUserOf, wordsOf } from '../../host/supervisor/index.ts'
+import {
+  readCgroupParent,
+  mergeEnvVariables,
+  toVolumeUser,
+  splitCommandLine,
+} from '../../host/supervisor/index.ts'
 import { askForAddresses } from '../../balancer/drain/index.ts'
-import { electedAddressesOf } from '../../balancer/vip/schema.ts'
+import { listElectedAddresses } from '../../balancer/vip/schema.ts'
 import {
   Applications,
   DataReports,
-  singlePointsOf,
+  describeSinglePointsOfFailure,
   UsageMeter,
 } from '../../replicas/applications/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
 import type { Balancing } from '../balancer/balancing.ts'
-import { memoryBytesOf } from '../drivers/usage.ts'
+import { readProcessMemoryBytes } from '../drivers/usage.ts'
 import type { NewNode } from './gossip.ts'
 
 /**
  * Loads the releases that are installed on this host. The active releases don't change until
- * `followReleases` is called.
+ * `startReleaseActivation` is called.
  */
 export function openApplications(node: NewNode): Applications {
   const { state_dir: stateDir, run_dir: runDir, releaseSets } = node.config
@@ -38,7 +43,7 @@ export function openApplications(node: NewNode): Applications {
  * Starts activating releases, and adds the API with which root offers a release and a deploy job tries
  * it out.
  */
-export function followReleases(
+export function startReleaseActivation(
   node: NewNode,
   applications: Applications,
   {
@@ -55,7 +60,7 @@ export function followReleases(
 ): void {
   const { config, serf, keyring, scope, components } = node
   const ending = new AbortController()
-  applications.follow(
+  applications.startControlLoop(
     async (name, releaseSet, user) => {
       if (ending.signal.aborted) throw new Error('the agent is stopping')
       await configuring.setReleaseSet(name, releaseSet, user)
@@ -76,7 +81,7 @@ export function followReleases(
     ip: serf.local().ip,
     dockerSocket: config.docker.socket,
     clock: node.clock,
-    memoryBytesOf,
+    memoryBytesOf: readProcessMemoryBytes,
   })
   components.add({
     api: {
@@ -86,10 +91,10 @@ export function followReleases(
         ip: serf.local().ip,
         port: serf.local().port,
         isBalancer: balancing !== undefined,
-        ...(balancing && portsOf(balancing)),
+        ...(balancing && findFrontendPorts(balancing)),
         withApplication: serf
           .members()
-          .filter(member => completeNumberIn(member, application) !== undefined)
+          .filter(member => getCompletedDeployNumber(member, application) !== undefined)
           .map(({ name }) => name),
         hasFailoverHook: balancing && balancing.settings().failover.hook !== null,
         stateDir: config.state_dir,
@@ -117,7 +122,7 @@ export function followReleases(
           ([name]) => name === (application ?? name),
         )
         const hasFailover = balancing
-          ? electedAddressesOf(balancing.settings()).length > 0
+          ? listElectedAddresses(balancing.settings()).length > 0
           : await askForAddresses(serf, node.peers).then(
               ({ addresses }) => addresses.length > 0,
               () => false,
@@ -127,7 +132,7 @@ export function followReleases(
           .members()
           .filter(({ name, status }) => name !== node.node && status === 'alive')
         return {
-          lines: singlePointsOf(new Map(all), hasFailover, {
+          lines: describeSinglePointsOfFailure(new Map(all), hasFailover, {
             volumes: backups.volumes(),
             nowMs: node.clock.wallMs(),
           }),
@@ -136,13 +141,13 @@ export function followReleases(
       },
       'GET /internal/volumes': ({ application, isQuick }) => data.volumes(application, isQuick),
       'GET /internal/own-volumes': async ({ application, isQuick }) => ({
-        volumes: await data.ownVolumes(application, isQuick),
+        volumes: await data.listLocalVolumes(application, isQuick),
       }),
       'GET /internal/own-usage': ({ application }) => usage.read(application),
       'POST /internal/firewall': () => firewall.update().then(() => ({})),
-      'POST /internal/lease': request => applications.lease(request),
-      'GET /internal/service-context': ({ service }) => contextOf(node, service),
-      ...(balancing && judgingHandlers(node, balancing)),
+      'POST /internal/lease': request => applications.handleLeaseRequest(request),
+      'GET /internal/service-context': ({ service }) => buildServiceContext(node, service),
+      ...(balancing && createCanaryHandlers(node, balancing)),
     },
     alerts: () => applications.alerts(),
     prepareToLeave: () => ending.abort(),
@@ -157,7 +162,7 @@ export function followReleases(
  * Returns the HTTP and HTTPS ports of the first frontend that listens for HTTP. A port is undefined if
  * there is none.
  */
-export function portsOf(balancing: Balancing) {
+export function findFrontendPorts(balancing: Balancing) {
   const frontends = Object.values(balancing.settings().frontends)
   const frontend = frontends.find(({ bind, mode }) => bind.length > 0 && mode !== 'tcp')
   const portOf = (binds: readonly string[] = []) =>
@@ -166,7 +171,7 @@ export function portsOf(balancing: Balancing) {
 }
 
 /** Returns the API handlers that a deploy job uses to evaluate a new release on this load balancer. */
-function judgingHandlers({ serf, supervisor }: NewNode, balancing: Balancing): Partial<Handlers> {
+function createCanaryHandlers({ serf, supervisor }: NewNode, balancing: Balancing): Partial<Handlers> {
   const { balancer } = balancing
   const accessLog = new AccessLogReader(supervisor, balancer)
   const serversOf = (pools: readonly string[]) =>
@@ -177,15 +182,17 @@ function judgingHandlers({ serf, supervisor }: NewNode, balancing: Balancing): P
     'GET /internal/pool-traffic': ({ pools, after }): PoolTraffic => {
       const names = pools.split(',')
       const { requests = [], position } = accessLog.readAfter(after) ?? {}
-      const own = requests.filter(({ pool }) => names.includes(pool))
+      const poolRequests = requests.filter(({ pool }) => names.includes(pool))
       return {
         servers: serversOf(names).map(server => ({
           pool: server.pool,
-          node: memberOf(server),
+          node: toMemberName(server),
           address: formatAddress(server),
           isReady: server.state === 'ready',
         })),
-        visits: visitsIn(after === undefined ? sinceStartOfServers(own, balancing) : own),
+        visits: aggregateVisits(
+          after === undefined ? keepRequestsOfCurrentServers(poolRequests, balancing) : poolRequests,
+        ),
         position,
       }
     },
@@ -194,14 +201,14 @@ function judgingHandlers({ serf, supervisor }: NewNode, balancing: Balancing): P
       if (server === undefined) throw new NotFoundError('that pool has no such server')
       const ownHost = formatAddress(serf.local()).replace(/:\d+$/, '')
       const first = new URL(`${isHttps ? 'https' : 'http'}://${host ?? ownHost}${path}`)
-      let hasWay = true
+      let canSend = true
       const send = async (url: URL, cookie: string) => {
         // Use the original path for the first request, because `URL` normalizes paths and a client's
         // request must be replayed exactly.
         const target = url === first ? path : url.pathname + url.search
         const request = { host: url.host, path: target, isHttps: url.protocol === 'https:', cookie }
         const response = await balancer.sendOwnRequest({ ...server, ...request })
-        hasWay = response !== undefined
+        canSend = response !== undefined
         return response ?? { status: 0, headers: {} }
       }
       const follows = (url: URL) =>
@@ -209,7 +216,7 @@ function judgingHandlers({ serf, supervisor }: NewNode, balancing: Balancing): P
         findRoutes(balancing.settings(), url.hostname, url.pathname).every(each => each.pool === pool)
       const { followRedirects } = await import('../../balancer/probes/index.ts')
       const { status } = await followRedirects(first, send, follows)
-      return { status: hasWay ? status : undefined }
+      return { status: canSend ? status : undefined }
     },
   }
 }
@@ -218,32 +225,34 @@ function judgingHandlers({ serf, supervisor }: NewNode, balancing: Balancing): P
  * Drops the requests that were handled by earlier servers at the same address. Otherwise, errors left
  * over from a failed deploy would make the next release's errors look normal.
  */
-function sinceStartOfServers(
+function keepRequestsOfCurrentServers(
   requests: readonly AccessRecord[],
   { metrics }: Balancing,
 ): AccessRecord[] {
   const byServer = groupBy(requests, ({ pool, address }) => `${pool} ${address}`)
   return [...byServer.values()].flatMap(all => {
     const [{ pool, address = '' }] = all as [AccessRecord]
-    return all.slice(Math.max(0, all.length - (metrics.ofServer(pool, address)?.totals.requests ?? 0)))
+    return all.slice(
+      Math.max(0, all.length - (metrics.serverSeries(pool, address)?.totals.requests ?? 0)),
+    )
   })
 }
 
-async function contextOf(
+async function buildServiceContext(
   { node, config, supervisor }: NewNode,
   service: string,
 ): Promise<ServiceContext> {
   const spec = supervisor.wanted('configuration').find(({ name }) => name === service)
   if (spec === undefined) throw new NotFoundError(`${node} has no service ${service}`)
   const { application, user, cwd, writableLayer, image, volumes, networks } = spec
-  const entrypoint = spec.entrypoint === undefined ? undefined : wordsOf(spec.entrypoint)
+  const entrypoint = spec.entrypoint === undefined ? undefined : splitCommandLine(spec.entrypoint)
   const dockerSocket = config.docker.socket
   // Open each volume first, so that `muster run`, like the service itself, can't write to a volume
   // whose data was lost.
-  const { mounts, volumes: own } = volumeUserOf(spec, dockerSocket)
+  const { mounts, volumes: own } = toVolumeUser(spec, dockerSocket)
   for (const { volume } of mounts) await own?.open(volume)
-  const env = variablesOf(spec)
-  const slice = await cgroupParentOf(spec, new DockerClient(dockerSocket))
+  const env = mergeEnvVariables(spec)
+  const slice = await readCgroupParent(spec, new DockerClient(dockerSocket))
   const noNewPrivileges = spec.no_new_privileges
   return {
     application,

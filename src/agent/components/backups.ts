@@ -3,7 +3,7 @@ import { Backups } from '../../replicas/backups/index.ts'
 import type { NewNode } from './gossip.ts'
 
 /** Starts backing up this host's volumes and pulling the snapshots of other hosts. */
-export function keepBackups(node: NewNode, applications: Applications): Backups {
+export function startBackups(node: NewNode, applications: Applications): Backups {
   const { config, scope, components } = node
   const backups = new Backups(
     { ...node, applications, stateDir: config.state_dir, dockerSocket: config.docker.socket },
@@ -11,7 +11,7 @@ export function keepBackups(node: NewNode, applications: Applications): Backups 
   )
   components.add({
     api: {
-      'GET /internal/backups': ({ application }) => backups.reportOf(application),
+      'GET /internal/backups': ({ application }) => backups.buildReport(application),
       'GET /internal/offsite-backups': async ({ application }) => ({
         snapshots: await backups.listOffsite(application),
       }),
@@ -19,7 +19,7 @@ export function keepBackups(node: NewNode, applications: Applications): Backups 
         backups.request(application, isPull)
         return {}
       },
-      'GET /internal/backup-hosts': ({ application }) => backups.hostsOf(application),
+      'GET /internal/backup-hosts': ({ application }) => backups.listHosts(application),
       'GET /internal/backup-file': request => backups.readPiece(request),
     },
     alerts: () => backups.alerts(),

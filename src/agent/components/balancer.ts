@@ -3,11 +3,11 @@ import type { CertificateMessage } from '../../balancer/acme/sentences.ts'
 import { componentLog } from '../../base/tools/index.ts'
 import type { Maintenance } from '../../balancer/drain/index.ts'
 import type { DockerProvider, Providers } from '../../balancer/providers/index.ts'
-import { checkBalancing, withTemplateText } from '../balancer/balancer-config.ts'
+import { assertBalancerCanStart, loadTemplateText } from '../balancer/balancer-config.ts'
 import { type Balancing, startBalancing } from '../balancer/balancing.ts'
 import { StickTables } from '../balancer/stick-tables.ts'
-import { certificateAlerts, certificateMessages } from '../certificates/report.ts'
-import { keepCertificates, startCertificates } from '../certificates/start-certificates.ts'
+import { certificateAlerts, describeCertificates } from '../certificates/report.ts'
+import { startCertificateRenewal, startCertificates } from '../certificates/start-certificates.ts'
 import type { Dashboard } from '../dashboard.ts'
 import type { HostContext, NodeContext } from './context.ts'
 
@@ -22,8 +22,8 @@ export interface BalancerParts {
 }
 
 /** Throws if the load balancer can't start. This check runs before any service is started. */
-export function checkBalancer({ config, clock, log }: HostContext): Promise<void> {
-  return checkBalancing(config, { clock, log: componentLog(log, 'balancer') })
+export function runBalancerPreflight({ config, clock, log }: HostContext): Promise<void> {
+  return assertBalancerCanStart(config, { clock, log: componentLog(log, 'balancer') })
 }
 
 /**
@@ -41,7 +41,7 @@ export async function startBalancer(
 ): Promise<BalancerParts> {
   const { config, clock, serf, scope, signal, components } = node
   const { dashboard, docker, providers, maintenance } = parts
-  const active = config.balancer && (await withTemplateText({ settings: config.balancer }))
+  const active = config.balancer && (await loadTemplateText({ settings: config.balancer }))
   const certificates = active && (await startCertificates(config, active.settings, node, scope))
   const balancing =
     active &&
@@ -71,7 +71,7 @@ export async function startBalancer(
   return {
     balancing,
     certificates,
-    certificateMessages: () => certificateMessages(reportDeps),
+    certificateMessages: () => describeCertificates(reportDeps),
   }
 }
 
@@ -106,5 +106,5 @@ export function renewCertificates(
   { certificates, balancing }: BalancerParts,
 ): void {
   if (certificates === undefined || balancing === undefined) return
-  keepCertificates(certificates, { balancer: balancing.balancer, supervisor }, scope)
+  startCertificateRenewal(certificates, { balancer: balancing.balancer, supervisor }, scope)
 }

@@ -6,7 +6,7 @@ import type { HostServices } from '../services/services.ts'
 import type { BalancerParts } from './balancer.ts'
 import type { NewNode } from './gossip.ts'
 import type { Shipping } from './shipping.ts'
-import { startWatching } from '../apply/watching.ts'
+import { startWatchingConfig } from '../apply/watching.ts'
 
 /**
  * Adds the API that lets operators plan and apply configuration changes.
@@ -39,5 +39,5 @@ export async function manageConfiguration(
 
 /** Applies changed configuration files automatically, if `balancer.watch` is set. */
 export function watchConfiguration(node: NewNode, configuring: Configuring): void {
-  startWatching(configuring, node, node.scope)
+  startWatchingConfig(configuring, node, node.scope)
 }

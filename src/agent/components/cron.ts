@@ -6,14 +6,14 @@ import type { NewNode } from './gossip.ts'
  * Starts running the services that have a `schedule`, both at their scheduled times and on an
  * operator's request.
  */
-export async function runSchedules(node: NewNode, applications: Applications): Promise<Cron> {
+export async function startCron(node: NewNode, applications: Applications): Promise<Cron> {
   const { config, scope, components } = node
   const schedules = await Cron.start({ ...node, applications, stateDir: config.state_dir }, scope)
   components.add({
     api: {
-      'GET /internal/run-host': ({ service }) => ({ node: schedules.hostFor(service) }),
+      'GET /internal/run-host': ({ service }) => ({ node: schedules.chooseHost(service) }),
       'POST /internal/run': ({ service, user = 'operator' }) => schedules.runNow(service, user),
-      'GET /internal/run': ({ service, startMs }) => schedules.runOf(service, startMs),
+      'GET /internal/run': ({ service, startMs }) => schedules.getRun(service, startMs),
     },
     alerts: () => schedules.alerts(),
     prepareToLeave: () => schedules.stop(),

@@ -1,5 +1,5 @@
 import { poll } from '../../base/tools/index.ts'
-import { metricsText } from '../../cluster/api/server.ts'
+import { formatPrometheusMetrics } from '../../cluster/api/server.ts'
 import { checkQueries } from '../../cluster/node/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
 import { type Applications, readRelease } from '../../replicas/applications/index.ts'
@@ -7,28 +7,28 @@ import type { Backups } from '../../replicas/backups/index.ts'
 import type { ReportedDeploys } from '../../replicas/rollout/index.ts'
 import type { Cron } from '../../replicas/cron/index.ts'
 import {
-  answerFacts,
+  createFactsHandler,
   askForSummary,
   loadTrafficMetrics,
   loadReport,
   loadStandIn,
   OtherAgents,
-  scaleList,
-  SinkWatch,
+  buildScaleList,
+  SinkMonitor,
   type Sources,
-  whyReport,
+  buildWhyReport,
 } from '../../operator/diagnostics/index.ts'
 import { askForAddresses, type OperatorDrains } from '../../balancer/drain/index.ts'
 import { askForCounts } from '../../balancer/metrics/index.ts'
-import { labeledServers } from '../../balancer/routes/index.ts'
+import { listLabeledServerStatuses } from '../../balancer/routes/index.ts'
 import { type Overview, requireReplicas } from '../../replicas/autoscaler/index.ts'
 import type { ContainerWatcher } from '../../balancer/providers/index.ts'
 import type { SharedAddresses } from '../../balancer/vip/index.ts'
 import { arrivalText } from '../../balancer/vip/sentences.ts'
 import type { Configuring } from '../apply/configuring.ts'
-import { historyOf } from '../event-log/event-log-api.ts'
-import { statusOf } from '../status.ts'
-import { portsOf } from './applications.ts'
+import { readHistory } from '../event-log/event-log-api.ts'
+import { buildAgentStatus } from '../status.ts'
+import { findFrontendPorts } from './applications.ts'
 import type { BalancerParts } from './balancer.ts'
 import type { NodeContext } from './context.ts'
 import type { Shipping } from './shipping.ts'
@@ -53,13 +53,13 @@ interface DiagnosedParts extends BalancerParts {
 export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts): Promise<void> {
   const { eventLog, components } = node
   const others = new OtherAgents(node)
-  const sinks = new SinkWatch({ ...node, others, own: () => parts.shipping.status() })
+  const sinks = new SinkMonitor({ ...node, others, own: () => parts.shipping.status() })
   let report: Awaited<ReturnType<typeof startReport>>
   const sources: Sources = {
-    ...sourcesOf(node, parts),
+    ...createDiagnosticSources(node, parts),
     others,
     sinks: () => sinks.reports(),
-    ownSinks: () => sinks.told(),
+    ownSinks: () => sinks.sharedStatuses(),
     reported: () => report?.reporter.reported() ?? [],
     sinceOf: id => report?.reporter.sinceOf(id),
   }
@@ -69,7 +69,7 @@ export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts)
   const askForMetrics = async () => {
     const query = { range: '10m' } as const
     if (traffic !== undefined) return await traffic.metrics(query)
-    const [{ allMetricsOf }, counts] = await Promise.all([
+    const [{ combineBalancerMetrics: allMetricsOf }, counts] = await Promise.all([
       loadTrafficMetrics(),
       askForCounts(node, query),
     ])
@@ -78,17 +78,17 @@ export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts)
   components.add({
     api: {
       'GET /v1/summary': () => reporter?.summary() ?? askForSummary(node),
-      'GET /internal/facts': answerFacts(sources),
-      'GET /v1/status': () => statusOf({ ...node, ...parts, sources }),
-      'GET /v1/history': request => historyOf(eventLog, request, reporter?.past),
+      'GET /internal/facts': createFactsHandler(sources),
+      'GET /v1/status': () => buildAgentStatus({ ...node, ...parts, sources }),
+      'GET /v1/history': request => readHistory(eventLog, request, reporter?.past),
       'GET /v1/scale': async ({ service }) => {
         const all = await parts.overview.ask(service)
-        return await scaleList(
+        return await buildScaleList(
           sources,
           service === undefined ? all : [requireReplicas(all, service, node)],
         )
       },
-      'GET /v1/why': ({ what }) => whyReport(sources, what, askForMetrics),
+      'GET /v1/why': ({ what }) => buildWhyReport(sources, what, askForMetrics),
     },
     alerts: () => sinks.alerts(),
   })
@@ -102,12 +102,12 @@ function notifyWithoutBalancer(node: NodeContext, sources: Sources, config: () =
   const command = () => config().notify
   node.scope.run(async signal => {
     if (!(await poll(async () => command(), { pauseMs: 1_000, clock: node.clock, signal }))) return
-    const { standIn } = await loadStandIn()
+    const { runFallbackNotifier: standIn } = await loadStandIn()
     await standIn({ ...node, sources, command, secrets: () => config().secrets }, signal)
   })
 }
 
-function sourcesOf(node: NodeContext, parts: DiagnosedParts) {
+function createDiagnosticSources(node: NodeContext, parts: DiagnosedParts) {
   const { config, clock, log, serf, keyring, eventLog, supervisor, components } = node
   const { balancing, configuring, drains } = parts
   return {
@@ -118,7 +118,7 @@ function sourcesOf(node: NodeContext, parts: DiagnosedParts) {
     balancer: balancing,
     containers: () =>
       balancing?.labeledServers() ??
-      labeledServers({
+      listLabeledServerStatuses({
         member: node.node,
         isAlive: true,
         containers: parts.containers?.containers(true) ?? [],
@@ -137,7 +137,7 @@ function sourcesOf(node: NodeContext, parts: DiagnosedParts) {
     // The load balancers can't be asked for their drains once gossip has shut down.
     drains: async () => (serf.state() === 'shutdown' ? [] : (await drains.list()).drains),
     slowChecks: () => checkQueries(serf),
-    fileProblem: () => configuring.fileProblem(),
+    fileProblem: () => configuring.findFileProblem(),
     keyAlerts: () => configuring.keyAlerts(keyring?.primary),
   }
 }
@@ -159,7 +159,7 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
     schedules: () => parts.schedules.reports(),
     volumes: () => parts.backups.volumes(),
     readRelease: (name, id) => readRelease(node.config.state_dir, name, id),
-    ports: () => portsOf(balancing),
+    ports: () => findFrontendPorts(balancing),
   })
   await applications.start(scope)
   const reporter = new Reporter({
@@ -179,11 +179,12 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
       'GET /internal/cluster-view': (_, sender) => reporter.clusterView(sender),
       'POST /internal/notify-test': async () => ({
         node: node.node,
-        problem: await reporter.notifier.tell('This is a test of muster notify.'),
+        problem: await reporter.notifier.sendMessage('This is a test of muster notify.'),
       }),
-      'GET /v1/application': async ({ name }) => applications.statusOf(name, await reporter.moment()),
+      'GET /v1/application': async ({ name }) =>
+        applications.fetchStatus(name, await reporter.moment()),
       'POST /internal/build-progress': ({ application, body }) => {
-        builds.take(application, body)
+        builds.recordProgress(application, body)
         reporter.wake()
         return {}
       },
@@ -194,9 +195,9 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
       'GET /internal/counts': query => balancing.counts.answer(query),
       'GET /v1/stream': () => listener => reporter.watch(listener),
       'GET /metrics': () =>
-        metricsText(
+        formatPrometheusMetrics(
           reporter.report(),
-          pool => balancing.metrics.totalsOf(pool),
+          pool => balancing.metrics.computePoolTotals(pool),
           parts.schedules.reports(),
           parts.backups.volumes(),
         ),
@@ -216,7 +217,8 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
   if (addresses)
     scope.defer(
       addresses.onArrival(
-        arrival => void reporter.notifier.tellOfMove(arrivalText(arrival), () => isHeld(arrival.ip)),
+        arrival =>
+          void reporter.notifier.sendMoveMessage(arrivalText(arrival), () => isHeld(arrival.ip)),
       ),
     )
   return { reporter, traffic }

@@ -1,7 +1,7 @@
 import { componentLog, Scope } from '../../base/tools/index.ts'
 import { Firewall } from '../../host/firewall/index.ts'
-import { applicationsIn } from '../../replicas/applications/index.ts'
-import { buildUserOf, userOf } from '../../replicas/applications/schema.ts'
+import { listApplications } from '../../replicas/applications/index.ts'
+import { builderUserName, applicationUserName } from '../../replicas/applications/schema.ts'
 import type { Configuring } from '../apply/configuring.ts'
 import type { HostContext, NodeContext } from './context.ts'
 
@@ -24,15 +24,19 @@ export function prepareFirewall(host: HostContext): Promise<Firewall> {
  * Keeps the firewall up to date with the cluster's members and the configuration. Stopping the agent
  * deletes the nftables table, whereas a handover leaves it in place.
  */
-export function updateFirewall(node: NodeContext, firewall: Firewall, configuring: Configuring): void {
+export function startFirewallUpdates(
+  node: NodeContext,
+  firewall: Firewall,
+  configuring: Configuring,
+): void {
   const { serf, supervisor, components } = node
   const { sources } = firewall
   sources.settings = () => configuring.active.firewall
   sources.members = () => serf.members().filter(({ name }) => name !== node.node)
   sources.users = () =>
     new Map(
-      applicationsIn(node.config.state_dir).flatMap(name =>
-        [userOf(name), buildUserOf(name)].map(user => [user, name]),
+      listApplications(node.config.state_dir).flatMap(name =>
+        [applicationUserName(name), builderUserName(name)].map(user => [user, name]),
       ),
     )
   sources.readyPorts = () =>

@@ -1,10 +1,10 @@
-import { formatAddress, isMainOfContainer, poll } from '../../base/tools/index.ts'
-import { followAddress } from '../follow-address.ts'
-import { isOwnQuery, startPeers } from '../../cluster/peers/index.ts'
+import { formatAddress, isContainerMainProcess, poll } from '../../base/tools/index.ts'
+import { restartOnAddressChange } from '../follow-address.ts'
+import { isInternalQuery, startPeers } from '../../cluster/peers/index.ts'
 import { MemberRecords } from '../../cluster/records/index.ts'
 import {
   KeyHistory,
-  keyAlerts,
+  findMissingKeyAlerts,
   pingBalancers,
   startJoining,
   startNodeGossip,
@@ -15,7 +15,7 @@ import {
   readCpuWaitMs,
   StopMarker,
   TagsFile,
-  untilStarted,
+  waitForServicesToStart,
 } from '../../host/announce/index.ts'
 import { collectEarlyEvents, type EventHandlers, startHandlers } from '../../gossip/handlers/index.ts'
 import type { SerfEvent, SerfMember } from '../../gossip/serf/index.ts'
@@ -26,7 +26,7 @@ import type { EventLogWriter } from '../event-log/event-log-writer.ts'
 import { rpcAlerts, startRpc } from '../rpc/rpc.ts'
 import type { HostContext, NodeContext } from './context.ts'
 import { discardLearnedFiles } from './new-key.ts'
-import { shareState } from './state.ts'
+import { startSharedState } from './state.ts'
 import { announceFirstDeploys } from '../../replicas/applications/index.ts'
 import { AllowedMembers, announceFirstReplicas } from '../../replicas/scheduler/index.ts'
 import { ALL_ROUTES } from '../routes.ts'
@@ -48,7 +48,7 @@ export function createTags({ config, clock, log }: HostContext, supervisor: Supe
     log,
     supervisor,
     file: tags_file === undefined ? undefined : new TagsFile(tags_file),
-    isMainOfContainer: isMainOfContainer(),
+    isMainOfContainer: isContainerMainProcess(),
     feedsTraefik: config.api.traefik !== undefined,
   })
   announceFirstDeploys(config.state_dir, tags)
@@ -95,17 +95,17 @@ export async function startGossip(
   const { keyring } = serf.memberlist
   eventLogWriter.followMembers(serf, scope)
   const earlyEvents = collectEarlyEvents(serf)
-  await keyHistory.follow(() => keyring?.keys ?? [], host, scope)
+  await keyHistory.trackKeys(() => keyring?.keys ?? [], host, scope)
   const backend = () => components.backend()
   const peerDeps = { ...host, serf, cluster: keyring, routes: ALL_ROUTES, backend }
   const peers = await startPeers(config, peerDeps, scope)
   const records = new MemberRecords({ ...host, serf, peers, own: () => tags.record }, scope)
   components.add({
     api: {
-      'GET /v1/members': () => ({ members: serf.members().map(memberReport) }),
-      'GET /internal/record': request => records.answer(request),
+      'GET /v1/members': () => ({ members: serf.members().map(toMemberReport) }),
+      'GET /internal/record': request => records.respondToFetch(request),
     },
-    alerts: () => [...keyAlerts(config), ...peers.alerts()],
+    alerts: () => [...findMissingKeyAlerts(config), ...peers.alerts()],
   })
   const { eventLog } = eventLogWriter
   const newNode = {
@@ -122,20 +122,25 @@ export async function startGossip(
     firstTags,
     earlyEvents,
   }
-  const state = await shareState(newNode)
+  const state = await startSharedState(newNode)
   return { ...newNode, state, allowed: new AllowedMembers({ serf, state }) }
 }
 
 /** Announces every change to this node's services through gossip. */
 export function announceServices({ tags, firstTags, serf, supervisor, scope }: NewNode): void {
-  tags.follow(serf, firstTags)
+  tags.startAnnouncing(serf, firstTags)
   scope.defer(supervisor.onChange(() => tags.announce()))
 }
 
 /** Passes the cluster's events to the event handler scripts. */
 export function handleEvents(node: NewNode): EventHandlers {
   const { config, clock, log, serf, scope } = node
-  return startHandlers(config, { clock, log, serf, isHidden: isOwnQuery }, scope, node.earlyEvents())
+  return startHandlers(
+    config,
+    { clock, log, serf, isHidden: isInternalQuery },
+    scope,
+    node.earlyEvents(),
+  )
 }
 
 /** Starts the server for Serf's RPC. */
@@ -154,7 +159,7 @@ export function joinCluster(node: NodeContext, agent: Agent, balancing: Balancin
   startJoining(
     config,
     {
-      whenReady: signal => untilStarted(node.supervisor, signal),
+      whenReady: signal => waitForServicesToStart(node.supervisor, signal),
       ...node,
       onJoined: () => balancing?.updateServers(),
     },
@@ -163,9 +168,11 @@ export function joinCluster(node: NodeContext, agent: Agent, balancing: Balancin
   pingBalancers(serf, node, scope)
   const restart = () => agent.restart()
   const readConfig = () => node.readConfig(config.releaseSets)
-  components.add({ alerts: followAddress(serf.local().ip, { ...node, readConfig, restart }, scope) })
+  components.add({
+    alerts: restartOnAddressChange(serf.local().ip, { ...node, readConfig, restart }, scope),
+  })
 }
 
-function memberReport({ name, ip, port, status, tags }: SerfMember) {
+function toMemberReport({ name, ip, port, status, tags }: SerfMember) {
   return { name, address: formatAddress({ ip, port }), status, tags }
 }

@@ -31,7 +31,7 @@ export async function claimHost(host: HostContext): Promise<void> {
  */
 export async function startEventLog(host: HostContext): Promise<EventLogWriter> {
   const writer = await startEventLogWriter(host.config, host, host.scope)
-  host.components.add({ stop: how => writer.recordAtEnd(how === 'stop' ? 'stopped' : 'handed over') })
+  host.components.add({ stop: how => writer.setFinalEvent(how === 'stop' ? 'stopped' : 'handed over') })
   return writer
 }
 

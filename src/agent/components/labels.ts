@@ -20,7 +20,7 @@ import type { NewNode } from './gossip.ts'
  * Starts watching for labeled containers, if `docker.discover` is set. This runs before gossip starts,
  * so that the node's first tags already list the containers.
  */
-export async function findContainers(
+export async function discoverLabeledContainers(
   host: HostContext,
   tags: NodeTags,
 ): Promise<ContainerWatcher | undefined> {
@@ -42,7 +42,7 @@ export async function createDockerProvider(
   const routes = new RouteClaims(new StateFile(join(config.state_dir, 'routes.json'), SavedRoutes), log)
   const others = new OtherHosts(node.serf, log)
   if (config.balancer !== undefined) await routes.load()
-  if (containers === undefined) routes.set(node.node)
+  if (containers === undefined) routes.setMemberRoutes(node.node)
   return new DockerProvider(node.node, containers, routes, others)
 }
 
@@ -56,14 +56,15 @@ export function announceContainers(node: NewNode, containers: ContainerWatcher |
     ],
   })
   if (containers === undefined) return
-  records.attach(LABELS_ATTACHMENT, () => containers.forOtherHosts())
+  records.attach(LABELS_ATTACHMENT, () => containers.describeForOtherHosts())
   const announce = () => {
-    const told = containers.forOtherHosts()
+    const attachment = containers.describeForOtherHosts()
     // Without a cluster key, other load balancers can't fetch the attachment. Its version is then only
     // announced if there are routes, so that the load balancers know that they are missing some.
-    const hasNews =
-      (keyring === undefined ? told?.document.routes : told?.document.containers)?.length !== 0
-    const attachments = new Map(hasNews ? [[LABELS_ATTACHMENT, told?.version ?? '?']] : [])
+    const shouldAnnounce =
+      (keyring === undefined ? attachment?.document.routes : attachment?.document.containers)
+        ?.length !== 0
+    const attachments = new Map(shouldAnnounce ? [[LABELS_ATTACHMENT, attachment?.version ?? '?']] : [])
     tags.setContainers(containers.publishedServers(), attachments)
   }
   scope.defer(containers.onChange(announce))

@@ -1,5 +1,5 @@
 import { RefusedError } from '../../cluster/api/index.ts'
-import { isMainOfContainer } from '../../base/tools/index.ts'
+import { isContainerMainProcess } from '../../base/tools/index.ts'
 import type { HostConditions } from '../../host/announce/index.ts'
 import { Agent } from '../agent.ts'
 import type { Configuring } from '../apply/configuring.ts'
@@ -16,7 +16,7 @@ export function createAgent(
 ): Agent {
   const agent = new Agent({ ...node, ...parts, stopTimeoutMs: node.config.stop_timeout })
   const handover = () => {
-    if (isMainOfContainer()) throw new RefusedError(HANDOVER_ENDS_CONTAINER)
+    if (isContainerMainProcess()) throw new RefusedError(HANDOVER_ENDS_CONTAINER)
     void agent.handover() // not awaited, so that the client gets its response before the API shuts down
     return { handover: 'begun' } as const
   }

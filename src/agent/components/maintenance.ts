@@ -5,7 +5,7 @@ import type { NodeContext } from './context.ts'
  * Adds the API that lets operators put pools into maintenance mode. This must run before HAProxy
  * starts, because the load balancer needs to know which pools are in maintenance.
  */
-export function keepMaintenance(node: NodeContext): Maintenance {
+export function setUpMaintenanceMode(node: NodeContext): Maintenance {
   const maintenance = new Maintenance(node)
   node.components.add({ api: maintenance.handlers(), alerts: () => maintenance.alerts() })
   return maintenance

@@ -18,7 +18,7 @@ const LEARNED_FILES = ['shared-state.json', 'replicas.json']
 /**
  * How long the other hosts have to rejoin with the new key, once the first load balancer is using it.
  */
-const RETURN_MS = 60_000
+const REJOIN_TIMEOUT_MS = 60_000
 
 /**
  * Deletes the state that was learned from other members, and records that absent members still have to
@@ -26,7 +26,7 @@ const RETURN_MS = 60_000
  * @throws the file system's error if a file can't be written or deleted.
  */
 export async function discardLearnedFiles({ config, log }: HostContext): Promise<void> {
-  await pendingFileOf(config).write(true)
+  await keyChangeMarker(config).write(true)
   for (const name of LEARNED_FILES)
     await new StateFile(join(config.state_dir, name), z.unknown()).delete()
   log.warn(
@@ -52,7 +52,7 @@ export function expelAbsentMembers(
     readonly firewall: Firewall
   },
 ): void {
-  const pending = pendingFileOf(config)
+  const pending = keyChangeMarker(config)
   scope.run(async signal => {
     if ((await pending.read().catch(() => true)) === undefined) return
     // Wait until this host has rejoined a cluster that includes a load balancer. A host that stays
@@ -61,7 +61,7 @@ export function expelAbsentMembers(
     const isClusterBack = async () =>
       serf.members().length > 1 && (balancing !== undefined || firewall.hasBalancerInCluster())
     await poll(isClusterBack, { pauseMs: 1_000, clock, signal })
-    await sleep(clock, RETURN_MS, signal).catch(() => undefined) // rejects if the agent is stopping
+    await sleep(clock, REJOIN_TIMEOUT_MS, signal).catch(() => undefined) // rejects if the agent is stopping
     if (signal.aborted) return
     balancing?.expelAbsentMembers()
     docker.routes.forgetFormerHosts()
@@ -74,6 +74,6 @@ export function expelAbsentMembers(
  * Returns the marker file that exists from a key change until the absent members have been expelled.
  * The marker is kept on disk because the agent may restart in between.
  */
-function pendingFileOf({ state_dir }: HostContext['config']): StateFile<boolean> {
+function keyChangeMarker({ state_dir }: HostContext['config']): StateFile<boolean> {
   return new StateFile(join(state_dir, 'new-key.json'), z.boolean())
 }

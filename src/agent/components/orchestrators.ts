@@ -14,7 +14,7 @@ import type { NewNode } from './gossip.ts'
  * Lets an orchestrator or `scale.command` run the replicas of each pool that has `scale`. Does nothing
  * unless this node is a load balancer.
  */
-export async function callOrchestrators(
+export async function startOrchestration(
   node: NewNode,
   parts: {
     balancing: Balancing | undefined
@@ -37,7 +37,7 @@ export async function callOrchestrators(
       status: () => balancing.status(),
       orchestratorOf: (pool, command) =>
         commandOrchestrator(command, pool, join(config.run_dir, `scale-${pool}.lock`), node.clock),
-      workloadOf: pool => providers?.workloadOf(pool),
+      workloadOf: pool => providers?.findWorkload(pool),
       path: join(config.state_dir, 'scale-numbers.json'),
     },
     scope,

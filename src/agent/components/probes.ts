@@ -1,8 +1,8 @@
 import { join } from 'node:path'
 import { AccessLogReader } from '../../balancer/metrics/index.ts'
 import { probeSite, SiteWatch, WATCHED_SITES } from '../../balancer/probes/index.ts'
-import { interfaceIps, messageOf, poll, StateFile } from '../../base/tools/index.ts'
-import { balancersIn } from '../../cluster/tags/index.ts'
+import { listAllInterfaceIps, messageOf, poll, StateFile } from '../../base/tools/index.ts'
+import { listAliveBalancers } from '../../cluster/tags/index.ts'
 import { readPublicIps } from '../../replicas/applications/index.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import type { NodeContext } from './context.ts'
@@ -12,7 +12,7 @@ import type { NodeContext } from './context.ts'
  * to be a load balancer.
  */
 const BALANCERS_MAX = 16
-const ASK_MS = 3_000
+const REQUEST_TIMEOUT_MS = 3_000
 
 /**
  * Starts probing the applications' sites, and adds the API with which this load balancer confirms that
@@ -37,9 +37,9 @@ export async function watchSites(
         signal: stopped.signal,
       }),
     async ask(marks, agoMs) {
-      const names = [...new Set([node.node, ...balancersIn(serf)])].slice(0, BALANCERS_MAX)
+      const names = [...new Set([node.node, ...listAliveBalancers(serf)])].slice(0, BALANCERS_MAX)
       const request = { body: { marks, agoMs } }
-      const options = { timeoutMs: ASK_MS, signal: stopped.signal }
+      const options = { timeoutMs: REQUEST_TIMEOUT_MS, signal: stopped.signal }
       const { responses } = await peers.askEach(names, 'POST /internal/probe-log', request, options)
       return names.map(name => responses.get(name))
     },
@@ -49,8 +49,8 @@ export async function watchSites(
     api: {
       'POST /internal/probe-log': ({ body: { marks, agoMs } }) => ({
         // Search slightly further back than `agoMs`, because this request itself took time to arrive.
-        ...accessLog.find(marks, clock.wallMs() - agoMs - ASK_MS),
-        ips: [...interfaceIps().slice(0, 250), ...(readPublicIps(config.state_dir)?.ips ?? [])],
+        ...accessLog.find(marks, clock.wallMs() - agoMs - REQUEST_TIMEOUT_MS),
+        ips: [...listAllInterfaceIps().slice(0, 250), ...(readPublicIps(config.state_dir)?.ips ?? [])],
       }),
     },
     alerts: () => watch.alerts(),

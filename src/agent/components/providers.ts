@@ -1,25 +1,25 @@
 import { join } from 'node:path'
 import { componentLog } from '../../base/tools/index.ts'
-import { type AgentConfig, distrustOf, systemWorld } from '../../config/index.ts'
+import { type AgentConfig, findTrustProblem, systemHostAccess } from '../../config/index.ts'
 import {
   GossipProvider,
   type Provider,
   Providers,
   type RegistryAccess,
-  STARTERS,
+  PROVIDER_STARTERS,
 } from '../../balancer/providers/index.ts'
 import { CompleteReleases } from '../../replicas/applications/index.ts'
 import type { NodeContext } from './context.ts'
 
 /**
- * Starts the service discovery providers of this node's load balancer. `STARTERS` lists the providers
+ * Starts the service discovery providers of this node's load balancer. `PROVIDER_STARTERS` lists the providers
  * that a pool can name in `from`.
- * @param others Providers that list the servers of cluster members, in addition to `GossipProvider`.
+ * @param memberProviders Providers that list the servers of cluster members, in addition to `GossipProvider`.
  * @returns undefined if this node isn't a load balancer.
  */
 export async function startProviders(
   node: NodeContext,
-  others: readonly Provider[],
+  memberProviders: readonly Provider[],
 ): Promise<Providers | undefined> {
   const { config, clock, serf, supervisor, scope } = node
   if (config.balancer === undefined) return undefined
@@ -44,16 +44,16 @@ export async function startProviders(
     clock,
     random: node.random,
     log,
-    access: registryAccessOf(config),
-    starters: STARTERS,
+    access: buildRegistryAccess(config),
+    starters: PROVIDER_STARTERS,
     ip: serf.local().ip,
     path: join(config.state_dir, 'lists.json'),
-    distrustOf: (path: string) => distrustOf(path, supervisor.specs(), systemWorld),
+    findTrustProblem: (path: string) => findTrustProblem(path, supervisor.specs(), systemHostAccess),
   }
-  return await Providers.start([members, ...others], deps, scope)
+  return await Providers.start([members, ...memberProviders], deps, scope)
 }
 
-export function registryAccessOf({ providers, docker }: AgentConfig): RegistryAccess {
+export function buildRegistryAccess({ providers, docker }: AgentConfig): RegistryAccess {
   const env = Object.fromEntries(Object.entries(process.env).filter(([, value]) => value !== ''))
   return { settings: providers, env, dockerSocket: docker.socket }
 }

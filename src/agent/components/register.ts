@@ -5,7 +5,7 @@ import type { ServiceStatus } from '../../host/supervisor/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
 import type { HostServices } from '../services/services.ts'
 import type { NewNode } from './gossip.ts'
-import { registryAccessOf } from './providers.ts'
+import { buildRegistryAccess } from './providers.ts'
 
 /**
  * Registers the services that have a `register` setting with their service registries. The registry
@@ -18,18 +18,18 @@ export function registerServices(
   const { supervisor, scope, components } = node
   let loading: Promise<Registrations | undefined> | undefined
   let registrations: Registrations | undefined
-  let isEnded = false
+  let isClosed = false
   const update = () => {
     if (registrations !== undefined) return registrations.update()
     if (!supervisor.wanted('configuration').some(({ register }) => register !== undefined)) return
     loading ??= createRegistrations(node, configuring).then(created => {
-      if (isEnded) return undefined
+      if (isClosed) return undefined
       created.update()
       return (registrations = created)
     })
   }
   const close = async () => {
-    isEnded = true
+    isClosed = true
     await registrations?.close()
   }
   scope.defer(close)
@@ -51,11 +51,11 @@ async function createRegistrations(node: NewNode, configuring: Configuring) {
   const { serf, tags } = node
   const drains = new Drains(node)
   const isDrained = (service: ServiceStatus) => {
-    const ofHost = drains.ofHost(node.node, service.spec.pool)
+    const hostDrain = drains.findForHost(node.node, service.spec.pool)
     // Unless the drain is forced, a replica on a drained host stays registered, because the scheduler
     // stops it once another host has replaced it.
-    const isHostOut = ofHost !== undefined && (ofHost.forced || service.spec.scale === undefined)
-    return isHostOut || drains.hasInstance(service) || tags.isDraining(service)
+    const isHostOut = hostDrain !== undefined && (hostDrain.forced || service.spec.scale === undefined)
+    return isHostOut || drains.isInstanceDrained(service) || tags.isDraining(service)
   }
   const Registrations = await loadRegistrations()
   return new Registrations({
@@ -63,7 +63,7 @@ async function createRegistrations(node: NewNode, configuring: Configuring) {
     log: componentLog(node.log, 'agent'),
     ip: serf.local().ip,
     registrars: REGISTRARS,
-    access: () => registryAccessOf(configuring.active),
+    access: () => buildRegistryAccess(configuring.active),
     isDrained,
   })
 }

@@ -18,11 +18,11 @@ interface ScalingParts {
  * how many replicas the traffic needs.
  * @returns undefined if this node isn't a load balancer.
  */
-export function scaleWithTraffic(node: NewNode, parts: ScalingParts): Scaling | undefined {
+export function startAutoscaling(node: NewNode, parts: ScalingParts): Scaling | undefined {
   const { scope, components } = node
   const { balancing, configuring, overrides, deploys } = parts
   const usage = new HostUsage({ ...node, specs: () => configuring.active.services, findProcesses })
-  components.add({ api: { 'GET /internal/usage': request => usage.answer(request) } })
+  components.add({ api: { 'GET /internal/usage': request => usage.reportUsage(request) } })
   if (balancing === undefined) return undefined
   const { balancer, metrics, counts } = balancing
   const deps = {

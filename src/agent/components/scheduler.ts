@@ -3,8 +3,8 @@ import { messageOf, sleep } from '../../base/tools/index.ts'
 import type { Applications } from '../../replicas/applications/index.ts'
 import type { Overrides } from '../../replicas/autoscaler/index.ts'
 import {
-  announceLosses,
-  answerHosts,
+  announceDownServers,
+  createHostQueryHandlers,
   replaceOutliers,
   Scheduler,
 } from '../../replicas/scheduler/index.ts'
@@ -17,7 +17,7 @@ import type { NewNode } from './gossip.ts'
  * How often `allow_servers` is announced. If another member overwrites an entry in the shared state, it
  * is restored within this time.
  */
-const ANNOUNCE_MS = 1_000
+const ANNOUNCE_INTERVAL_MS = 1_000
 
 /** Runs the local replicas of the services with `scale`, and replaces instances that hang or fail. */
 export async function scheduleReplicas(
@@ -68,7 +68,7 @@ export function announceAllowedServers(node: NewNode, balancing: Balancing | und
           )
         hasWarned = true
       })
-      await sleep(clock, ANNOUNCE_MS, signal).catch(() => undefined) // rejects if the agent is stopping
+      await sleep(clock, ANNOUNCE_INTERVAL_MS, signal).catch(() => undefined) // rejects if the agent is stopping
     }
   })
 }
@@ -95,8 +95,8 @@ export function reportLostHosts(node: NewNode, balancing: Balancing | undefined)
     return { cause, isEjected: verdict?.isEjected === true, isAnswering, timeoutMs }
   }
   const pools = () => balancer.status().pools
-  node.components.add({ api: answerHosts({ pools, opinionOf }) })
-  announceLosses(
+  node.components.add({ api: createHostQueryHandlers({ pools, opinionOf }) })
+  announceDownServers(
     {
       ...node,
       opinionOf,

@@ -21,8 +21,8 @@ import type { Agent } from '../agent.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import { readMemoryWithSwap } from '../drivers/usage.ts'
 import { HostMeter, measureMemory } from '../services/host-meter.ts'
-import { logsOf } from '../services/logs.ts'
-import { HostServices, replaceOutdated } from '../services/services.ts'
+import { handleLogsRequest } from '../services/logs.ts'
+import { HostServices, allowReplacingWhenSafe } from '../services/services.ts'
 import type { NodeContext } from './context.ts'
 import type { NewNode } from './gossip.ts'
 import type { Overrides } from '../../replicas/autoscaler/index.ts'
@@ -59,9 +59,11 @@ export function manageServices(
       },
       'GET /v1/rollout': ({ service }) => services.rollout(service),
       'GET /internal/old-transfers': ({ application }) => services.countOldTransfers(application),
-      'GET /internal/refused-members': ({ pool }) => ({ members: node.allowed.refusedBy(pool) }),
+      'GET /internal/refused-members': ({ pool }) => ({
+        members: node.allowed.listRefusedMembers(pool),
+      }),
       'GET /v1/host': () => meter.report(),
-      'GET /v1/logs': request => logsOf({ ...node, balancer: balancing?.balancer }, request),
+      'GET /v1/logs': request => handleLogsRequest({ ...node, balancer: balancing?.balancer }, request),
     },
     alerts: () => [
       ...services.alerts(),
@@ -82,10 +84,12 @@ function followKilledStops({ clock, supervisor, eventLog, scope }: NodeContext):
     .then(({ records }) => {
       for (const record of records)
         if (record.kind === 'service')
-          kills.note(record.service, record.why as ServiceReason | undefined, record.at)
+          kills.recordIfKilled(record.service, record.why as ServiceReason | undefined, record.at)
     })
     .catch(() => undefined) // the event log reports its own problems
-  scope.defer(supervisor.onChange(({ name, reason, since }) => kills.note(name, reason, since)))
+  scope.defer(
+    supervisor.onChange(({ name, reason, since }) => kills.recordIfKilled(name, reason, since)),
+  )
   return kills
 }
 
@@ -126,7 +130,7 @@ export async function manageDeploys(
       offeredServices: (application, number) => {
         const releaseSet = applications.releaseSetAfter(
           application,
-          applications.offerOf(application, number),
+          applications.requireOffer(application, number),
         )
         return configuring.withReleaseSet(application, releaseSet).services
       },
@@ -142,7 +146,7 @@ export async function manageDeploys(
  * started it with different settings.
  */
 export function replaceOutdatedServices(node: NodeContext, services: HostServices): void {
-  replaceOutdated(node.config.cluster, services, node, node.scope)
+  allowReplacingWhenSafe(node.config.cluster, services, node, node.scope)
 }
 
 /**
@@ -168,8 +172,8 @@ export function watchLimits({ config, clock, log, supervisor, scope, components 
     scope.run(signal =>
       poll(() => look(signal).catch(warn), { pauseMs: LIMITS_PAUSE_MS, clock, signal }),
     )
-  repeat(async () => limits.look(supervisor.services()))
-  repeat(signal => disk.look(signal))
+  repeat(async () => limits.update(supervisor.services()))
+  repeat(signal => disk.update(signal))
   components.add({ alerts: () => [...limits.alerts(), ...disk.alerts()] })
 }
 
@@ -177,19 +181,19 @@ export function watchLimits({ config, clock, log, supervisor, scope, components 
  * Stops the agent when its main service has exited for good. If the agent runs in a container, the
  * container exits too.
  */
-export function endWithMainService({ config, supervisor }: NodeContext, agent: Agent): void {
+export function stopWithMainService({ config, supervisor }: NodeContext, agent: Agent): void {
   if (config.mainService === undefined) return
-  const endIfFailed = ({ name, state, reason, difference }: ServiceStatus) => {
+  const stopIfFailed = ({ name, state, reason, difference }: ServiceStatus) => {
     if (difference !== undefined) return // this instance is outdated, and a new one will replace it
     if (name === config.mainService && (state === 'quarantined' || state === 'exited'))
-      agent.endAfter(reason)
+      agent.stopAfterFailure(reason)
   }
-  supervisor.onChange(endIfFailed)
+  supervisor.onChange(stopIfFailed)
   for (const service of supervisor.services()) {
     // If the main service exited under the previous agent, start it again, because a restarted
     // container must rerun its command.
-    const hasEndedBefore = service.state === 'exited' && service.adopted
-    if (hasEndedBefore && service.name === config.mainService) supervisor.restart(service.name)
-    else endIfFailed(service) // the service may have failed before the listener was added
+    const exitedBeforeStartup = service.state === 'exited' && service.adopted
+    if (exitedBeforeStartup && service.name === config.mainService) supervisor.restart(service.name)
+    else stopIfFailed(service) // the service may have failed before the listener was added
   }
 }

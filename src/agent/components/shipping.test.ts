@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { lastLinesMs } from './shipping.ts'
+import { computeFlushTimeoutMs } from './shipping.ts'
 
 test.each([
   ['a host', 60_000, undefined, false, 5_000],
@@ -10,6 +10,6 @@ test.each([
 ])(
   '%s ships its last log lines within the time that it has to stop',
   (_, elapsedMs, stopMsMax, isContainer, ms) => {
-    expect(lastLinesMs(elapsedMs, stopMsMax, isContainer)).toBe(ms)
+    expect(computeFlushTimeoutMs(elapsedMs, stopMsMax, isContainer)).toBe(ms)
   },
 )

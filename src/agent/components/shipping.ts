@@ -1,4 +1,4 @@
-import { componentLog, isMainOfContainer } from '../../base/tools/index.ts'
+import { componentLog, isContainerMainProcess } from '../../base/tools/index.ts'
 import { type AgentConfig, type CompleteBalancerSettings, facilityNumber } from '../../config/index.ts'
 import {
   type HostLogs,
@@ -10,7 +10,7 @@ import {
 } from '../../host/logs/index.ts'
 import type { Agent } from '../agent.ts'
 import type { Balancing } from '../balancer/balancing.ts'
-import { hostLogsOf } from '../services/logs.ts'
+import { createLogFormatters } from '../services/logs.ts'
 import type { HostContext, NodeContext } from './context.ts'
 
 interface Settings {
@@ -23,7 +23,7 @@ interface Settings {
  * lines for its next agent. A container gets more time, because its unsent lines are lost if it is
  * removed.
  */
-const LAST_LINES_MS_MAX = { host: 5_000, container: 30_000 }
+const FLUSH_MS_MAX = { host: 5_000, container: 30_000 }
 /** Docker's default time between SIGTERM and SIGKILL when it stops a container. */
 const DOCKER_STOP_MS = 10_000
 
@@ -100,7 +100,7 @@ export class Shipping {
     this.#logs = {
       node: node.node,
       eventLog,
-      ...hostLogsOf(balancing?.balancer),
+      ...createLogFormatters(balancing?.balancer),
     }
     await this.#shipper?.start(this.#logs)
   }
@@ -110,7 +110,7 @@ export class Shipping {
     if (hurry === undefined) return await this.#shipper?.stop()
     const { clock, config } = this.#host
     const elapsedMs = clock.nowMs() - (this.#stopBeganMs ?? clock.nowMs())
-    const msMax = lastLinesMs(elapsedMs, config.stop_timeout, isMainOfContainer())
+    const msMax = computeFlushTimeoutMs(elapsedMs, config.stop_timeout, isContainerMainProcess())
     await this.#shipper?.stop({ msMax, hurry })
   }
 }
@@ -128,7 +128,7 @@ function accessLogTarget({ log, accessLog }: Settings): ShippingSettings['access
  * @param elapsedMs The time since the stop began.
  * @param stopMsMax The `stop_timeout` setting, if it is set.
  */
-export function lastLinesMs(
+export function computeFlushTimeoutMs(
   elapsedMs: number,
   stopMsMax: number | undefined,
   isContainer: boolean,
@@ -137,7 +137,7 @@ export function lastLinesMs(
   // so the default doesn't apply.
   const dockerMs = elapsedMs < DOCKER_STOP_MS ? DOCKER_STOP_MS : undefined
   const limitMs = stopMsMax ?? (isContainer ? dockerMs : undefined)
-  if (limitMs === undefined) return LAST_LINES_MS_MAX.host
-  const restMs = Math.max(limitMs * 0.95 - elapsedMs, limitMs * 0.02)
-  return Math.min(restMs, LAST_LINES_MS_MAX[isContainer ? 'container' : 'host'])
+  if (limitMs === undefined) return FLUSH_MS_MAX.host
+  const remainingMs = Math.max(limitMs * 0.95 - elapsedMs, limitMs * 0.02)
+  return Math.min(remainingMs, FLUSH_MS_MAX[isContainer ? 'container' : 'host'])
 }

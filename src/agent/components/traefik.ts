@@ -1,7 +1,7 @@
 import { componentLog } from '../../base/tools/index.ts'
-import { localReplicasIn } from '../../cluster/tags/index.ts'
+import { getLocalReplicas } from '../../cluster/tags/index.ts'
 import { Drains, TRAEFIK_CALL } from '../../balancer/drain/index.ts'
-import { allowedIn, type WantedServer } from '../../balancer/pool/index.ts'
+import { createAllowedServerTest, type WantedServer } from '../../balancer/pool/index.ts'
 import { GossipProvider, loadTraefikFeed } from '../../balancer/providers/index.ts'
 import { CompleteReleases } from '../../replicas/applications/index.ts'
 import type { Balancing } from '../balancer/balancing.ts'
@@ -22,27 +22,37 @@ export async function feedTraefik(node: NodeContext, balancing: Balancing | unde
   )
   if (balancer !== undefined) members.configure(balancer)
   const drains = new Drains(node)
-  const drainOf = (server: WantedServer) => {
-    const found = drains.ofServer(server)
-    if (found.some(({ forced }) => forced)) return 'forced'
+  const findDrainState = (server: WantedServer) => {
+    const serverDrains = drains.listForServer(server)
+    if (serverDrains.some(({ forced }) => forced)) return 'forced'
     // Ignore a host's drain for its replicas, because the host stops each replica itself once another
     // host has replaced it.
-    return found.some(drain => drain.server !== server.host || !isReplica(server))
+    return serverDrains.some(drain => drain.server !== server.host || !isReplica(server))
       ? 'drained'
       : undefined
   }
   const isReplica = ({ host, pool }: WantedServer) => {
     const member = serf.members().find(({ name }) => name === host) ?? { tags: {} }
-    return [...localReplicasIn(member).values()].some(local => local.pool === pool)
+    return [...getLocalReplicas(member).values()].some(local => local.pool === pool)
   }
   const TraefikFeed = await loadTraefikFeed()
   const joinsOthers = cluster.join.length > 0
   const { checks } = api.traefik
   const list = () => {
     const all = members.list()
-    return { ...all, servers: all.servers.filter(allowedIn(balancing?.settings().pools ?? {})) }
+    return {
+      ...all,
+      servers: all.servers.filter(createAllowedServerTest(balancing?.settings().pools ?? {})),
+    }
   }
-  const feed = new TraefikFeed({ clock, serf, members: { list }, drainOf, checks, joinsOthers })
+  const feed = new TraefikFeed({
+    clock,
+    serf,
+    members: { list },
+    drainOf: findDrainState,
+    checks,
+    joinsOthers,
+  })
   const follow = () => void members.list() // listing the members also pings any new ones
   follow()
   scope.defer(serf.onChange(follow))

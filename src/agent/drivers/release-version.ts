@@ -34,13 +34,13 @@ export async function findVersion(directory: string, startedAtMs: number): Promi
   const head = await read('.git/HEAD')
   const branch = BRANCH.exec(head)?.[1]
   const commits = [await read('REVISION'), branch === undefined ? head : await read(`.git/${branch}`)]
-  const numbers = [await read('VERSION'), versionIn(await read('package.json'))]
+  const numbers = [await read('VERSION'), parsePackageVersion(await read('package.json'))]
   const commit = commits.find(text => COMMIT.test(text))?.slice(0, 7)
   const number = numbers.find(text => NUMBER.test(text))
   return number !== undefined && commit !== undefined ? `${number} (${commit})` : (number ?? commit)
 }
 
-function versionIn(packageJson: string): string {
+function parsePackageVersion(packageJson: string): string {
   try {
     const { version } = JSON.parse(packageJson) as { readonly version?: unknown }
     return typeof version === 'string' ? version : ''

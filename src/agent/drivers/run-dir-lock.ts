@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import {
   type Clock,
   type FileLock,
-  lockHolders,
+  findLockHolders,
   messageOf,
   MusterError,
   waitForLock,
@@ -43,7 +43,7 @@ export async function lockRunDir(runDir: string, clock: Clock, signal: AbortSign
     throw new RunDirError(`${problem}. ${advice}`, { cause })
   }
   if (lock !== undefined) return lock
-  const pids = lockHolders(path).join(', ')
+  const pids = findLockHolders(path).join(', ')
   const who = pids === '' ? 'another agent' : `another agent (pid ${pids})`
   const advice = 'To run two agents on one machine, give each its own -run-dir and -state-dir'
   throw new RunDirError(

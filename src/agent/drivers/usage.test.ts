@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { cpus, tmpdir, totalmem } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
-import { memoryBytesOf, readCpu, readMemory } from './usage.ts'
+import { readProcessMemoryBytes, readCpu, readMemory } from './usage.ts'
 
 function cgroupWith(limits: Record<string, string>): string {
   const folder = mkdtempSync(join(tmpdir(), 'muster-cgroup-'))
@@ -37,7 +37,9 @@ test('mapped files do not count as memory, and shared pages count once', () => {
     if (pid > 2)
       writeFileSync(`${proc}/${pid}/smaps_rollup`, 'Pss_Anon: 7\nPss_File: 450\nPss_Shmem: 10')
   }
-  expect([[1], [1, 2], [3, 4]].map(pids => memoryBytesOf(pids, { proc }) / 1024)).toEqual([30, 40, 34])
+  expect([[1], [1, 2], [3, 4]].map(pids => readProcessMemoryBytes(pids, { proc }) / 1024)).toEqual([
+    30, 40, 34,
+  ])
   // The size of /dev/shm is counted instead of the shared pages, because both can be the same memory.
-  expect(memoryBytesOf([1], { proc, shmBytes: 100 * 1024 }) / 1024).toBe(110)
+  expect(readProcessMemoryBytes([1], { proc, shmBytes: 100 * 1024 }) / 1024).toBe(110)
 })

@@ -8,7 +8,7 @@ import { cpus, freemem, totalmem, uptime } from 'node:os'
 import { dirname } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
 import type { HostReport } from '../../cluster/api/index.ts'
-import { processIds, readProc } from '../../base/tools/index.ts'
+import { processIds, tryProcAccess } from '../../base/tools/index.ts'
 
 export interface ProcessUsage {
   readonly pid: number
@@ -34,7 +34,7 @@ const TICK_MS = 10
  * How many processes are read in one batch. A batch takes about 5 ms, and other work such as gossip can
  * run between batches.
  */
-const PROCESSES_AT_ONCE = 100
+const PROCESS_BATCH_SIZE = 100
 /**
  * The directory of this agent's cgroup. It only contains limit files if the agent runs in a container.
  */
@@ -48,7 +48,7 @@ export async function readProcesses(withCgroup: boolean): Promise<ProcessUsage[]
   const processes: ProcessUsage[] = []
   const bootMs = Date.now() - uptime() * 1_000
   for (const [index, pid] of processIds().entries()) {
-    if (index % PROCESSES_AT_ONCE === 0) await setImmediate()
+    if (index % PROCESS_BATCH_SIZE === 0) await setImmediate()
     const text = readText(`/proc/${pid}/stat`)
     if (text === '') continue
     // Split after the last `)`, because the command name in field 2 can contain spaces and parentheses.
@@ -68,29 +68,32 @@ export async function readProcesses(withCgroup: boolean): Promise<ProcessUsage[]
  * @param shmBytes The size of the files in the processes' private /dev/shm, which they may also have
  *   mapped.
  */
-export function memoryBytesOf(pids: readonly number[], { shmBytes = 0, proc = '/proc' } = {}): number {
-  let [ownKb, partsKb, sharedKb] = [0, 0, 0]
+export function readProcessMemoryBytes(
+  pids: readonly number[],
+  { shmBytes = 0, proc = '/proc' } = {},
+): number {
+  let [anonymousKb, proportionalSharedKb, sharedKb] = [0, 0, 0]
   for (const pid of pids) {
     const status = readText(`${proc}/${pid}/status`)
     const rollup = pids.length > 1 ? readText(`${proc}/${pid}/smaps_rollup`) : '' // slow for large processes
-    const partKb = numberIn(rollup, 'Pss_Shmem:')
-    ownKb += numberIn(rollup, 'Pss_Anon:') ?? numberIn(status, 'RssAnon:') ?? 0
-    partsKb += partKb ?? 0
-    ownKb += numberIn(rollup, 'SwapPss:') ?? numberIn(status, 'VmSwap:') ?? 0
-    if (partKb === undefined) sharedKb = Math.max(sharedKb, numberIn(status, 'RssShmem:') ?? 0)
+    const partKb = parseNumberField(rollup, 'Pss_Shmem:')
+    anonymousKb += parseNumberField(rollup, 'Pss_Anon:') ?? parseNumberField(status, 'RssAnon:') ?? 0
+    proportionalSharedKb += partKb ?? 0
+    anonymousKb += parseNumberField(rollup, 'SwapPss:') ?? parseNumberField(status, 'VmSwap:') ?? 0
+    if (partKb === undefined) sharedKb = Math.max(sharedKb, parseNumberField(status, 'RssShmem:') ?? 0)
   }
-  return ownKb * 1024 + Math.max(shmBytes, (partsKb + sharedKb) * 1024)
+  return anonymousKb * 1024 + Math.max(shmBytes, (proportionalSharedKb + sharedKb) * 1024)
 }
 
-export function userOf(pid: number): number | undefined {
-  return readProc(undefined, () => statSync(`/proc/${pid}`).uid)
+export function readProcessUid(pid: number): number | undefined {
+  return tryProcAccess(undefined, () => statSync(`/proc/${pid}`).uid)
 }
 
 /**
  * Returns the real working directory of a process, or undefined if it can't be read. The result is
  * correct even if a symlink to the directory has changed since the process started.
  */
-export function directoryOf(pid: number | 'self'): string | undefined {
+export function readWorkingDirectory(pid: number | 'self'): string | undefined {
   try {
     return readlinkSync(`/proc/${pid}/cwd`)
   } catch {
@@ -105,7 +108,7 @@ export function directoryOf(pid: number | 'self'): string | undefined {
 export function readCpu(cgroup = OWN_CGROUP): { readonly usedMs: number; readonly cores: number } {
   const [quota, period] = readText(`${cgroup}/cpu.max`).split(' ')
   const cores = Number(quota) / Number(period)
-  const usedUs = numberIn(readText(`${cgroup}/cpu.stat`), 'usage_usec')
+  const usedUs = parseNumberField(readText(`${cgroup}/cpu.stat`), 'usage_usec')
   if (cores > 0 && usedUs !== undefined) return { usedMs: usedUs / 1_000, cores }
   const all = cpus()
   const usedMs = all.reduce(
@@ -120,7 +123,7 @@ export function readCpu(cgroup = OWN_CGROUP): { readonly usedMs: number; readonl
  * as in a container, both values describe the cgroup with the lowest limit. The page cache doesn't
  * count as used, because the kernel can evict it.
  */
-export function readMemory(cgroups = memoryCgroups()): HostReport['memory'] {
+export function readMemory(cgroups = listMemoryCgroups()): HostReport['memory'] {
   const host = { usedBytes: totalmem() - freemem(), totalBytes: totalmem() }
   const limits = cgroups.map(folder => {
     const text = readText(`${folder}/memory.max`) || readText(`${folder}/memory.limit_in_bytes`)
@@ -132,7 +135,8 @@ export function readMemory(cgroups = memoryCgroups()): HostReport['memory'] {
   if (limit === undefined) return host
   const read = (name: string) => readText(`${limit.folder}/memory.${name}`)
   const stat = read('stat')
-  const bytesOf = (key: string) => numberIn(stat, `total_${key}`) ?? numberIn(stat, key) ?? 0
+  const bytesOf = (key: string) =>
+    parseNumberField(stat, `total_${key}`) ?? parseNumberField(stat, key) ?? 0
   const cachedBytes = bytesOf('inactive_file') + bytesOf('active_file') + bytesOf('slab_reclaimable')
   const ownBytes = Number(read('current') || read('usage_in_bytes')) - cachedBytes
   // The host can run out of memory before the cgroup reaches its limit, so never report more free
@@ -149,7 +153,7 @@ export function readMemoryWithSwap(): HostReport['memory'] {
   const memory = readMemory()
   if (memory.totalBytes < totalmem()) return memory
   const text = readText('/proc/meminfo')
-  const [swapKb = 0, freeKb = 0] = ['SwapTotal:', 'SwapFree:'].map(key => numberIn(text, key))
+  const [swapKb = 0, freeKb = 0] = ['SwapTotal:', 'SwapFree:'].map(key => parseNumberField(text, key))
   return {
     usedBytes: memory.usedBytes + (swapKb - freeKb) * 1024,
     totalBytes: memory.totalBytes + swapKb * 1024,
@@ -160,18 +164,18 @@ export function readMemoryWithSwap(): HostReport['memory'] {
  * Returns the directories of the agent's memory cgroup and all of its ancestors. Supports cgroup v1 and
  * v2.
  */
-function memoryCgroups(): string[] {
+function listMemoryCgroups(): string[] {
   const text = readText('/proc/self/cgroup')
   const inVersion1 = /^\d+:(?:\w+,)*memory(?:,\w+)*:(.*)$/m.exec(text)?.[1]
   const root = inVersion1 === undefined ? OWN_CGROUP : `${OWN_CGROUP}/memory`
-  const folders = [root]
+  const directories = [root]
   for (
     let path = inVersion1 ?? /^0::(.*)$/m.exec(text)?.[1] ?? '/';
     path.length > 1;
     path = dirname(path)
   )
-    folders.push(root + path)
-  return folders
+    directories.push(root + path)
+  return directories
 }
 
 /**
@@ -183,7 +187,7 @@ export async function readDisk(path: string): Promise<HostReport['disk'] | undef
   return disk && { freeBytes: disk.bavail * disk.bsize, totalBytes: disk.blocks * disk.bsize }
 }
 
-function numberIn(text: string, key: string): number | undefined {
+function parseNumberField(text: string, key: string): number | undefined {
   const digits = new RegExp(`^${key}\\s+(\\d+)`, 'm').exec(text)?.[1]
   return digits === undefined ? undefined : Number(digits)
 }

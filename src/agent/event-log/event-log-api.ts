@@ -4,7 +4,7 @@ import {
   type HistoryPools,
   type HistoryRecord,
   type RequestOf,
-  summaryOf,
+  summarizeReport,
 } from '../../cluster/api/index.ts'
 import type { EventLog, EventLogQuery, PoolServer } from '../../base/event-log/index.ts'
 import { matchesName, resolveServer, toNamedServer } from '../../balancer/pool/index.ts'
@@ -17,37 +17,37 @@ const TIME_MS_MAX = 8.64e15
  * pools at that time.
  * @throws the file system's error if `at` is set and the event log can't be read.
  */
-export async function historyOf(
+export async function readHistory(
   eventLog: EventLog,
   { at, what: subject, since, until, kind, ...page }: RequestOf<'GET /v1/history'>,
   past?: { alertsAt(atMs: number): Promise<Pick<HealthReport, 'status' | 'alerts'> | undefined> },
 ): Promise<HistoryPage | HistoryPools> {
   if (at !== undefined) {
     const then = await past?.alertsAt(at)
-    const summary = then && summaryOf({ ...then, pools: [], routes: [], recent: undefined })
-    return { ...(await poolsOf(eventLog, at, subject)), summary, alerts: then?.alerts }
+    const summary = then && summarizeReport({ ...then, pools: [], routes: [], recent: undefined })
+    return { ...(await readPoolsAt(eventLog, at, subject)), summary, alerts: then?.alerts }
   }
   const query = { ...page, sinceMs: since, untilMs: until, kinds: kind }
-  if (subject === undefined) return await pageOf(eventLog, query)
+  if (subject === undefined) return await readHistoryPage(eventLog, query)
   const servers = eventLog
     .pools()
     .map(({ pool, server, address }) => toNamedServer(pool, server, address))
-  return await pageOf(eventLog, { ...query, subject: resolveServer(subject, servers).server })
+  return await readHistoryPage(eventLog, { ...query, subject: resolveServer(subject, servers).server })
 }
 
-async function pageOf(eventLog: EventLog, query: EventLogQuery): Promise<HistoryPage> {
+async function readHistoryPage(eventLog: EventLog, query: EventLogQuery): Promise<HistoryPage> {
   const page = await eventLog.read(query)
-  const records = page.records.map(record => ({ ...record, at: isoOf(record.at) }) as HistoryRecord)
-  return { ...page, records, begins: beginsOf(eventLog), problem: eventLog.problem }
+  const records = page.records.map(record => ({ ...record, at: toIsoTime(record.at) }) as HistoryRecord)
+  return { ...page, records, begins: formatLogStart(eventLog), problem: eventLog.problem }
 }
 
-async function poolsOf(
+async function readPoolsAt(
   eventLog: EventLog,
   at: number,
   subject: string | undefined,
 ): Promise<HistoryPools> {
   const past = await eventLog.poolsAt(at)
-  const times = { at: isoOf(at), begins: beginsOf(eventLog) }
+  const times = { at: toIsoTime(at), begins: formatLogStart(eventLog) }
   // Report `whole: true` when nothing is known, because `whole: false` means that a known list of
   // servers may be incomplete.
   if (past === undefined) return { ...times, known: false, servers: [], whole: true }
@@ -60,15 +60,15 @@ async function poolsOf(
     ...times,
     known: true,
     whole: isComplete,
-    servers: servers.filter(isRequested).map(server => ({ ...server, since: isoOf(server.since) })),
-    ...(agent === undefined ? {} : { agent: { event: agent.event, at: isoOf(agent.at) } }),
+    servers: servers.filter(isRequested).map(server => ({ ...server, since: toIsoTime(server.since) })),
+    ...(agent === undefined ? {} : { agent: { event: agent.event, at: toIsoTime(agent.at) } }),
   }
 }
 
-function beginsOf({ beginsAt }: EventLog): string | undefined {
-  return beginsAt === undefined ? undefined : isoOf(beginsAt)
+function formatLogStart({ beginsAt }: EventLog): string | undefined {
+  return beginsAt === undefined ? undefined : toIsoTime(beginsAt)
 }
 
-function isoOf(ms: number): string {
+function toIsoTime(ms: number): string {
   return new Date(Math.min(Math.max(ms, 0), TIME_MS_MAX)).toISOString()
 }

@@ -7,7 +7,7 @@ import { Scope, silentLog } from '../../base/tools/index.ts'
 import type { Serf, SerfEvent, SerfMember } from '../../gossip/serf/index.ts'
 import type { ServiceStatus, Supervisor } from '../../host/supervisor/index.ts'
 import { VirtualClock } from '../../../test/support/index.ts'
-import { historyOf } from './event-log-api.ts'
+import { readHistory } from './event-log-api.ts'
 import { type EventLogWriter, startEventLogWriter } from './event-log-writer.ts'
 
 let stateDir: string
@@ -105,12 +105,12 @@ test('the event log shows whether an agent was stopped, handed over, was killed 
     await how(writer, own)
   }
   await run(async (writer, own) => {
-    writer.recordAtEnd('stopped')
+    writer.setFinalEvent('stopped')
     await own[Symbol.asyncDispose]()
   })
   await run(async (writer, own) => {
-    writer.recordAtEnd('stopped')
-    writer.recordAtEnd('handed over')
+    writer.setFinalEvent('stopped')
+    writer.setFinalEvent('handed over')
     await own[Symbol.asyncDispose]()
   })
   await run((_, own) => own[Symbol.asyncDispose]())
@@ -190,7 +190,7 @@ test("the event log shows a pool's servers at any past time, and a new agent rec
   const after = await started()
   after.recordMissedChanges(foundWith('down'))
   const serversAt = async (at: number) => {
-    const response = await historyOf(after.eventLog, { at })
+    const response = await readHistory(after.eventLog, { at })
     return 'servers' in response
       ? response.servers.map(({ server, state }) => `${server} ${state}`)
       : undefined
@@ -224,13 +224,13 @@ test('the API returns event log records with ISO 8601 timestamps', async () => {
   const { eventLog } = await started()
   eventLog.append({ kind: 'guard', guard: 'minimum', what: 'refused', pool: 'web' })
   const at = new Date(clock.wallMs()).toISOString()
-  expect(await historyOf(eventLog, { what: 'web' })).toMatchObject({
+  expect(await readHistory(eventLog, { what: 'web' })).toMatchObject({
     more: false,
     damaged: 0,
     begins: at,
     records: [{ at, kind: 'guard', guard: 'minimum' }],
   })
-  expect(await historyOf(eventLog, { at: 0 })).toMatchObject({
+  expect(await readHistory(eventLog, { at: 0 })).toMatchObject({
     at: '1970-01-01T00:00:00.000Z',
     known: false,
     begins: at,
@@ -242,7 +242,7 @@ test('`muster history` finds a server by any of its names or addresses', async (
   writer.recordMissedChanges(foundWith('ready', 1))
   expect(await recordsOf(writer)).toHaveLength(1)
   for (const subject of ['web-2', 'web/web-2', 'web-2:80', '10.0.0.2:80', '10.0.0.2'])
-    expect((await historyOf(writer.eventLog, { what: subject })) as object, subject).toMatchObject({
+    expect((await readHistory(writer.eventLog, { what: subject })) as object, subject).toMatchObject({
       records: [{ kind: 'receipt' }],
     })
 })

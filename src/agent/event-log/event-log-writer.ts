@@ -116,13 +116,13 @@ export class EventLogWriter {
     const isEndMissing = this.eventLog.lastAgentEvent?.event === 'started'
     const reason = 'the previous agent was killed, or the host went down'
     this.#recordAgent({ event: 'started', ...(isEndMissing ? { reason } : {}) })
-    // This default only applies if startup fails, because `recordAtEnd` replaces it in a normal
+    // This default only applies if startup fails, because `setFinalEvent` replaces it in a normal
     // shutdown.
     this.#endRecord = { event: 'stopped', reason: 'startup failed or was aborted' }
     for (const member of serf.members())
       if (member.name === this.#node) this.#recordMember('join', member)
-      else this.#members.set(member.name, stateOf(member))
-    scope.defer(serf.onEvent(event => this.#memberEvent(event)))
+      else this.#members.set(member.name, toRecordedMember(member))
+    scope.defer(serf.onEvent(event => this.#recordMemberEvent(event)))
   }
 
   followServices(supervisor: Supervisor, scope: Scope): void {
@@ -138,7 +138,7 @@ export class EventLogWriter {
     const current = pools.flatMap(({ name, servers }) =>
       servers.map(server => toCurrentServer(name, server)),
     )
-    const changes = differences(this.eventLog.pools(), current)
+    const changes = diffServers(this.eventLog.pools(), current)
     if (changes.length === 0) return
     this.recordReceipt({
       id: `found-${Math.floor(this.#clock.wallMs()).toString(36)}`,
@@ -153,7 +153,7 @@ export class EventLogWriter {
   }
 
   /** Sets the event that `end` records as the agent's final entry. */
-  recordAtEnd(event: 'stopped' | 'handed over'): void {
+  setFinalEvent(event: 'stopped' | 'handed over'): void {
     this.#endRecord = { event }
   }
 
@@ -176,7 +176,7 @@ export class EventLogWriter {
     })
   }
 
-  #memberEvent(event: SerfEvent): void {
+  #recordMemberEvent(event: SerfEvent): void {
     if (!isMemberEvent(event)) return
     const change = event.kind.slice('member-'.length) as MemberEntry['event']
     for (const member of event.members) this.#recordMember(change, member)
@@ -184,7 +184,7 @@ export class EventLogWriter {
 
   #recordMember(event: MemberEntry['event'], member: SerfMember): void {
     const before = this.#members.get(member.name) ?? null
-    const after = stateOf(member)
+    const after = toRecordedMember(member)
     // Skip updates that only affect tags that the event log omits. Changes to replica counts have their
     // own `scale` records.
     if (event === 'update' && isDeepStrictEqual(before, after)) return
@@ -205,7 +205,7 @@ export class EventLogWriter {
     if (before === state) return
     this.#services.set(key, state)
     const isRestart = recentRestarts > 0 && ['backoff', 'starting', 'ready'].includes(state)
-    if (isRestart && !this.#restartQuota.take(name, 1)) return
+    if (isRestart && !this.#restartQuota.tryConsume(name, 1)) return
     const isNewlyAdopted = adopted && before === null
     const why = reason ?? (isNewlyAdopted ? ({ code: 'service-adopted' } as const) : undefined)
     const reasons = why && reasonFields(why)
@@ -213,11 +213,11 @@ export class EventLogWriter {
   }
 }
 
-function stateOf({ ip, port, status, tags }: SerfMember): RecordedMember {
+function toRecordedMember({ ip, port, status, tags }: SerfMember): RecordedMember {
   return { address: formatAddress({ ip, port }), status, tags: readableTags(tags) }
 }
 
-function differences(recorded: readonly PoolServer[], current: readonly CurrentServer[]): Change[] {
+function diffServers(recorded: readonly PoolServer[], current: readonly CurrentServer[]): Change[] {
   const keyOf = ({ pool, address }: Pick<PoolServer, 'pool' | 'address'>) => `${pool}\0${address}`
   const recordedByKey = new Map(recorded.map(server => [keyOf(server), server]))
   const currentKeys = new Set(current.map(keyOf))

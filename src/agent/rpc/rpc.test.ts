@@ -3,7 +3,7 @@ import { silentLog } from '../../base/tools/index.ts'
 import type { CommandEntry } from '../../base/event-log/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import { VirtualClock } from '../../../test/support/index.ts'
-import { rpcBackend } from './rpc.ts'
+import { createRpcBackend } from './rpc.ts'
 
 test('the event log records each RPC command that changes something, with its outcome but without secrets', async () => {
   const records: CommandEntry[] = []
@@ -16,7 +16,7 @@ test('the event log records each RPC command that changes something, with its ou
     keys: async () => responses,
   } as unknown as Serf
   const config = { node: { name: 'web-1', isNamed: true, tags: {} }, event_handlers: [] }
-  const backend = rpcBackend(config, {
+  const backend = createRpcBackend(config, {
     clock: new VirtualClock(),
     log: silentLog,
     serf,

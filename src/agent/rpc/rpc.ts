@@ -2,7 +2,7 @@
  * Serves Serf's RPC protocol. Muster's commands connect through a Unix socket. The `serf` command
  * connects to a TCP port, which is only open if `cluster.rpc` is set.
  */
-import { rpcSocketOf } from '../../cluster/api/index.ts'
+import { toRpcSocketPath } from '../../cluster/api/index.ts'
 import {
   type Clock,
   componentLog,
@@ -46,8 +46,8 @@ export async function startRpc(
 ): Promise<void> {
   const { rpc: bind, rpc_auth: authKey } = config.cluster
   const log = componentLog(deps.log, 'rpc')
-  const serverDeps = { clock: deps.clock, log, backend: rpcBackend(config, deps) }
-  scope.use(await startRpcServer({ bind: rpcSocketOf(config.api.socket) }, serverDeps, signal))
+  const serverDeps = { clock: deps.clock, log, backend: createRpcBackend(config, deps) }
+  scope.use(await startRpcServer({ bind: toRpcSocketPath(config.api.socket) }, serverDeps, signal))
   if (bind !== false) scope.use(await startRpcServer({ bind, authKey }, serverDeps, signal))
 }
 
@@ -69,7 +69,7 @@ const ACTOR = 'over RPC'
  * Returns the implementation of Serf's RPC commands. Every command that changes something is recorded
  * in the event log, but without event payloads or encryption keys, because those may be secret.
  */
-export function rpcBackend(
+export function createRpcBackend(
   { node, event_handlers }: Pick<AgentConfig, 'node' | 'event_handlers'>,
   deps: RpcDeps,
 ): RpcBackend {

@@ -1,25 +1,25 @@
 import type { HostReport } from '../../cluster/api/index.ts'
 import { type Clock, groupBy, sleep } from '../../base/tools/index.ts'
 import {
-  markOf,
-  memoryOf,
-  pidsOf,
-  scopeOf,
-  sharedMemoryOf,
+  readProcessMark,
+  readScopeMemory,
+  readScopePids,
+  readProcessScope,
+  readSharedMemoryUsage,
   type ServiceStatus,
   type Supervisor,
 } from '../../host/supervisor/index.ts'
 import type { ContainerWatcher } from '../../balancer/providers/index.ts'
 import { findVersion } from '../drivers/release-version.ts'
 import {
-  directoryOf,
-  memoryBytesOf,
+  readWorkingDirectory,
+  readProcessMemoryBytes,
   type ProcessUsage,
   readCpu,
   readDisk,
   readMemory,
   readProcesses,
-  userOf,
+  readProcessUid,
 } from '../drivers/usage.ts'
 
 type ServiceUsage = HostReport['services'][number]
@@ -28,14 +28,14 @@ interface HostMeterDeps {
   readonly clock: Clock
   readonly stateDir: string
   readonly supervisor: Pick<Supervisor, 'services'>
-  readonly containers?: Pick<ContainerWatcher, 'running'> | undefined
+  readonly containers?: Pick<ContainerWatcher, 'listRunningServers'> | undefined
 }
 
 /**
  * A service to measure, identified by the PID of its main process or the ID of its container. Both are
  * undefined while the service isn't running.
  */
-interface Subject extends ServiceUsage {
+interface MeasuredService extends ServiceUsage {
   readonly pid?: number | undefined
   readonly mark?: number | undefined
   /** The cgroup that contains all of the service's processes, if the service runs in a slice. */
@@ -46,11 +46,11 @@ interface Subject extends ServiceUsage {
 interface Sample {
   readonly atMs: number
   readonly cpu: ReturnType<typeof readCpu>
-  readonly processesOf: (subject: Subject) => ProcessUsage[]
+  readonly processesOf: (subject: MeasuredService) => ProcessUsage[]
 }
 
 /** How long a report is cached. Building a new report is expensive, because it reads all of /proc. */
-const SHARED_MS = 1_000
+const REPORT_CACHE_MS = 1_000
 /**
  * CPU usage is the difference between two samples. If the previous sample is older than this, two new
  * samples are taken.
@@ -66,7 +66,7 @@ export class HostMeter {
   readonly #deps: HostMeterDeps
   #last: Sample | undefined
   #report: Promise<HostReport> | undefined
-  #sharedUntilMs = 0
+  #cachedUntilMs = 0
 
   constructor(deps: HostMeterDeps) {
     this.#deps = deps
@@ -74,23 +74,23 @@ export class HostMeter {
 
   report(): Promise<HostReport> {
     const { clock } = this.#deps
-    if (this.#report !== undefined && clock.nowMs() < this.#sharedUntilMs) return this.#report
+    if (this.#report !== undefined && clock.nowMs() < this.#cachedUntilMs) return this.#report
     // Don't start another measurement until this one finishes, so that a hung disk blocks at most one
     // thread.
-    this.#sharedUntilMs = Number.POSITIVE_INFINITY
+    this.#cachedUntilMs = Number.POSITIVE_INFINITY
     this.#report = this.#measure().finally(() => {
-      this.#sharedUntilMs = clock.nowMs() + SHARED_MS
+      this.#cachedUntilMs = clock.nowMs() + REPORT_CACHE_MS
     })
     return this.#report
   }
 
   async #measure(): Promise<HostReport> {
     const { clock, stateDir, supervisor, containers } = this.#deps
-    const discovered = (containers?.running() ?? []).map(found => ({
+    const discovered = (containers?.listRunningServers() ?? []).map(found => ({
       ...found,
-      version: found.version && withTag(found.version),
+      version: found.version && withDefaultTag(found.version),
     }))
-    const subjects = [...supervisor.services().map(subjectOf), ...discovered]
+    const subjects = [...supervisor.services().map(toMeasuredService), ...discovered]
     let before = this.#last
     if (before === undefined || clock.nowMs() - before.atMs > SAMPLE_AGE_MS_MAX) {
       before = await this.#sample(subjects)
@@ -99,15 +99,15 @@ export class HostMeter {
     const now = await this.#sample(subjects)
     this.#last = now
     const services: ServiceUsage[] = []
-    for (const subject of subjects) services.push(await usageOf(subject, before, now))
+    for (const subject of subjects) services.push(await measureService(subject, before, now))
     const cores = (now.cpu.usedMs - before.cpu.usedMs) / (now.atMs - before.atMs)
     const cpu = Math.max(0, Math.min(1, cores / now.cpu.cores))
     const disk = (await readDisk(stateDir)) ?? { freeBytes: 0, totalBytes: 0 }
     return { cpu, memory: readMemory(), disk, services }
   }
 
-  async #sample(subjects: readonly Subject[]): Promise<Sample> {
-    const processesOf = await assignProcesses(subjects)
+  async #sample(subjects: readonly MeasuredService[]): Promise<Sample> {
+    const processesOf = await createProcessLookup(subjects)
     return { atMs: this.#deps.clock.nowMs(), cpu: readCpu(), processesOf }
   }
 }
@@ -116,8 +116,8 @@ export class HostMeter {
 export async function findProcesses(
   services: readonly ServiceStatus[],
 ): Promise<Map<string, number[]>> {
-  const subjects = services.map(subjectOf)
-  const pidsFor = await findPids(subjects)
+  const subjects = services.map(toMeasuredService)
+  const pidsFor = await createPidLookup(subjects)
   return new Map(subjects.map(subject => [subject.name, pidsFor(subject)]))
 }
 
@@ -126,12 +126,17 @@ export async function measureMemory(
   services: readonly ServiceStatus[],
 ): Promise<{ name: string; instanceId: string; bytes: number; pids: number[] }[]> {
   const subjects = services.flatMap(service =>
-    service.instance ? { ...subjectOf(service), instanceId: service.instance.id } : [],
+    service.instance ? { ...toMeasuredService(service), instanceId: service.instance.id } : [],
   )
-  const pidsFor = await findPids(subjects)
+  const pidsFor = await createPidLookup(subjects)
   return subjects.map(subject => {
     const pids = pidsFor(subject)
-    return { name: subject.name, instanceId: subject.instanceId, bytes: bytesOf(subject, pids), pids }
+    return {
+      name: subject.name,
+      instanceId: subject.instanceId,
+      bytes: readServiceMemoryBytes(subject, pids),
+      pids,
+    }
   })
 }
 
@@ -139,52 +144,62 @@ export async function measureMemory(
  * Returns a function that lists a service's PIDs. This scans all of /proc, unless every service has its
  * own cgroup.
  */
-async function findPids(subjects: readonly Subject[]): Promise<(subject: Subject) => number[]> {
+async function createPidLookup(
+  subjects: readonly MeasuredService[],
+): Promise<(subject: MeasuredService) => number[]> {
   const hasOthers = subjects.some(({ scope }) => scope === undefined)
-  const processesOf = hasOthers ? await assignProcesses(subjects) : () => []
-  return subject => (subject.scope ? pidsOf(subject.scope) : processesOf(subject).map(({ pid }) => pid))
+  const processesOf = hasOthers ? await createProcessLookup(subjects) : () => []
+  return subject =>
+    subject.scope ? readScopePids(subject.scope) : processesOf(subject).map(({ pid }) => pid)
 }
 
-function bytesOf({ scope, pid }: Subject, pids: readonly number[]): number {
-  const counted = scope === undefined ? undefined : memoryOf(scope)
-  return counted ?? memoryBytesOf(pids, { shmBytes: (pid && sharedMemoryOf(pid)?.usedBytes) ?? 0 })
+function readServiceMemoryBytes({ scope, pid }: MeasuredService, pids: readonly number[]): number {
+  const counted = scope === undefined ? undefined : readScopeMemory(scope)
+  return (
+    counted ??
+    readProcessMemoryBytes(pids, { shmBytes: (pid && readSharedMemoryUsage(pid)?.usedBytes) ?? 0 })
+  )
 }
 
-function subjectOf({ name, spec, pid, instance }: ServiceStatus): Subject {
-  const known = {
+function toMeasuredService({ name, spec, pid, instance }: ServiceStatus): MeasuredService {
+  const common = {
     name,
     pool: spec.pool,
     port: spec.port,
-    scope: pid === undefined ? undefined : scopeOf(pid),
+    scope: pid === undefined ? undefined : readProcessScope(pid),
   }
   // Identify a container by its ID instead of its PID, because if the agent runs in a container too,
   // that PID may refer to a different process.
   if (spec.image !== undefined)
-    return { ...known, version: withTag(spec.image), containerId: instance?.containerId }
-  const directory = pid === undefined ? undefined : directoryOf(pid)
-  const isInherited = spec.cwd === undefined && directory === directoryOf('self')
-  return { ...known, pid, mark: instance?.mark, directory: isInherited ? undefined : directory }
+    return { ...common, version: withDefaultTag(spec.image), containerId: instance?.containerId }
+  const directory = pid === undefined ? undefined : readWorkingDirectory(pid)
+  const isInherited = spec.cwd === undefined && directory === readWorkingDirectory('self')
+  return { ...common, pid, mark: instance?.mark, directory: isInherited ? undefined : directory }
 }
 
 /** Adds `:latest` to an image name that has no tag, as Docker does. */
-function withTag(image: string): string {
+function withDefaultTag(image: string): string {
   return /[:@][^/]*$/.test(image) ? image : `${image}:latest`
 }
 
-async function usageOf(subject: Subject, before: Sample, now: Sample): Promise<ServiceUsage> {
-  const { pid: _pid, mark: _mark, scope: _scope, containerId: _id, ...known } = subject
+async function measureService(
+  subject: MeasuredService,
+  before: Sample,
+  now: Sample,
+): Promise<ServiceUsage> {
+  const { pid: _pid, mark: _mark, scope: _scope, containerId: _id, ...usage } = subject
   const processes = now.processesOf(subject)
   const [first] = processes
-  if (first === undefined) return known
-  const usedMs = cpuMsOf(processes) - cpuMsOf(before.processesOf(subject))
+  if (first === undefined) return usage
+  const usedMs = sumCpuMs(processes) - sumCpuMs(before.processesOf(subject))
   const startedAtMs = Math.min(...processes.map(facts => facts.startedAtMs))
-  const { directory } = known
+  const { directory } = usage
   return {
-    ...known,
+    ...usage,
     ...(directory !== undefined && { version: await findVersion(directory, startedAtMs) }),
     startedAtMs,
     cpu: Math.max(0, usedMs / (now.atMs - before.atMs)),
-    memoryBytes: bytesOf(
+    memoryBytes: readServiceMemoryBytes(
       subject,
       processes.map(({ pid }) => pid),
     ),
@@ -197,21 +212,24 @@ async function usageOf(subject: Subject, before: Sample, now: Sample): Promise<S
  * in the service's cgroup or container. If it has neither, they are the processes with the service's
  * session or mark, and all of their descendants.
  */
-async function assignProcesses(subjects: readonly Subject[]): Promise<Sample['processesOf']> {
+async function createProcessLookup(
+  subjects: readonly MeasuredService[],
+): Promise<Sample['processesOf']> {
   const processes = await readProcesses(subjects.some(subject => subject.containerId !== undefined))
   const children = groupBy(processes, ({ parent }) => parent)
   const sessions = groupBy(processes, ({ session }) => session)
-  const known = new Set([0, ...subjects.map(({ pid }) => pid)]) // kernel threads are in session 0
-  const daemons = processes.filter(({ session }) => !known.has(session))
-  const marked = groupBy(daemons, ({ pid }) => markOf(pid))
+  const knownSessions = new Set([0, ...subjects.map(({ pid }) => pid)]) // kernel threads are in session 0
+  const daemons = processes.filter(({ session }) => !knownSessions.has(session))
+  const marked = groupBy(daemons, ({ pid }) => readProcessMark(pid))
   const byPid = new Map(processes.map(facts => [facts.pid, facts]))
   return ({ pid, mark, scope, containerId }) => {
-    if (scope !== undefined) return pidsOf(scope).flatMap(each => byPid.get(each) ?? [])
+    if (scope !== undefined) return readScopePids(scope).flatMap(each => byPid.get(each) ?? [])
     if (containerId !== undefined) return processes.filter(({ cgroup }) => cgroup.includes(containerId))
     if (pid === undefined) return []
     // Only trust the mark if the service runs as root or as the same user as the process. Any process
     // can copy a mark, and could otherwise inflate another service's usage.
-    const isOwn = (daemon: ProcessUsage) => [0, userOf(daemon.pid)].includes(userOf(pid) ?? -1)
+    const isOwn = (daemon: ProcessUsage) =>
+      [0, readProcessUid(daemon.pid)].includes(readProcessUid(pid) ?? -1)
     const found = new Set([
       ...(sessions.get(pid) ?? processes.filter(facts => facts.pid === pid)),
       ...(mark === undefined ? [] : (marked.get(mark) ?? []).filter(isOwn)),
@@ -221,6 +239,6 @@ async function assignProcesses(subjects: readonly Subject[]): Promise<Sample['pr
   }
 }
 
-function cpuMsOf(processes: readonly ProcessUsage[]): number {
+function sumCpuMs(processes: readonly ProcessUsage[]): number {
   return processes.reduce((sum, { cpuMs }) => sum + cpuMs, 0)
 }

@@ -1,5 +1,5 @@
 import {
-  columnsOf,
+  formatRecordColumns,
   type HistoryRecord,
   type LogLineReport,
   type LogPage,
@@ -8,15 +8,15 @@ import {
 } from '../../cluster/api/index.ts'
 import { type Clock, sleep } from '../../base/tools/index.ts'
 import type { AccessRecord, Balancer } from '../../balancer/haproxy/index.ts'
-import { replicaNumber, type Supervisor } from '../../host/supervisor/index.ts'
-import { ACCESS_LOG, type HostLogs, serviceOf } from '../../host/logs/index.ts'
+import { parseReplicaNumber, type Supervisor } from '../../host/supervisor/index.ts'
+import { ACCESS_LOG, type HostLogs, toServiceName } from '../../host/logs/index.ts'
 
 export interface LogSources {
   readonly supervisor: Supervisor
   /**
    * This host's load balancer, if it has one. It is used to add member names to HAProxy's log lines.
    */
-  readonly balancer: Pick<Balancer, 'readAccessLine' | 'addMemberNames'> | undefined
+  readonly balancer: Pick<Balancer, 'parseAccessLine' | 'addMemberNames'> | undefined
 }
 
 /** How often a waiting request checks for new log lines. Each check takes 0.1 ms per service. */
@@ -31,7 +31,7 @@ const SEARCH_MS_MAX = 500
  * Handles `GET /v1/logs`. If there are no new lines, waits up to `wait` milliseconds for some.
  * @throws NotFoundError if there is no such service.
  */
-export async function logsOf(
+export async function handleLogsRequest(
   { node, clock, ...sources }: LogSources & { readonly node: string; readonly clock: Clock },
   { wait: waitMs = 0, ...query }: RequestOf<'GET /v1/logs'>,
 ): Promise<LogPage> {
@@ -69,13 +69,13 @@ function readLogPage(
     isWanted: name =>
       service === undefined
         ? name !== ACCESS_LOG || grep !== undefined
-        : replicaNumber(service, name) !== undefined,
+        : parseReplicaNumber(service, name) !== undefined,
     isShown: service === ACCESS_LOG ? isShownInAccessLog : undefined,
     after: after === undefined ? undefined : parsePositions(after),
   })
   const reportOf = (name: string, atMs: number, text: string): LogLineReport => {
-    const record = name === ACCESS_LOG ? balancer?.readAccessLine(text) : undefined
-    if (record !== undefined) return accessReportOf(record)
+    const record = name === ACCESS_LOG ? balancer?.parseAccessLine(text) : undefined
+    if (record !== undefined) return toAccessLineReport(record)
     const line = name === 'haproxy' ? (balancer?.addMemberNames(text) ?? text) : text
     return { at: new Date(atMs).toISOString(), service: name, line }
   }
@@ -94,22 +94,24 @@ function readLogPage(
  * Returns the functions that the log shipper uses to format this host's log lines and events. The
  * output is the same as that of `muster logs`.
  */
-export function hostLogsOf(balancer: LogSources['balancer']): Omit<HostLogs, 'node' | 'eventLog'> {
+export function createLogFormatters(
+  balancer: LogSources['balancer'],
+): Omit<HostLogs, 'node' | 'eventLog'> {
   return {
-    contentOf(log, text) {
-      if (serviceOf(log) === 'haproxy') return { text: balancer?.addMemberNames(text) ?? text }
+    parseLine(log, text) {
+      if (toServiceName(log) === 'haproxy') return { text: balancer?.addMemberNames(text) ?? text }
       if (log !== ACCESS_LOG) return { text }
-      const record = balancer?.readAccessLine(text)
+      const record = balancer?.parseAccessLine(text)
       if (record === undefined) return isShownInAccessLog(text) ? { text } : undefined
-      const { line, request } = accessReportOf(record)
+      const { line, request } = toAccessLineReport(record)
       return {
         atMs: record.atMs,
         text: line,
         request: request && { ...request, address: record.address },
       }
     },
-    sentenceOf(event) {
-      const { who, what, why, how } = columnsOf({
+    describeEvent(event) {
+      const { who, what, why, how } = formatRecordColumns({
         ...event,
         at: new Date(event.at).toISOString(),
       } as HistoryRecord)
@@ -131,7 +133,7 @@ function isShownInAccessLog(line: string): boolean {
  * Converts an access log record to a report whose line looks like `10.0.0.9 GET /cart 200 12 ms
  * web/web-2 host=shop.example id=…`.
  */
-function accessReportOf(record: AccessRecord): LogLineReport {
+function toAccessLineReport(record: AccessRecord): LogLineReport {
   const { atMs, client, method, path, status, durationMs: ms, pool, server, ending, host, id } = record
   const endedEarly = ending !== '--'
   const parts = [client, method, path || '*', status < 0 ? '-' : status, `${ms} ms`]

@@ -8,7 +8,7 @@ import { type Log, seededRandom, systemClock } from '../../base/tools/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import {
   type ServiceSpec,
-  specOf,
+  buildServiceSpec,
   startSupervisor,
   type Supervisor,
 } from '../../host/supervisor/index.ts'
@@ -117,7 +117,7 @@ function service(
     restart: { max: '1s', quarantine_after: 3 },
     ...more,
   })
-  return specOf(name, settings, '127.0.0.1')
+  return buildServiceSpec(name, settings, '127.0.0.1')
 }
 
 async function host(
@@ -140,7 +140,7 @@ async function host(
     ...parts,
     allowed: parts.serf,
     overrides: { get: () => undefined },
-    applications: { isTried: () => false, isRollingBack: () => false },
+    applications: { isTesting: () => false, isRollingBack: () => false },
     scheduler: { localReplicasOf: () => undefined, trialOf: () => undefined } as never,
   })
   host.allowReplacing()

@@ -21,24 +21,24 @@ import type { EventLog } from '../../base/event-log/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import {
   type Drainer,
-  replicaNumber,
+  parseReplicaNumber,
   type ServiceSpec,
   type ServiceStatus,
-  startsFirst,
+  canStartBeforeOldStops,
   startSupervisor,
   type Supervisor,
 } from '../../host/supervisor/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
 import { LeavingServices } from '../../balancer/drain/index.ts'
-import { assertTagsFit, type NodeTags, untilStarted } from '../../host/announce/index.ts'
-import { balancersIn, traefikAgentsIn } from '../../cluster/tags/index.ts'
-import { applicationOf } from '../../cluster/tags/tags.ts'
+import { assertTagsFit, type NodeTags, waitForServicesToStart } from '../../host/announce/index.ts'
+import { listAliveBalancers, listTraefikAgents } from '../../cluster/tags/index.ts'
+import { getApplicationPrefix } from '../../cluster/tags/tags.ts'
 import type { PeerQueries } from '../../cluster/peers/index.ts'
 import type { Firewall } from '../../host/firewall/index.ts'
 import type { KeptLines } from '../../host/logs/index.ts'
 import {
-  envFileChanges,
-  rolloutOf,
+  describeEnvFileChanges,
+  buildRolloutReport,
   Restarts,
   AutomaticRollback,
   withCurrentEnvFiles,
@@ -117,7 +117,7 @@ export async function startServices(
   scope.defer(() => quota.report())
   const print = (line: string, service: string, application?: string) => {
     if (service === config.mainService) deps.printOutput(line)
-    else if (application === undefined && quota.take(service, line.length + LINE_OVERHEAD_BYTES))
+    else if (application === undefined && quota.tryConsume(service, line.length + LINE_OVERHEAD_BYTES))
       deps.log.info({ service }, line)
   }
   supervisor.onOutput('configuration', print)
@@ -165,7 +165,7 @@ interface HostServicesDeps extends Omit<Deps, 'random'> {
   readonly overrides: Pick<Overrides, 'get'>
   readonly eventLog: EventLog
   readonly scheduler: Scheduler
-  readonly applications: Pick<Applications, 'isTried' | 'isRollingBack'>
+  readonly applications: Pick<Applications, 'isTesting' | 'isRollingBack'>
 }
 
 /**
@@ -178,7 +178,7 @@ const BUDGET_WAIT_MS = 60_000
  * Returns how long a stopping agent waits for the disruption budget. This is at most half of
  * `drainMsMax`, so that open requests have the other half to finish.
  */
-export function budgetWaitMsOf(drainMsMax = Number.POSITIVE_INFINITY): number {
+export function computeBudgetWaitMs(drainMsMax = Number.POSITIVE_INFINITY): number {
   return Math.min(BUDGET_WAIT_MS, drainMsMax / 2)
 }
 
@@ -248,21 +248,21 @@ export class HostServices {
         return `${name}: the new settings take effect at its next run (${spec.schedule})`
       if (change === 'new')
         return `${name}: new${spec.scale ? '; this host runs some of the replicas' : ''}`
-      const files = before === undefined ? [] : envFileChanges(before, spec)
+      const files = before === undefined ? [] : describeEnvFileChanges(before, spec)
       const cause = files.join(' and ') || 'its configuration has changed'
       if (isIdle && spec.scale)
         return `${name}: no replica runs here; future replicas will use the new version, because ${cause}`
       return `${name}: replaced, because ${cause} (${replacementText(spec)})`
     }
     const newInstances = changes.filter(({ change }) => change !== 'gone').map(({ name }) => name)
-    return { services: [...changes.map(textOf), ...this.#scaleChanges(next)], newInstances }
+    return { services: [...changes.map(textOf), ...this.#describeScaleChanges(next)], newInstances }
   }
 
   /**
    * Describes changes to the `scale` setting. The supervisor's preview omits these changes, because
    * they don't replace any instance.
    */
-  #scaleChanges(next: readonly ServiceSpec[]): string[] {
+  #describeScaleChanges(next: readonly ServiceSpec[]): string[] {
     const { supervisor, overrides } = this.#deps
     return next.flatMap(({ name, scale }) => {
       const before = supervisor.wanted('configuration').find(spec => spec.name === name)
@@ -328,7 +328,7 @@ export class HostServices {
     const unproven = [...changed, ...(this.#rollback?.isWatching ? this.#rollback.services : [])]
     const names = next.map(({ name }) => name).filter(name => unproven.includes(name))
     this.#rollback?.end()
-    const rollout = (service: string) => this.#rolloutNow(service)
+    const rollout = (service: string) => this.#buildRolloutReport(service)
     const hasOutdated = () => instancesOf(names).some(({ difference }) => difference === 'changed')
     this.#rollback = hasWorked
       ? new AutomaticRollback(names, { clock, rolloutOf: rollout, hasOutdated, undo })
@@ -341,7 +341,7 @@ export class HostServices {
    * before it began.
    */
   #forgetDrains(): void {
-    const { courses } = this.#leavingServices
+    const { progressByService: courses } = this.#leavingServices
     for (const [name, { waitsFor }] of courses) if (waitsFor === undefined) courses.delete(name)
   }
 
@@ -374,26 +374,26 @@ export class HostServices {
    * @throws NotFoundError, RefusedError
    */
   restart(service: string, actor = 'operator'): void {
-    if (this.#specOf(service)?.schedule !== undefined)
+    if (this.#findSpec(service)?.schedule !== undefined)
       throw new RefusedError(
         `${service} is a scheduled job. To run it now: ${shell`muster run ${service}`}`,
       )
-    const names = this.#namesOf(service)
+    const names = this.#listInstanceNames(service)
     const { supervisor, eventLog } = this.#deps
-    this.#readEnvFiles(service)
+    this.#reloadEnvFiles(service)
     eventLog.append({ kind: 'command', actor, command: shell`restart ${service}`, outcome: 'begun' })
     this.#forgetDrains()
     // Don't report an earlier change's failure for this restart.
     if (!this.mayRollBack) this.#rollback = undefined
     for (const name of names) supervisor.restart(name) // the supervisor restarts them one at a time
-    const spec = this.#specOf(service)
+    const spec = this.#findSpec(service)
     if (spec !== undefined) this.#restarts.restart(spec)
   }
 
   /** Rereads the service's `env_file`, so that new instances get its current values. */
-  #readEnvFiles(service: string): void {
+  #reloadEnvFiles(service: string): void {
     const { supervisor } = this.#deps
-    const instances = this.#instancesOf(service)
+    const instances = this.#listInstances(service)
     const wanted = supervisor.wanted('configuration')
     const isChosen = ({ name }: ServiceSpec) =>
       name === service || instances.some(instance => instance.name === name)
@@ -408,8 +408,12 @@ export class HostServices {
    * the cluster one replica short.
    */
   stopsFirst(service: string): boolean {
-    const spec = this.#specOf(service)
-    return spec?.scale !== undefined && !startsFirst(spec) && this.#instancesOf(service).length > 0
+    const spec = this.#findSpec(service)
+    return (
+      spec?.scale !== undefined &&
+      !canStartBeforeOldStops(spec) &&
+      this.#listInstances(service).length > 0
+    )
   }
 
   /**
@@ -429,7 +433,7 @@ export class HostServices {
   rollout(service: string): Promise<RolloutReport> {
     return this.#rollback?.services.includes(service)
       ? this.#rollback.rollout(service)
-      : this.#rolloutNow(service)
+      : this.#buildRolloutReport(service)
   }
 
   /**
@@ -447,8 +451,8 @@ export class HostServices {
         : [],
     )
     const answers = await Promise.all(counts)
-    const courses = [...this.#leavingServices.courses].flatMap(([name, course]) =>
-      applicationOf(name) === application ? course : [],
+    const courses = [...this.#leavingServices.progressByService].flatMap(([name, course]) =>
+      getApplicationPrefix(name) === application ? course : [],
     )
     return {
       moving: sumOf(answers, 'transfers'),
@@ -457,9 +461,9 @@ export class HostServices {
     }
   }
 
-  async #rolloutNow(service: string): Promise<RolloutReport> {
+  async #buildRolloutReport(service: string): Promise<RolloutReport> {
     const { serf, peers, clock } = this.#deps
-    const spec = this.#specOf(service)
+    const spec = this.#findSpec(service)
     if (spec?.schedule !== undefined)
       return {
         service,
@@ -468,26 +472,26 @@ export class HostServices {
         why: { code: 'scheduled' },
         output: [],
       }
-    const ofHost = spec && this.#restarts.rollout(spec)
-    if (ofHost !== undefined) return ofHost
-    const all = this.#instancesOf(service).filter(({ gracePeriod }) => gracePeriod?.aborted !== false)
+    const restartReport = spec && this.#restarts.rollout(spec)
+    if (restartReport !== undefined) return restartReport
+    const all = this.#listInstances(service).filter(({ gracePeriod }) => gracePeriod?.aborted !== false)
     const reportOf = (name: string) => {
       const instances = all.filter(instance => instance.name === name)
       const alert = this.#leavingServices.alerts.get(name)
-      return rolloutOf(name, {
+      return buildRolloutReport(name, {
         serf,
         peers,
         clock,
         instances,
         alert,
-        course: this.#leavingServices.courses.get(name),
-        isTried: this.#deps.applications.isTried(service),
+        course: this.#leavingServices.progressByService.get(name),
+        isTried: this.#deps.applications.isTesting(service),
       })
     }
     // Look at failed replicas first, because the others are waiting for them. Stopping at the first
     // replica that isn't ready also avoids querying the load balancers.
     const rankOf = (name: string) =>
-      Math.max(...all.filter(status => status.name === name).map(urgencyOf))
+      Math.max(...all.filter(status => status.name === name).map(rankByUrgency))
     const [first = service, ...others] = [...new Set(all.map(({ name }) => name))].sort(
       (a, b) => rankOf(b) - rankOf(a),
     )
@@ -501,7 +505,7 @@ export class HostServices {
     return { ...shown, service }
   }
 
-  #specOf(service: string): ServiceSpec | undefined {
+  #findSpec(service: string): ServiceSpec | undefined {
     return this.wanted.find(({ name }) => name === service)
   }
 
@@ -509,14 +513,14 @@ export class HostServices {
    * Returns the names of a service's instances, such as `web` and `web.2`.
    * @throws NotFoundError
    */
-  #namesOf(service: string): string[] {
-    return [...new Set(this.#instancesOf(service).map(({ name }) => name))]
+  #listInstanceNames(service: string): string[] {
+    return [...new Set(this.#listInstances(service).map(({ name }) => name))]
   }
 
-  #instancesOf(service: string): ServiceStatus[] {
+  #listInstances(service: string): ServiceStatus[] {
     const all = this.#deps.supervisor.services().filter(({ owner }) => owner === 'configuration')
     const instances = all.filter(({ name, spec }) => name === service || spec.replicaOf === service)
-    if (instances.length > 0 || this.#specOf(service)?.scale !== undefined) return instances
+    if (instances.length > 0 || this.#findSpec(service)?.scale !== undefined) return instances
     const known = [...this.#deps.supervisor.wanted('configuration'), ...all]
     const names = [...new Set(known.map(({ name }) => name))].join(', ') || 'none'
     const host = this.#deps.serf.local().name
@@ -567,7 +571,7 @@ export class HostServices {
     this.#drainsEndAtMs = sinceMs + drainMsMax
     const budgetWaitMs = Math.max(
       0,
-      Math.ceil(sinceMs + budgetWaitMsOf(drainMsMax) - this.#deps.clock.nowMs()),
+      Math.ceil(sinceMs + computeBudgetWaitMs(drainMsMax) - this.#deps.clock.nowMs()),
     )
     const draining = drain ? { drainer: this.#drainer, budgetWaitMs } : {}
     const { supervisor } = this.#deps
@@ -592,7 +596,7 @@ function hasStarted({ state, why }: RolloutReport): boolean {
  * Ranks an instance by how much it matters to a rollout report: 3 if it failed, 2 if it isn't ready, 1
  * if it is outdated, and 0 otherwise.
  */
-function urgencyOf({ difference, failure, successorProblem, state }: ServiceStatus): number {
+function rankByUrgency({ difference, failure, successorProblem, state }: ServiceStatus): number {
   if (successorProblem !== undefined || (difference === undefined && failure !== undefined)) return 3
   if (state !== 'ready') return 2
   return difference === undefined ? 0 : 1
@@ -613,13 +617,13 @@ function removalText(
   if (before?.scale !== undefined)
     return 'drained and stopped, after other hosts have replaced its replicas'
   const isAdopted = next.some(
-    spec => spec.scale !== undefined && replicaNumber(spec.name, name) !== undefined,
+    spec => spec.scale !== undefined && parseReplicaNumber(spec.name, name) !== undefined,
   )
   return isAdopted ? 'becomes a replica that is scaled across the cluster' : 'drained and stopped'
 }
 
 function replacementText(next: ServiceSpec): string {
-  if (startsFirst(next)) return 'the new instance starts first'
+  if (canStartBeforeOldStops(next)) return 'the new instance starts first'
   if (next.ownsData === true) return 'the old instance stops first: two instances cannot share a volume'
   if (next.port === undefined && next.image === undefined) return 'the old instance stops first'
   return 'the old instance stops first: its port is fixed'
@@ -646,7 +650,7 @@ const SETTLE_MS = 3_000
  * services have started. If any adopted service is in rotation, also waits several seconds for a load
  * balancer to appear in the cluster, because the load balancer has to drain that service.
  */
-export function replaceOutdated(
+export function allowReplacingWhenSafe(
   { join }: AgentConfig['cluster'],
   services: HostServices,
   deps: Pick<HostServicesDeps, 'supervisor' | 'serf' | 'clock'>,
@@ -655,9 +659,9 @@ export function replaceOutdated(
   const { supervisor } = deps
   const waitMs = join.length > 0 ? JOIN_WAIT_MS : NO_JOIN_WAIT_MS
   scope.run(async signal => {
-    await untilStarted(supervisor, signal)
-    const isInTraffic = supervisor.services().some(({ adopted, endpoint }) => adopted && endpoint)
-    if (isInTraffic) await untilClusterIsBack(deps, waitMs, signal)
+    await waitForServicesToStart(supervisor, signal)
+    const isInRotation = supervisor.services().some(({ adopted, endpoint }) => adopted && endpoint)
+    if (isInRotation) await waitForCluster(deps, waitMs, signal)
     if (!signal.aborted) services.allowReplacing()
   })
 }
@@ -666,7 +670,7 @@ export function replaceOutdated(
  * Waits up to `waitMs` until this node knows at least one other member and a load balancer. If it finds
  * them, waits another `SETTLE_MS`. Never throws.
  */
-async function untilClusterIsBack(
+async function waitForCluster(
   { serf, clock }: Pick<HostServicesDeps, 'serf' | 'clock'>,
   waitMs: number,
   signal: AbortSignal,
@@ -674,7 +678,7 @@ async function untilClusterIsBack(
   const found = new AbortController()
   const check = () => {
     const alive = serf.members().filter(({ status }) => status === 'alive')
-    const hasBalancer = balancersIn(serf).length + traefikAgentsIn(serf).length > 0
+    const hasBalancer = listAliveBalancers(serf).length + listTraefikAgents(serf).length > 0
     if (alive.length > 1 && hasBalancer) found.abort()
   }
   const stop = serf.onChange(check)

@@ -2,21 +2,26 @@
  * Converts the environment variables and secrets of a Compose file. No value is taken from the user's
  * shell, and no secret that is committed to the repository is used in production without asking.
  */
-import { textsIn } from '../file/file.ts'
-import { backendOf, type ComposeService, type Model, unescaped } from './compose-model.ts'
+import { collectStrings } from '../file/file.ts'
+import {
+  findKnownBackend,
+  type ComposeService,
+  type ComposeModel,
+  unescapeDollars,
+} from './compose-model.ts'
 import type { Draft, Question } from './draft.ts'
 import type { Project } from './project.ts'
 import {
   askValue,
-  envFor,
-  escaped,
+  buildProductionEnv,
+  escapeDollarSigns,
   EXAMPLE_FILE,
   isSecret,
-  OWN_SECRET,
+  INTERNAL_SECRET,
   URL_PASSWORD,
   type Variable,
   type Variables,
-  variablesIn,
+  readEnvFileVariables,
 } from './variables.ts'
 
 const DATABASE_PASSWORD =
@@ -25,24 +30,24 @@ const DATABASE_PASSWORD =
 /**
  * Returns the contents of the environment file that Compose reads instead of `.env`. Each secret is
  * given as a `${NAME}` reference to `.env.muster`.
- * @param written The Compose model before any variables are interpolated.
+ * @param rawModel The Compose model before any variables are interpolated.
  * @param required The variables that Compose requires, including those of services that won't be
  *   deployed.
  */
-export async function envFileFor(
+export async function buildComposeEnvFile(
   project: Project,
-  written: Model,
+  rawModel: ComposeModel,
   required: readonly string[],
   draft: Draft,
 ): Promise<string> {
-  const declared = variablesIn(project, '.env', draft)
-  const passed = Object.values(written.services ?? {}).flatMap(({ environment = {} }) =>
+  const declared = readEnvFileVariables(project, '.env', draft)
+  const passed = Object.values(rawModel.services ?? {}).flatMap(({ environment = {} }) =>
     Array.isArray(environment)
-      ? textsIn(environment).filter(pair => !pair.includes('='))
+      ? collectStrings(environment).filter(pair => !pair.includes('='))
       : Object.keys(environment).filter(name => environment[name] === null),
   )
   const texts = [
-    ...textsIn(written),
+    ...collectStrings(rawModel),
     ...passed.map(name => `$${name}`),
     ...Object.values(declared).map(({ value }) => value.match(/\$\{\w+\}/g) ?? []),
   ]
@@ -55,7 +60,7 @@ export async function envFileFor(
       ? declared[name]
       : { value: sign === '-' ? word : '', isRequired: sign === '?' }
     const { value, isPrivate, isRequired } = variable
-    // Only generate a database password here if it is empty. `envsOf` later replaces a committed
+    // Only generate a database password here if it is empty. `buildServiceEnvs` later replaces a committed
     // password everywhere that it is used.
     if (DATABASE_PASSWORD.test(name) && !isPrivate) {
       if (value === '') decided[name] = draft.newSecret(name)
@@ -71,53 +76,53 @@ export async function envFileFor(
       variables[name] = variable
     else draft.notes.add(`${name} has no value, because Muster doesn't read values from your shell.`)
   }
-  const chosen = Object.entries(await envFor('the Compose file', variables, decided, draft)).filter(
-    ([, text]) => text !== '',
-  )
-  const own = new Map([
+  const chosen = Object.entries(
+    await buildProductionEnv('the Compose file', variables, decided, draft),
+  ).filter(([, text]) => text !== '')
+  const overrides = new Map([
     ...required.flatMap(name => (declared[name]?.value ? [] : [[name, '1'] as const])),
     ...chosen,
   ])
   // Append the original environment files for Compose to parse, because their values can refer to the
   // values above. Overridden variables and `COMPOSE_` settings are disabled by renaming them.
-  const others = draft.laptop.files
-    .text(...draft.laptop.files.list().filter(file => EXAMPLE_FILE.test(file)), '.env')
+  const others = draft.client.files
+    .text(...draft.client.files.list().filter(file => EXAMPLE_FILE.test(file)), '.env')
     .replace(/(?<!\$\{)\b\w+(?=\s*[=:])/g, name =>
-      own.has(name) || name.startsWith('COMPOSE_') ? `UNUSED_${name}` : name,
+      overrides.has(name) || name.startsWith('COMPOSE_') ? `UNUSED_${name}` : name,
     )
-  const lines = [...own]
+  const lines = [...overrides]
     .filter(([name]) => !name.startsWith('COMPOSE_'))
-    .map(([name, text]) => `${name}=${JSON.stringify(unescaped(text)).replaceAll('$', '\\$')}`)
+    .map(([name, text]) => `${name}=${JSON.stringify(unescapeDollars(text)).replaceAll('$', '\\$')}`)
   return [...lines, others].join('\n')
 }
 
 /**
- * Returns a pattern that matches the secret references that `envFileFor` put into the model. The
+ * Returns a pattern that matches the secret references that `buildComposeEnvFile` put into the model. The
  * capture group is the secret's name.
  */
-export function secretsPatternOf(draft: Draft): RegExp {
+export function buildSecretsPattern(draft: Draft): RegExp {
   return new RegExp(`\\$\\$?\\{(${Object.keys(draft.secrets).join('|')})\\}`, 'g')
 }
 
 /**
  * Returns the `env` setting of each service, keyed by service name.
- * @param written The Compose model before interpolation, which still has each service's `env_file`.
+ * @param rawModel The Compose model before interpolation, which still has each service's `env_file`.
  */
-export async function envsOf(
+export async function buildServiceEnvs(
   project: Project,
   services: Record<string, ComposeService>,
-  written: Model,
+  rawModel: ComposeModel,
   draft: Draft,
 ): Promise<Record<string, Record<string, string>>> {
-  const own = Object.values(variablesIn(project, '.env', draft)).flatMap(({ value, isPrivate }) =>
-    isPrivate && value ? value : [],
+  const privateValues = Object.values(readEnvFileVariables(project, '.env', draft)).flatMap(
+    ({ value, isPrivate }) => (isPrivate && value ? value : []),
   )
   const all: Record<string, Variables> = {}
   for (const [name, { environment = {} }] of Object.entries(services)) {
     const variables: Variables = (all[name] = {})
-    for (const entry of [written.services?.[name]?.env_file ?? []].flat()) {
+    for (const entry of [rawModel.services?.[name]?.env_file ?? []].flat()) {
       const { path, required = true } = typeof entry === 'string' ? { path: entry } : entry
-      const found = path.startsWith('/') ? {} : variablesIn(project, path, draft)
+      const found = path.startsWith('/') ? {} : readEnvFileVariables(project, path, draft)
       if (required && Object.keys(found).length === 0)
         await draft.warn(
           `${name} gets no environment variables from ${path}, because that file is empty, missing, a symlink or outside the repository.`,
@@ -125,7 +130,7 @@ export async function envsOf(
       Object.assign(variables, found)
     }
     for (const [key, text] of Object.entries(environment)) {
-      const value = withServiceNames(key, unescaped(text ?? ''), services)
+      const value = withServiceNames(key, unescapeDollars(text ?? ''), services)
       if (text === null)
         draft.notes.add(
           `${key} is not set for ${name}, because Muster doesn't read values from your shell.`,
@@ -133,18 +138,20 @@ export async function envsOf(
       else
         variables[key] = {
           value,
-          isPrivate: own.some(each => value === each || (each.length >= 12 && value.includes(each))),
+          isPrivate: privateValues.some(
+            each => value === each || (each.length >= 12 && value.includes(each)),
+          ),
         }
     }
   }
-  const passwords = await passwordsOf(services, all, draft)
+  const passwords = await choosePasswords(services, all, draft)
   const envs: Record<string, Record<string, string>> = {}
   const everyVariable = Object.values(all).flatMap(variables => Object.entries(variables))
   for (const [name, variables] of Object.entries(all)) {
     const decided = Object.entries(variables).flatMap(([key, { value, isPrivate }]) => {
       // Services that share a secret key must all get the same newly generated key.
       const isKey = (each: string) =>
-        value !== '' && !isPrivate && OWN_SECRET.test(each) && isSecret(each, value)
+        value !== '' && !isPrivate && INTERNAL_SECRET.test(each) && isSecret(each, value)
       if (isKey(key))
         return [
           [
@@ -155,25 +162,32 @@ export async function envsOf(
             ),
           ],
         ]
-      const password = passwords.get(passwordIn(key, value) ?? '')
+      const password = passwords.get(findDatabasePassword(key, value) ?? '')
       if (password !== undefined)
         return [
           [
             key,
             DATABASE_PASSWORD.test(key)
               ? password
-              : escaped(value).replace(URL_PASSWORD, () => password),
+              : escapeDollarSigns(value).replace(URL_PASSWORD, () => password),
           ],
         ]
-      const text = escaped(value).replace(secretsPatternOf(draft), '${$1}')
-      return text !== escaped(value) || services[name]?.environment?.[key] === '' ? [[key, text]] : []
+      const text = escapeDollarSigns(value).replace(buildSecretsPattern(draft), '${$1}')
+      return text !== escapeDollarSigns(value) || services[name]?.environment?.[key] === ''
+        ? [[key, text]]
+        : []
     })
-    envs[name] = await envFor(`the service ${name}`, variables, Object.fromEntries(decided), draft)
+    envs[name] = await buildProductionEnv(
+      `the service ${name}`,
+      variables,
+      Object.fromEntries(decided),
+      draft,
+    )
   }
   return envs
 }
 
-function passwordIn(name: string, value: string): string | undefined {
+function findDatabasePassword(name: string, value: string): string | undefined {
   return DATABASE_PASSWORD.test(name) && isSecret(name, value) ? value : URL_PASSWORD.exec(value)?.[0]
 }
 
@@ -181,7 +195,7 @@ function passwordIn(name: string, value: string): string | undefined {
  * Maps each database password to the secret reference that replaces it. Asks before generating a new
  * password, because a client may also store the old one somewhere that Muster can't change.
  */
-async function passwordsOf(
+async function choosePasswords(
   services: Record<string, ComposeService>,
   all: Record<string, Variables>,
   draft: Draft,
@@ -192,12 +206,12 @@ async function passwordsOf(
       name,
       isPrivate,
       value,
-      password: passwordIn(name, value),
+      password: findDatabasePassword(name, value),
     })),
   )
   const commands = Object.values(services)
     .flatMap(({ command, entrypoint, healthcheck }) =>
-      textsIn([command, entrypoint, healthcheck?.test]),
+      collectStrings([command, entrypoint, healthcheck?.test]),
     )
     .join(' ')
   const passwords = new Map<string, string>()
@@ -208,7 +222,7 @@ async function passwordsOf(
     const sides = new Set(
       uses
         .filter(use => use.password === password)
-        .map(use => backendOf(services[use.service] ?? {}) === undefined),
+        .map(use => findKnownBackend(services[use.service] ?? {}) === undefined),
     )
     const isElsewhere =
       ['-p', '-P ', '=', 'pass ', 'password ', '-a '].some(before =>
@@ -221,14 +235,14 @@ async function passwordsOf(
       /ROOT/.test(name) &&
       !isElsewhere &&
       uses.some(use => use.service === service && use.password && use.password !== password)
-    const question = renewalOf(`${name} of ${service}`, isKnown || isUnused)
+    const question = buildNewPasswordQuestion(`${name} of ${service}`, isKnown || isUnused)
     const isNew = !isPrivate && (await draft.ask(question, !isKnown)) === 'yes'
     passwords.set(password, isNew ? draft.newSecret(name) : draft.secret(name, password))
   }
   return passwords
 }
 
-function renewalOf(place: string, isLikely: boolean): Question {
+function buildNewPasswordQuestion(place: string, isLikely: boolean): Question {
   return {
     text: `The password in ${place} is in the repository, so others may know it. Should Muster replace it with a random one?`,
     choices: {
@@ -243,11 +257,11 @@ function renewalOf(place: string, isLikely: boolean): Question {
  * Returns the other hostnames under which Compose makes a service reachable. In Muster, a service is
  * only reachable by its name.
  */
-export function aliasesOf(
+export function listServiceAliases(
   name: string,
   { container_name, hostname, networks = {} }: ComposeService,
 ): string[] {
-  return textsIn([
+  return collectStrings([
     container_name,
     hostname,
     Object.values(networks).map(network => network?.aliases),
@@ -265,7 +279,9 @@ function withServiceNames(
     : /(?<=\/\/|@)[\w.-]+(?=:\d|\/|$)/g
   return value.replace(
     host,
-    alias => Object.entries(services).find(entry => aliasesOf(...entry).includes(alias))?.[0] ?? alias,
+    alias =>
+      Object.entries(services).find(entry => listServiceAliases(...entry).includes(alias))?.[0] ??
+      alias,
   )
 }
 
@@ -273,16 +289,16 @@ function withServiceNames(
  * Returns the `muster.yaml` value for an entry in the Compose file's `secrets` section. The secret is
  * copied, generated or requested from the user.
  */
-export async function secretOf(
+export async function resolveComposeSecret(
   name: string,
-  { secrets, services = {} }: Model,
+  { secrets, services = {} }: ComposeModel,
   project: Project,
   draft: Draft,
 ): Promise<string> {
   const { file = '', environment = '' } = secrets?.[name] ?? {}
-  const variable = variablesIn(project, '.env', draft)[environment]
-  const value = variable?.value ?? (file.startsWith('/') ? '' : draft.laptop.files.text(file))
-  if (value !== '' && (variable?.isPrivate ?? !draft.laptop.isTracked(file)))
+  const variable = readEnvFileVariables(project, '.env', draft)[environment]
+  const value = variable?.value ?? (file.startsWith('/') ? '' : draft.client.files.text(file))
+  if (value !== '' && (variable?.isPrivate ?? !draft.client.isTracked(file)))
     return draft.secret(name, value)
   const users = Object.values(services).filter(keys =>
     keys.secrets?.some(({ source }) => source === name),
@@ -291,7 +307,7 @@ export async function secretOf(
     const isNew =
       value === '' ||
       users.length > 1 ||
-      (await draft.ask(renewalOf(`the secret ${name}`, false))) === 'yes'
+      (await draft.ask(buildNewPasswordQuestion(`the secret ${name}`, false))) === 'yes'
     return isNew ? draft.newSecret(name) : draft.secret(name, value)
   }
   return askValue(isSecret(name, '') ? name : `${name}_secret`, '', draft)

@@ -36,19 +36,20 @@ export function copyComposeFile(project: Project, name: string, omittedKey?: str
     const [error] = document.errors
     if (error) throw new UsageError(`${name} is not valid YAML: ${error.message.split(':\n')[0]}`)
     document.toJS() // throws if aliases would make the copy grow exponentially
-    return writeNode(document.contents, { name, document, omittedKey })
+    return serializeNode(document.contents, { name, document, omittedKey })
   })
   return { name, text: lines.join('\n---\n') }
 }
 
-function writeNode(written: unknown, source: Source): string {
-  const node = resolve(written, source)
+function serializeNode(written: unknown, source: Source): string {
+  const node = resolveAlias(written, source)
   if (!isMap(node) && !isSeq(node) && !isScalar(node)) return 'null'
   if (node.tag !== undefined && !COMPOSE_TAGS.includes(node.tag))
     throw new UsageError(`${source.name} uses the YAML tag ${node.tag}, which Muster doesn't read`)
   const tag = node.tag === undefined ? '' : `${node.tag} `
-  if (isMap(node)) return `${tag}{${node.items.flatMap(pair => writePair(pair, source)).join(', ')}}`
-  if (isSeq(node)) return `${tag}[${node.items.map(item => writeNode(item, source)).join(', ')}]`
+  if (isMap(node))
+    return `${tag}{${node.items.flatMap(pair => serializePair(pair, source)).join(', ')}}`
+  if (isSeq(node)) return `${tag}[${node.items.map(item => serializeNode(item, source)).join(', ')}]`
   const text = node.source ?? ''
   const keepsType = node.type === 'PLAIN' && (text === '' || TYPED_SCALAR.test(text))
   return tag + (keepsType ? text || 'null' : quote(text))
@@ -58,17 +59,21 @@ function writeNode(written: unknown, source: Source): string {
  * Serializes one key and its value. Forbidden keys are rejected at any depth, because a YAML merge key
  * could move them to a place where they take effect.
  */
-function writePair({ key, value }: Pair, source: Source): string[] {
-  const keyText = textOf(key, source)
+function serializePair({ key, value }: Pair, source: Source): string[] {
+  const keyText = getScalarText(key, source)
   if (keyText === undefined) throw new UsageError(`${source.name} has a key that is not a string`)
   if (keyText === 'include' || keyText === 'label_file') refuse(keyText, source)
-  if (keyText === 'extends' && !namesOnlyService(value, source)) refuse('extends.file', source)
-  return keyText === source.omittedKey ? [] : [`${writeNode(key, source)}: ${writeNode(value, source)}`]
+  if (keyText === 'extends' && !extendsOnlyLocalService(value, source)) refuse('extends.file', source)
+  return keyText === source.omittedKey
+    ? []
+    : [`${serializeNode(key, source)}: ${serializeNode(value, source)}`]
 }
 
-function namesOnlyService(written: unknown, source: Source): boolean {
-  const node = resolve(written, source)
-  return isMap(node) ? node.items.every(({ key }) => textOf(key, source) === 'service') : isScalar(node)
+function extendsOnlyLocalService(written: unknown, source: Source): boolean {
+  const node = resolveAlias(written, source)
+  return isMap(node)
+    ? node.items.every(({ key }) => getScalarText(key, source) === 'service')
+    : isScalar(node)
 }
 
 function refuse(key: string, { name }: Source): never {
@@ -77,12 +82,12 @@ function refuse(key: string, { name }: Source): never {
   )
 }
 
-function textOf(written: unknown, source: Source): string | undefined {
-  const node = resolve(written, source)
+function getScalarText(written: unknown, source: Source): string | undefined {
+  const node = resolveAlias(written, source)
   return isScalar(node) ? node.source : undefined
 }
 
-function resolve(node: unknown, { document }: Source): unknown {
+function resolveAlias(node: unknown, { document }: Source): unknown {
   return isAlias(node) ? node.resolve(document) : node
 }
 

@@ -3,7 +3,7 @@
  * just as in the `env` setting of `muster.yaml`.
  */
 
-export interface Model {
+export interface ComposeModel {
   readonly services?: Record<string, ComposeService>
   readonly volumes?: Record<string, { external?: boolean; driver_opts?: object } | null>
   readonly secrets?: Record<string, Content>
@@ -76,10 +76,12 @@ const BACKENDS: readonly { image: RegExp; port: number; folder?: string }[] = [
  * Returns the entry in `BACKENDS` for the service's image, or undefined if the image isn't a known
  * database, cache or queue.
  */
-export function backendOf({ image = '' }: ComposeService): (typeof BACKENDS)[number] | undefined {
+export function findKnownBackend({
+  image = '',
+}: ComposeService): (typeof BACKENDS)[number] | undefined {
   return BACKENDS.find(backend => backend.image.test(image.replace(/.*\/|@.*/g, '')))
 }
 
-export function unescaped(text: string): string {
+export function unescapeDollars(text: string): string {
   return text.replaceAll('$$', '$')
 }

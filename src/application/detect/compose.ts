@@ -6,39 +6,52 @@ import { posix } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { joinNames, messageOf, shellQuote, UsageError } from '../../base/tools/index.ts'
 import { isWithin, parseMount } from '../../host/volumes/index.ts'
-import { textsIn } from '../file/file.ts'
-import { aliasesOf, envsOf, envFileFor, secretOf, secretsPatternOf } from './compose-env.ts'
+import { collectStrings } from '../file/file.ts'
+import {
+  listServiceAliases,
+  buildServiceEnvs,
+  buildComposeEnvFile,
+  resolveComposeSecret,
+  buildSecretsPattern,
+} from './compose-env.ts'
 import { copyComposeFile } from './compose-input.ts'
-import { backendOf, type ComposeService, type Model, type Mount, unescaped } from './compose-model.ts'
-import { type Docker, type Draft, type Service, unlessEmpty, wordsOf } from './draft.ts'
-import { imageOf } from './image.ts'
+import {
+  findKnownBackend,
+  type ComposeService,
+  type ComposeModel,
+  type Mount,
+  unescapeDollars,
+} from './compose-model.ts'
+import { type Docker, type Draft, type Service, unlessEmpty, splitAnswer } from './draft.ts'
+import { inspectDockerfile } from './image.ts'
 import { askDomains } from './parts.ts'
 import type { Project } from './project.ts'
-import { productionValueOf } from './variables.ts'
+import { toProductionValue } from './variables.ts'
 
 /** Matches commands that start a development server. */
-export const DEVELOPMENT =
+export const DEV_SERVER_COMMAND =
   /\b(run\W+dev|(yarn|pnpm|next|nuxt|astro)\W+dev|ng\W+serve|runserver|nodemon)\b|--reload\b/
-const TOOLS =
+const DEV_TOOL_IMAGES =
   /adminer|pgadmin|phpmyadmin|mailhog|mailpit|mailcatcher|maildev|mongo-express|redis-?(commander|insight)/
 /** Matches the images of proxies and related tools whose job Muster does itself. */
-const PROXIES = /(^|\/)(traefik|nginx-proxy|acme-companion|certbot|caddy-docker-proxy|watchtower)(:|$)/
-const NOT_HTTP = [22, 25, 53, 443, 465, 587, 993, 1433, 2222, 8443, 9092, 9229, 9230, 25565]
+const PROXY_IMAGES =
+  /(^|\/)(traefik|nginx-proxy|acme-companion|certbot|caddy-docker-proxy|watchtower)(:|$)/
+const NON_HTTP_PORTS = [22, 25, 53, 443, 465, 587, 993, 1433, 2222, 8443, 9092, 9229, 9230, 25565]
 /**
  * Matches the Compose keys that aren't reported as left out, either because other functions convert
  * them or because Muster doesn't need them.
  */
-const COVERED =
+const HANDLED_KEYS =
   /^(x-.*|environment|env_file|ports|expose|volumes|secrets|configs|depends_on|container_name|hostname|networks|tty|stdin_open|logging|develop)$/
 /**
  * Matches unsupported Compose keys that a service can work without, so they get a note instead of a
  * warning.
  */
-const HARMLESS =
+const HARMLESS_KEYS =
   /^(init|platform|shm_size|tmpfs|ulimits|read_only|cap_drop|security_opt|mem_reservation|healthcheck\..*|build\.cache.*|deploy\..*)$/
 
 /** A Compose service that is being converted, together with the context needed to convert it. */
-interface Reading {
+interface ServiceConversion {
   readonly name: string
   readonly keys: ComposeService
   readonly project: Project
@@ -49,7 +62,7 @@ interface Reading {
  * Returns each combination of Compose files that defines an application.
  * @param isNeeded True if the repository has nothing else that could be deployed.
  */
-export async function composeSourcesOf(project: Project, isNeeded: boolean, draft: Draft) {
+export async function findComposeSources(project: Project, isNeeded: boolean, draft: Draft) {
   const all = project
     .list()
     .filter(name => /^(docker-)?compose([.-][\w.-]+)?\.ya?ml$/.test(name) && !project.isLink(name))
@@ -58,21 +71,24 @@ export async function composeSourcesOf(project: Project, isNeeded: boolean, draf
   for (const name of all.toSorted((a, b) => a.length - b.length))
     try {
       const read = async (files: string[]) =>
-        Object.values((await writtenModelOf(files, project, draft)).services ?? {})
-      const isWhole =
+        Object.values((await readRawModel(files, project, draft)).services ?? {})
+      const isStandalone =
         name === base ||
         (!name.includes('override') &&
           (await read([name]).catch(() => [{} as ComposeService])).every(
             ({ image, build }) => image ?? build,
           ))
-      const files = isWhole || base === undefined ? [name] : [base, name]
+      const files = isStandalone || base === undefined ? [name] : [base, name]
       const services = (await read(files)).filter(keys => keys['profiles'] === undefined)
       const builds = services.some(({ build }) => build)
       const label =
         files.join(' with ') + (builds ? '' : ' (runs published images instead of this code)')
       const isForDevelopment =
         /dev|local|test|\bci\b/.test(name) || services.some(keys => isDevelopment(keys, project))
-      if (isNeeded || services.some(keys => !backendOf(keys) && !TOOLS.test(keys.image ?? '')))
+      if (
+        isNeeded ||
+        services.some(keys => !findKnownBackend(keys) && !DEV_TOOL_IMAGES.test(keys.image ?? ''))
+      )
         sources.push({ files, label, builds, isForDevelopment })
       else draft.notes.add(`${name} is not used, because it defines no application.`)
     } catch (cause) {
@@ -92,14 +108,14 @@ function isDevelopment(
   project: Project,
 ): boolean {
   return (
-    TOOLS.test(image) ||
-    (build !== undefined && volumes.some(mount => isCode(mount, project))) ||
+    DEV_TOOL_IMAGES.test(image) ||
+    (build !== undefined && volumes.some(mount => mountsSourceCode(mount, project))) ||
     build?.target?.startsWith('dev') === true ||
-    DEVELOPMENT.test(textsIn(command).join(' '))
+    DEV_SERVER_COMMAND.test(collectStrings(command).join(' '))
   )
 }
 
-function isCode({ source = '' }: Mount, project: Project): boolean {
+function mountsSourceCode({ source = '' }: Mount, project: Project): boolean {
   return (
     source.startsWith('.') &&
     (/^\.$|\/(src|app)$/.test(source) ||
@@ -107,7 +123,7 @@ function isCode({ source = '' }: Mount, project: Project): boolean {
   )
 }
 
-function dockerfileOf({
+function resolveDockerfilePath({
   context = '.',
   dockerfile = 'Dockerfile',
 }: NonNullable<ComposeService['build']>): string {
@@ -118,14 +134,16 @@ function dockerfileOf({
  * Returns the Compose model without interpolating variables. Its keys are reliable, but its values may
  * still contain variables.
  */
-async function writtenModelOf(
+async function readRawModel(
   files: readonly string[],
   project: Project,
-  { laptop }: Draft,
-): Promise<Model> {
-  if (laptop.docker === undefined)
+  { client }: Draft,
+): Promise<ComposeModel> {
+  if (client.docker === undefined)
     throw new UsageError(`only Docker can read ${files[0]}, and it is not installed on your machine`)
-  return (await laptop.docker.compose(files.map(file => copyComposeFile(project, file)))) as Model
+  return (await client.docker.compose(
+    files.map(file => copyComposeFile(project, file)),
+  )) as ComposeModel
 }
 
 /**
@@ -137,33 +155,38 @@ export async function addCompose(
   files: readonly string[],
   draft: Draft,
 ): Promise<void> {
-  const whole = await writtenModelOf(files, project, draft)
-  const names = await chooseServices(whole.services ?? {}, draft)
-  const only = ({ services = {} }: Model) =>
+  const rawModel = await readRawModel(files, project, draft)
+  const names = await chooseServices(rawModel.services ?? {}, draft)
+  const only = ({ services = {} }: ComposeModel) =>
     Object.fromEntries(Object.entries(services).filter(([name]) => names.includes(name)))
   const required =
-    textsIn(whole)
+    collectStrings(rawModel)
       .join()
       .match(/(?<=\$\{)\w+(?=:?\?)/g) ?? []
-  const envFile = await envFileFor(project, { ...whole, services: only(whole) }, required, draft)
+  const envFile = await buildComposeEnvFile(
+    project,
+    { ...rawModel, services: only(rawModel) },
+    required,
+    draft,
+  )
   // Remove `env_file` from the copies. Compose would fail if only an example of the file exists, and it
   // would read the file from anywhere on the user's machine.
   const copies = files.map(file => copyComposeFile(project, file, 'env_file'))
-  const model = (await (draft.laptop.docker as Docker).compose(copies, envFile)) as Model
+  const model = (await (draft.client.docker as Docker).compose(copies, envFile)) as ComposeModel
   const services = only(model)
-  const envs = await envsOf(project, services, whole, draft)
+  const envs = await buildServiceEnvs(project, services, rawModel, draft)
   const readings = Object.entries(services).map(([name, keys]) => ({ name, keys, project, draft }))
   for (const reading of readings)
     draft.services[reading.name] = {
-      ...(await settingsOf(reading, envs[reading.name] ?? {})),
-      ...(await filesOf(reading, model)),
+      ...(await convertSettings(reading, envs[reading.name] ?? {})),
+      ...(await convertVolumesAndSecrets(reading, model)),
     }
   for (const [name, volume] of Object.entries(model.volumes ?? {}))
     if (volume?.external || volume?.driver_opts)
       await draft.warn(`The volume ${name} will start empty on the host.`)
   const shared = Object.values(services).flatMap(({ volumes = [] }) =>
     volumes.flatMap(({ type, source = '' }) =>
-      type === 'bind' && !draft.laptop.isTracked(source) ? source : [],
+      type === 'bind' && !draft.client.isTracked(source) ? source : [],
     ),
   )
   for (const path of new Set(shared))
@@ -171,8 +194,8 @@ export async function addCompose(
       await draft.warn(
         `${path} is inside another mounted directory, but the two become separate volumes, so they won't share any files.`,
       )
-  await addJobs(readings)
-  await connect(
+  await convertOneOffServices(readings)
+  await configureNetworking(
     readings.filter(({ name }) => name in draft.services),
     draft,
   )
@@ -185,8 +208,8 @@ async function chooseServices(
   const names = Object.keys(services).filter(name => services[name]?.['profiles'] === undefined)
   const isNeedless = ({ image = '', ports, deploy }: ComposeService = {}) =>
     deploy?.replicas === 0 ||
-    TOOLS.test(image) ||
-    PROXIES.test(image) ||
+    DEV_TOOL_IMAGES.test(image) ||
+    PROXY_IMAGES.test(image) ||
     (/^(caddy|nginx)/.test(image) && /\b443\b/.test(JSON.stringify(ports ?? [])))
   const likely = names.filter(name => !isNeedless(services[name]))
   const answer = await draft.ask(
@@ -200,12 +223,15 @@ async function chooseServices(
     },
     likely.length < names.length,
   )
-  for (const name of Object.keys(services).filter(each => !wordsOf(answer).includes(each)))
+  for (const name of Object.keys(services).filter(each => !splitAnswer(answer).includes(each)))
     draft.notes.add(`${name} is left out${names.includes(name) ? '' : ', because it has a profile'}.`)
-  return wordsOf(answer)
+  return splitAnswer(answer)
 }
 
-async function settingsOf(reading: Reading, env: Record<string, string>): Promise<Service> {
+async function convertSettings(
+  reading: ServiceConversion,
+  env: Record<string, string>,
+): Promise<Service> {
   const { name, keys, draft } = reading
   const {
     image,
@@ -245,25 +271,25 @@ async function settingsOf(reading: Reading, env: Record<string, string>): Promis
   ]
   for (const key of [
     ...unread,
-    ...(textsIn(links).some(link => link.includes(':')) ? ['links'] : []),
-  ].filter(each => !COVERED.test(each)))
-    if (HARMLESS.test(key)) draft.notes.add(`The ${key} setting of ${name} is left out.`)
+    ...(collectStrings(links).some(link => link.includes(':')) ? ['links'] : []),
+  ].filter(each => !HANDLED_KEYS.test(each)))
+    if (HARMLESS_KEYS.test(key)) draft.notes.add(`The ${key} setting of ${name} is left out.`)
     else
       await draft.warn(
         `The ${key} setting of ${name} is left out, because Muster has no equivalent. The service may not work without it.`,
       )
-  if (aliasesOf(name, keys).length > 0)
+  if (listServiceAliases(name, keys).length > 0)
     draft.notes.add(
-      `The other services must use the name ${name}, because they can't reach it as ${joinNames([...new Set(aliasesOf(name, keys))])}.`,
+      `The other services must use the name ${name}, because they can't reach it as ${joinNames([...new Set(listServiceAliases(name, keys))])}.`,
     )
-  const secrets = secretsPatternOf(draft)
-  if (textsIn([args, labels]).join().search(secrets) !== -1)
+  const secrets = buildSecretsPattern(draft)
+  if (collectStrings([args, labels]).join().search(secrets) !== -1)
     await draft.warn(
       `Secrets are not passed to the build or labels of ${name}, because anyone with the image could read them.`,
     )
   if (
     /-[\w-]*(pass(word)?|secret|token|key)[= ](?![$/"'-])/.test(
-      textsIn([command, entrypoint]).join(' ').replaceAll('_password', ''),
+      collectStrings([command, entrypoint]).join(' ').replaceAll('_password', ''),
     )
   )
     await draft.warn(
@@ -278,15 +304,17 @@ async function settingsOf(reading: Reading, env: Record<string, string>): Promis
           word
             .split(secrets)
             .map((piece, index) =>
-              index % 2 === 0 ? piece && shellQuote(unescaped(piece)) : `"$${piece}"`,
+              index % 2 === 0 ? piece && shellQuote(unescapeDollars(piece)) : `"$${piece}"`,
             )
             .join('') || "''",
       )
       .join(' ')
-  const hasSecret = (words: unknown) => textsIn(words).join().search(secrets) !== -1
+  const hasSecret = (words: unknown) => collectStrings(words).join().search(secrets) !== -1
   const commandOf = (words: string[] | null | undefined) =>
-    words && hasSecret(words) ? ['sh', '-c', `exec ${lineOf(words)} "$@"`, 'sh'] : words?.map(unescaped)
-  for (const [, variable = ''] of textsIn([command, entrypoint, test]).join().matchAll(secrets))
+    words && hasSecret(words)
+      ? ['sh', '-c', `exec ${lineOf(words)} "$@"`, 'sh']
+      : words?.map(unescapeDollars)
+  for (const [, variable = ''] of collectStrings([command, entrypoint, test]).join().matchAll(secrets))
     env[variable] = `\${${variable}}`
   if (hasSecret(command) && command?.[0]?.startsWith('-'))
     await draft.warn(
@@ -295,14 +323,17 @@ async function settingsOf(reading: Reading, env: Record<string, string>): Promis
   const mapOf = (entries: [string, string | null][]) =>
     unlessEmpty(
       Object.fromEntries(
-        entries.map(([key, text]) => [key, productionValueOf(key, unescaped(text ?? ''), draft.site)]),
+        entries.map(([key, text]) => [
+          key,
+          toProductionValue(key, unescapeDollars(text ?? ''), draft.site),
+        ]),
       ),
     )
   return {
     // If a service has `build`, Compose only uses `image` as the name of the built image.
     image: build ? undefined : image,
     build: build && {
-      dockerfile: dockerfileOf(build),
+      dockerfile: resolveDockerfilePath(build),
       context: context === '.' ? undefined : posix.normalize(context),
       target,
       args: mapOf(Object.entries(args)),
@@ -317,7 +348,8 @@ async function settingsOf(reading: Reading, env: Record<string, string>): Promis
       disable || !test || test[0] === 'NONE'
         ? undefined
         : {
-            test: test[0] === 'CMD' && hasSecret(test) ? lineOf(test.slice(1)) : test.map(unescaped),
+            test:
+              test[0] === 'CMD' && hasSecret(test) ? lineOf(test.slice(1)) : test.map(unescapeDollars),
             interval,
             timeout,
             retries,
@@ -334,41 +366,57 @@ async function settingsOf(reading: Reading, env: Record<string, string>): Promis
 }
 
 /** Converts a service's mounts, secrets and configs to the `volumes` and `secrets` settings. */
-async function filesOf(reading: Reading, model: Model): Promise<Service> {
+async function convertVolumesAndSecrets(
+  reading: ServiceConversion,
+  model: ComposeModel,
+): Promise<Service> {
   const { name, keys, project, draft } = reading
   const volumes: string[] = []
   const secrets: Record<string, string> = {}
-  for (const mount of keys.volumes ?? []) volumes.push(...(await volumeOf(mount, reading)))
+  for (const mount of keys.volumes ?? []) volumes.push(...(await convertMount(mount, reading)))
   for (const { source, target = source } of keys.secrets ?? [])
-    secrets[target.replace('/run/secrets/', '')] = await secretOf(source, model, project, draft)
+    secrets[target.replace('/run/secrets/', '')] = await resolveComposeSecret(
+      source,
+      model,
+      project,
+      draft,
+    )
   for (const { source, target = `/${source}` } of keys.configs ?? []) {
     const { file = '', content } = model.configs?.[source] ?? {}
     if (content === undefined)
       volumes.push(
-        ...(await volumeOf({ type: 'bind', source: file, target, read_only: true }, reading)),
+        ...(await convertMount({ type: 'bind', source: file, target, read_only: true }, reading)),
       )
-    else secrets[target] = content.replace(secretsPatternOf(draft), '${$1}')
+    else secrets[target] = content.replace(buildSecretsPattern(draft), '${$1}')
   }
   // Compose also preserves the volumes that the image declares. Give each of them a name, so that it is
   // backed up.
-  const { volumes: own, config } = await imageFor(reading)
-  const { folder } = backendOf(keys) ?? {}
-  const lacksVolume = own.length === 0 && volumes.every(volume => parseMount(volume).isReadOnly)
-  const folders = lacksVolume && folder !== undefined ? [folder] : [...own]
-  if (config === undefined && folder?.endsWith('postgresql/data')) folders.push(folder)
+  const { volumes: imageVolumes, config } = await inspectServiceImage(reading)
+  const { folder } = findKnownBackend(keys) ?? {}
+  const lacksVolume =
+    imageVolumes.length === 0 && volumes.every(volume => parseMount(volume).isReadOnly)
+  const directories = lacksVolume && folder !== undefined ? [folder] : [...imageVolumes]
+  if (config === undefined && folder?.endsWith('postgresql/data')) directories.push(folder)
   const targets = volumes.map(volume => parseMount(volume).target)
-  for (const path of [...new Set(folders)].filter(
+  for (const path of [...new Set(directories)].filter(
     each => !targets.some(target => isWithin(each, target) && isWithin(target, each)),
   ))
-    volumes.push(`${draft.volumeFor(name + path)}:${path}`)
+    volumes.push(`${draft.chooseVolumeName(name + path)}:${path}`)
   return { volumes: unlessEmpty(volumes), secrets: unlessEmpty(secrets) }
 }
 
-function imageFor({ keys: { image, build }, project, draft }: Reading) {
-  return imageOf(build ? project.text(dockerfileOf(build)) : `FROM ${image}`, build?.target, draft)
+function inspectServiceImage({ keys: { image, build }, project, draft }: ServiceConversion) {
+  return inspectDockerfile(
+    build ? project.text(resolveDockerfilePath(build)) : `FROM ${image}`,
+    build?.target,
+    draft,
+  )
 }
 
-async function volumeOf(mount: Mount, { name, keys, project, draft }: Reading): Promise<string[]> {
+async function convertMount(
+  mount: Mount,
+  { name, keys, project, draft }: ServiceConversion,
+): Promise<string[]> {
   const { type, source, target, read_only: isReadOnly } = mount
   const mode = isReadOnly ? ':ro' : ''
   // An anonymous volume often only exists to shield a directory such as `node_modules` from a bind
@@ -376,34 +424,34 @@ async function volumeOf(mount: Mount, { name, keys, project, draft }: Reading): 
   if (source === undefined)
     return type === 'tmpfs' || /\/(node_modules|vendor|\.?venv|\.next)\/?$/.test(target)
       ? []
-      : [`${draft.volumeFor(name + target)}:${target}`]
-  if (type === 'volume') return [`${draft.volumeFor(source)}:${target}${mode}`]
+      : [`${draft.chooseVolumeName(name + target)}:${target}`]
+  if (type === 'volume') return [`${draft.chooseVolumeName(source)}:${target}${mode}`]
   if (/^\/etc\/(timezone|localtime)$/.test(source)) return [`${source}:${target}:ro`]
   const isInside = source.startsWith('.')
-  const isSent = isInside && draft.laptop.isTracked(source)
+  const isInRepository = isInside && draft.client.isTracked(source)
   const isFile =
     posix.extname(target) !== '' && !target.endsWith('.d') && project.list(source).length === 0
   const problem = source.endsWith('.sock')
     ? 'it could give the service root access to the host'
     : /\.(db|sqlite3?)$/.test(target)
       ? 'a volume cannot be a single file. Move the file into a directory, and mount that directory'
-      : isFile && !isSent && 'the file is not tracked by git'
+      : isFile && !isInRepository && 'the file is not tracked by git'
   if (problem) return draft.warn(`${name} does not get ${source}: ${problem}.`).then(() => [])
   const hasFiles =
-    isSent &&
+    isInRepository &&
     (project.list(source).length === 0 ||
       project.list(source).some(file => !/^(\.|readme)/i.test(file)))
   const isSettings = hasFiles && (isReadOnly || isFile || /^\/(etc|docker-entrypoint)/.test(target))
   const isData = /(^|[/_.-])(data|db|uploads?|media|storage|logs?|lib)([/_-]|$)/.test(target)
   const likely =
-    keys.build && isCode(mount, project)
+    keys.build && mountsSourceCode(mount, project)
       ? 'none'
       : isSettings || (hasFiles && !isData)
         ? 'code'
         : 'volume'
   const choices = {
     volume: 'A volume for data, which starts empty and is backed up',
-    ...(isSent && { code: 'The files from the repository, read-only' }),
+    ...(isInRepository && { code: 'The files from the repository, read-only' }),
     ...(!isInside && { host: 'The same path on the server' }),
     none: 'Nothing, because the image already has these files',
   }
@@ -422,14 +470,14 @@ async function volumeOf(mount: Mount, { name, keys, project, draft }: Reading): 
       ? `${name} does not mount ${source}.`
       : `${source} becomes a volume, which starts empty on the host.`,
   )
-  return answer === 'none' ? [] : [`${draft.volumeFor(source)}:${target}${mode}`]
+  return answer === 'none' ? [] : [`${draft.chooseVolumeName(source)}:${target}${mode}`]
 }
 
 /**
  * Converts each service that must finish before another one starts into the `pre_deploy` command of
  * that other service. Warns about one-off services that can't be converted.
  */
-async function addJobs(readings: readonly Reading[]): Promise<void> {
+async function convertOneOffServices(readings: readonly ServiceConversion[]): Promise<void> {
   for (const {
     name,
     keys: { restart, ports },
@@ -440,20 +488,22 @@ async function addJobs(readings: readonly Reading[]): Promise<void> {
     )
     const job = draft.services[name] as Service
     const isAlike = (other: Service = {}) =>
-      textsIn(job['volumes']).every(volume => textsIn(other['volumes']).includes(volume)) &&
+      collectStrings(job['volumes']).every(volume =>
+        collectStrings(other['volumes']).includes(volume),
+      ) &&
       Object.entries(job['env'] ?? {}).every(
         ([key, text]) => ((other['env'] as Service | undefined)?.[key] ?? text) === text,
       ) &&
       ['image', 'build', 'entrypoint', 'pre_deploy', 'user', 'cwd', 'secrets'].every(key =>
         isDeepStrictEqual(other[key], job[key]),
       )
-    const heir = job['command']
+    const dependent = job['command']
       ? waiting.map(other => draft.services[other.name]).find(isAlike)
       : undefined
-    if (heir !== undefined) {
-      Object.assign(heir, {
+    if (dependent !== undefined) {
+      Object.assign(dependent, {
         pre_deploy: job['command'],
-        env: unlessEmpty({ ...(job['env'] as object), ...(heir['env'] as object) }),
+        env: unlessEmpty({ ...(job['env'] as object), ...(dependent['env'] as object) }),
       })
       delete draft.services[name]
       draft.notes.add(`${name} becomes a pre_deploy command.`)
@@ -468,27 +518,32 @@ async function addJobs(readings: readonly Reading[]): Promise<void> {
  * Sets up the services' domains, ports and networking. Only the services that the user chooses become
  * public, whereas Compose would expose every published port, including a database's.
  */
-async function connect(readings: readonly Reading[], draft: Draft): Promise<void> {
-  const entrances = await entrancesOf(readings.filter(({ keys }) => !backendOf(keys)))
+async function configureNetworking(
+  readings: readonly ServiceConversion[],
+  draft: Draft,
+): Promise<void> {
+  const candidates = await listWebEndpoints(readings.filter(({ keys }) => !findKnownBackend(keys)))
   const answer = await draft.ask(
     {
-      text: `Which service should handle requests for your domain? ${entrances.length > 1 ? `The candidates in the Compose file are ${joinNames(entrances)}. ` : ''}Enter SERVICE:PORT, or "none".`,
-      default: entrances[0] ?? 'none',
+      text: `Which service should handle requests for your domain? ${candidates.length > 1 ? `The candidates in the Compose file are ${joinNames(candidates)}. ` : ''}Enter SERVICE:PORT, or "none".`,
+      default: candidates[0] ?? 'none',
       check: text =>
         text === 'none' ||
         readings.some(({ name }) => text !== name && text.replace(/:\d+$/, '') === name)
           ? undefined
           : 'Enter a value such as web:3000',
     },
-    entrances.length !== 1 ||
-      readings.some(({ keys }) => !backendOf(keys) && keys.ports?.some(({ host_ip }) => host_ip)),
+    candidates.length !== 1 ||
+      readings.some(
+        ({ keys }) => !findKnownBackend(keys) && keys.ports?.some(({ host_ip }) => host_ip),
+      ),
   )
   for (const { name, keys } of readings) {
     const service = draft.services[name] as Service
-    const entrance = [answer, ...entrances].find(each => each.startsWith(`${name}:`))
+    const endpoint = [answer, ...candidates].find(each => each.startsWith(`${name}:`))
     const domains =
-      entrance === answer ? [draft.site.domain] : entrance && (await askDomains(name, '', draft))
-    service['port'] = domains ? Number(entrance?.split(':')[1]) : backendOf(keys)?.port
+      endpoint === answer ? [draft.site.domain] : endpoint && (await askDomains(name, '', draft))
+    service['port'] = domains ? Number(endpoint?.split(':')[1]) : findKnownBackend(keys)?.port
     if (domains)
       Object.assign(service, { domains }, !service['healthcheck'] && { ready: { tcp: true } })
     if (domains && Object.keys(keys.labels ?? {}).some(key => /auth|(allow|white)list/i.test(key)))
@@ -496,7 +551,9 @@ async function connect(readings: readonly Reading[], draft: Draft): Promise<void
         `${name} would be open to everyone, because Muster does not read the proxy label that protects it. Set basic_auth or ip_allow_list for the service.`,
       )
     const others = (keys.ports ?? [])
-      .filter(({ target }) => `${name}:${target}` !== entrance && target !== 443 && !backendOf(keys))
+      .filter(
+        ({ target }) => `${name}:${target}` !== endpoint && target !== 443 && !findKnownBackend(keys),
+      )
       .map(
         ({ target, published = target, protocol }) =>
           `${published}:${target}${protocol === 'udp' ? '/udp' : ''}`,
@@ -520,10 +577,10 @@ async function connect(readings: readonly Reading[], draft: Draft): Promise<void
 }
 
 /** Returns each `SERVICE:PORT` that might serve requests from browsers, with the most likely first. */
-async function entrancesOf(readings: readonly Reading[]): Promise<string[]> {
+async function listWebEndpoints(readings: readonly ServiceConversion[]): Promise<string[]> {
   const all: { entrance: string; rank: number }[] = []
   const add = (name: string, port: number, rank: number) => {
-    if (!NOT_HTTP.includes(port))
+    if (!NON_HTTP_PORTS.includes(port))
       all.push({
         entrance: `${name}:${port}`,
         rank: rank + Number(/front|client|web|nginx|proxy/.test(name)),
@@ -537,7 +594,7 @@ async function entrancesOf(readings: readonly Reading[]): Promise<string[]> {
       if (key.endsWith('loadbalancer.server.port')) add(name, Number(port), 6)
   }
   for (const reading of all.length > 0 ? [] : readings)
-    for (const port of reading.keys.expose ?? (await imageFor(reading)).ports)
+    for (const port of reading.keys.expose ?? (await inspectServiceImage(reading)).ports)
       add(reading.name, Number.parseInt(String(port), 10), 0)
-  return [...new Set(all.sort((a, b) => b.rank - a.rank).map(({ entrance }) => entrance))]
+  return [...new Set(all.sort((a, b) => b.rank - a.rank).map(({ entrance: endpoint }) => endpoint))]
 }

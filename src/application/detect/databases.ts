@@ -26,7 +26,7 @@ const DRIVERS = {
  * Matches Python database libraries that fall back to Python's built-in SQLite unless a database driver
  * is installed.
  */
-const MAPPERS = /sqlalchemy|^(django|sqlmodel|peewee|tortoise-orm|cs50)$/
+const PYTHON_ORMS = /sqlalchemy|^(django|sqlmodel|peewee|tortoise-orm|cs50)$/
 
 const SERVERS = {
   postgres: {
@@ -52,7 +52,7 @@ const SERVERS = {
  * Returns the kind of database that a connection URL or driver name refers to, or undefined if it isn't
  * recognized.
  */
-export function kindIn(text: string): DatabaseKind | undefined {
+export function detectDatabaseKind(text: string): DatabaseKind | undefined {
   const word =
     /^(?:jdbc:|django\.db\.backends\.|heroku-|better-)?([a-z]+)/i.exec(text)?.[1]?.toLowerCase() ?? ''
   if (/^(postg|pg)/.test(word)) return 'postgres'
@@ -65,7 +65,7 @@ export function kindIn(text: string): DatabaseKind | undefined {
  * Returns which database setting an environment variable holds, judging by its name: for example
  * `HOST`, `URL` or `TYPE`. Returns undefined if the variable isn't about the main database.
  */
-export function fieldOf(name: string): string | undefined {
+export function findDatabaseField(name: string): string | undefined {
   const field =
     /(?:^|_)(?:DB|DATABASE|DATASOURCE|POSTGRES(?:QL)?|PG|MYSQL|MARIADB|MONGO(?:DB)?|SQL)_?(HOST(?:NAME)?|SERVER|PORT|USER(?:NAME)?|PASS(?:WORD)?|NAME|DB|DATABASE|UR[LI]|DSN|CONNECTION(?:_STRING)?|CLIENT|TYPE|DIALECT|DRIVER|ENGINE)$/.exec(
       name,
@@ -78,12 +78,12 @@ export function fieldOf(name: string): string | undefined {
     .replace(/^(HOSTNAME|SERVER)$/, 'HOST')
 }
 
-export function hasAddress(variables: Variables): boolean {
+export function hasDatabaseAddress(variables: Variables): boolean {
   return Object.keys(variables).some(isAddress)
 }
 
 function isAddress(name: string): boolean {
-  return ['URL', 'HOST'].includes(fieldOf(name) ?? '')
+  return ['URL', 'HOST'].includes(findDatabaseField(name) ?? '')
 }
 
 /**
@@ -99,15 +99,15 @@ export async function chooseDatabase(
 ): Promise<DatabaseKind> {
   const { libraries, plan } = part
   const named = Object.entries(variables).flatMap(([name, variable]) =>
-    ['URL', 'TYPE'].includes(fieldOf(name) ?? '') ? variable : [],
+    ['URL', 'TYPE'].includes(findDatabaseField(name) ?? '') ? variable : [],
   )
   const isElsewhere = Object.entries(variables).some(
     ([name, variable]) => isAddress(name) && isRemote(variable),
   )
   const declared = new Set(
-    [plan.database ?? [], ...named.map(({ value }) => value), ...addonsOf(part)]
+    [plan.database ?? [], ...named.map(({ value }) => value), ...listHerokuAddons(part)]
       .flat()
-      .flatMap(text => kindIn(text) ?? []),
+      .flatMap(text => detectDatabaseKind(text) ?? []),
   )
   const drivers = Object.entries(DRIVERS).flatMap(([kind, pattern]) =>
     libraries.some(name => pattern.test(name)) ? kind : [],
@@ -118,20 +118,20 @@ export async function chooseDatabase(
       declared.delete(kind)
   // Don't move an in-memory database to a file, because that can break the application. For example,
   // Spring only runs `schema.sql` for in-memory databases.
-  if (plan.isInMemory && named.every(({ value }) => kindIn(value) === undefined))
-    return await chooseInPlaceOfMemory(service, drivers, draft)
+  if (plan.isInMemory && named.every(({ value }) => detectDatabaseKind(value) === undefined))
+    return await askAboutInMemoryDatabase(service, drivers, draft)
   const hasFile =
-    drivers.includes('file') || (drivers.length !== 1 && libraries.some(name => MAPPERS.test(name)))
+    drivers.includes('file') || (drivers.length !== 1 && libraries.some(name => PYTHON_ORMS.test(name)))
   const [likely = hasFile ? 'file' : drivers.length === 1 ? (drivers[0] as string) : 'none'] =
     isElsewhere ? ['elsewhere'] : declared
-  const isOpen =
+  const isUnclear =
     drivers.some(kind => kind !== 'file') ||
-    (!hasFile && (hasAddress(variables) || part.project.find(/\.sql$/).length > 0))
+    (!hasFile && (hasDatabaseAddress(variables) || part.project.find(/\.sql$/).length > 0))
   const text = `Which database should ${service} use? Muster can't tell from the repository.`
   const question = { text, choices: CHOICES, default: likely }
   return (await draft.ask(
     question,
-    isElsewhere || declared.size > 1 || (declared.size === 0 && isOpen),
+    isElsewhere || declared.size > 1 || (declared.size === 0 && isUnclear),
   )) as DatabaseKind
 }
 
@@ -140,7 +140,7 @@ export async function chooseDatabase(
  * has a driver.
  * @returns `none` if the database stays in memory.
  */
-async function chooseInPlaceOfMemory(
+async function askAboutInMemoryDatabase(
   service: string,
   drivers: readonly string[],
   draft: Draft,
@@ -168,21 +168,25 @@ export async function addDatabase(
   draft: Draft,
 ): Promise<Record<string, string>> {
   const env: Record<string, string> = {}
-  const own = variablesOfDatabase(kind, variables)
-  for (const [name, { value, isPrivate }] of kind === 'none' ? [] : own)
+  const databaseVariables = selectDatabaseVariables(kind, variables)
+  for (const [name, { value, isPrivate }] of kind === 'none' ? [] : databaseVariables)
     if (kind === 'elsewhere' && !isPrivate) env[name] = await askValue(name, '', draft)
-    else if (kind !== 'elsewhere' && fieldOf(name) === 'TYPE' && kindIn(value) !== kind)
+    else if (
+      kind !== 'elsewhere' &&
+      findDatabaseField(name) === 'TYPE' &&
+      detectDatabaseKind(value) !== kind
+    )
       env[name] = await askValue(name, kind.replace('file', 'sqlite'), draft)
-  for (const [name, { value }] of kind === 'file' ? own : [])
+  for (const [name, { value }] of kind === 'file' ? databaseVariables : [])
     if (value === '' && /PASS|USER/.test(name)) env[name] = ''
   if (kind !== 'postgres' && kind !== 'mysql') return env
-  const { image, port: inside, folder, env: envOf } = SERVERS[kind]
+  const { image, port: containerPort, folder, env: envOf } = SERVERS[kind]
   const service = (draft.services['db']?.['image'] ?? image) === image ? 'db' : kind
   const password = draft.newSecret('DB_PASSWORD')
   const prefix = `${service.toUpperCase()}_SERVICE`
   draft.services[service] ??= {
     image,
-    port: inside,
+    port: containerPort,
     volumes: [`${service}:${folder}`],
     env: envOf(password),
   }
@@ -193,9 +197,10 @@ export async function addDatabase(
   )
   const host = `\${${prefix}_HOST}`
   const port = `\${${prefix}_PORT}`
-  for (const [name, { value }] of own) {
-    const field = fieldOf(name) ?? ''
-    if (field === 'URL') env[name] = urlOf(kind, value, part, `app:${password}`, `${host}:${port}`)
+  for (const [name, { value }] of databaseVariables) {
+    const field = findDatabaseField(name) ?? ''
+    if (field === 'URL')
+      env[name] = buildDatabaseUrl(kind, value, part, `app:${password}`, `${host}:${port}`)
     else if (field !== 'TYPE')
       env[name] = { HOST: host, PORT: port, PASS: password, PASSWORD: password }[field] ?? 'app'
   }
@@ -204,8 +209,8 @@ export async function addDatabase(
     'ports',
     'The database uses its default port, because no environment variable sets another one. Only your hosts can connect.',
   )
-  if (!own.some(([name]) => ['URL', 'PORT'].includes(fieldOf(name) ?? '')))
-    Object.assign(draft.services[service], { ports: [`${inside}:${inside}`] })
+  if (!databaseVariables.some(([name]) => ['URL', 'PORT'].includes(findDatabaseField(name) ?? '')))
+    Object.assign(draft.services[service], { ports: [`${containerPort}:${containerPort}`] })
   return env
 }
 
@@ -214,9 +219,11 @@ export async function addDatabase(
  * settings for several databases, so variables that name another kind are left out and keep their
  * values.
  */
-function variablesOfDatabase(kind: DatabaseKind, variables: Variables) {
-  const isOther = (name: string) => kind in SERVERS && (kindIn(name) ?? kind) !== kind
-  return Object.entries(variables).filter(([name]) => fieldOf(name) !== undefined && !isOther(name))
+function selectDatabaseVariables(kind: DatabaseKind, variables: Variables) {
+  const isOther = (name: string) => kind in SERVERS && (detectDatabaseKind(name) ?? kind) !== kind
+  return Object.entries(variables).filter(
+    ([name]) => findDatabaseField(name) !== undefined && !isOther(name),
+  )
 }
 
 /**
@@ -225,14 +232,15 @@ function variablesOfDatabase(kind: DatabaseKind, variables: Variables) {
  * @param user The credentials, as `user:password`.
  * @param address The server, as `host:port`.
  */
-function urlOf(
+function buildDatabaseUrl(
   kind: keyof typeof SERVERS,
   example: string,
   { language, libraries }: Part,
   user: string,
   address: string,
 ): string {
-  const declared = kindIn(example) === kind ? /^([\w+:]+):\/\//.exec(example)?.[1] : undefined
+  const declared =
+    detectDatabaseKind(example) === kind ? /^([\w+:]+):\/\//.exec(example)?.[1] : undefined
   const plain = kind === 'postgres' ? 'postgresql' : language === ruby ? 'mysql2' : 'mysql'
   if (example.startsWith('jdbc:')) return `${declared ?? `jdbc:${plain}`}://${address}/app`
   if (language === go)
@@ -265,7 +273,7 @@ export async function addRedis(
   const isDeclared =
     hasHost ||
     all.some(([name, { value }]) => isUrl(name, value)) ||
-    addonsOf(part).some(name => name.includes('redis'))
+    listHerokuAddons(part).some(name => name.includes('redis'))
   const isNeeded =
     part.libraries.some(name => /^(bullmq|bull|sidekiq|rq|celery)$/.test(name)) ||
     all.some(([, { value }]) => value === 'redis')
@@ -275,8 +283,8 @@ export async function addRedis(
     ([name, { value }]) => /REDIS/.test(name) && /ENABLE|USE_/.test(name) && /^(false|0)$/i.test(value),
   )
   if (isOff) return {}
-  const isOpen = hasHost && !has(/REDIS_PASS/)
-  const warning = isOpen
+  const lacksPassword = hasHost && !has(/REDIS_PASS/)
+  const warning = lacksPassword
     ? ' The application has no setting for a Redis password, so other applications on these hosts could use that server too.'
     : ''
   const question = {
@@ -284,8 +292,8 @@ export async function addRedis(
     choices: { yes: 'Yes', no: 'No' },
     default: (isNeeded || isDeclared) && !isElsewhere ? 'yes' : 'no',
   }
-  if ((await draft.ask(question, !isDeclared || isOpen || isElsewhere)) === 'no') return {}
-  const password = isOpen ? '' : draft.newSecret('REDIS_PASSWORD')
+  if ((await draft.ask(question, !isDeclared || lacksPassword || isElsewhere)) === 'no') return {}
+  const password = lacksPassword ? '' : draft.newSecret('REDIS_PASSWORD')
   draft.services['redis'] = {
     image: 'redis:7',
     command: [
@@ -315,7 +323,7 @@ export async function addRedis(
 }
 
 /** Returns the names of the add-ons in Heroku's `app.json`. */
-export function addonsOf({ project }: Part): string[] {
+export function listHerokuAddons({ project }: Part): string[] {
   const { addons } = project.json<{ addons: (string | { plan?: string } | null)[] }>('app.json')
   return Array.isArray(addons)
     ? addons.map(addon => (typeof addon === 'string' ? addon : String(addon?.plan)))

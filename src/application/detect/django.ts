@@ -6,34 +6,34 @@
 import { posix } from 'node:path'
 import type { Draft, Service } from './draft.ts'
 import type { Needs, Plan } from './plan.ts'
-import { celeryOf, GUNICORN, python } from './languages.ts'
+import { findCeleryWorker, GUNICORN, python } from './languages.ts'
 import type { Project } from './project.ts'
 
 /**
  * A shell command that fails, and shows Django's own warning, if `SECRET_KEY` is weak, `DEBUG` is on or
  * `ALLOWED_HOSTS` is empty.
  */
-const CHECK =
+const DEPLOY_CHECK_COMMAND =
   "if python manage.py check --deploy 2>&1 | grep -E 'security.W0(09|18|20)'; then echo 'Stopped before any migration, because these Django settings are unsafe in production.'; exit 1; fi"
 
 export function djangoPlan(project: Project): Plan | undefined {
   const [manage] = project.find(/^([\w-]+\/)?manage\.py$/)
   if (manage === undefined || !/django/i.test(project.text(manage))) return undefined
-  const folder = posix.dirname(manage)
-  const code = project.in(folder)
+  const directory = posix.dirname(manage)
+  const code = project.in(directory)
   const [wsgi = 'wsgi.py'] = code.find(/(^|\/)wsgi\.py$/)
   const module = wsgi.replace(/\.py$/, '').replaceAll('/', '.')
   const libraries = python.libraries(project)
   const models = code.find(/^[\w/]+\/models\.py$/).map(path => posix.basename(posix.dirname(path)))
   const unmigrated = code.find(/migrations\/\d/).length > 0 ? [] : models
-  const inFolder = (command: string) => command.replace('manage.py', manage)
+  const withManagePath = (command: string) => command.replace('manage.py', manage)
   return {
     libraries: ['gunicorn', 'whitenoise'],
     build: [
       ...(unmigrated.length > 0 ? [`python manage.py makemigrations ${unmigrated.join(' ')}`] : []),
       'python manage.py collectstatic --noinput',
-      CHECK,
-    ].map(inFolder),
+      DEPLOY_CHECK_COMMAND,
+    ].map(withManagePath),
     buildComment: `The last step fails if DEBUG is on, SECRET_KEY is weak or ALLOWED_HOSTS is empty.${unmigrated.length > 0 ? ' Commit your migrations before you change a model, because makemigrations starts from scratch in each build.' : ''}`,
     web: {
       command: libraries.includes('daphne')
@@ -41,14 +41,14 @@ export function djangoPlan(project: Project): Plan | undefined {
         : `${GUNICORN} ${module}`,
       ready: { tcp: true },
     },
-    migration: inFolder('python manage.py migrate --noinput'),
-    check: inFolder(CHECK),
-    env: folder === '.' ? {} : { PYTHONPATH: folder },
+    migration: withManagePath('python manage.py migrate --noinput'),
+    check: withManagePath(DEPLOY_CHECK_COMMAND),
+    env: directory === '.' ? {} : { PYTHONPATH: directory },
     variables: { SECRET_KEY: { value: '' }, ALLOWED_HOSTS: { value: '' } },
     databaseVariables: kind => (kind === 'file' || kind === 'none' ? {} : { DATABASE_URL: '' }),
-    data: kind => (kind === 'file' ? [posix.join(folder, 'db.sqlite3')] : []),
-    workers: celeryOf(code),
-    finish: (service, needs, draft) => addSettings(project, folder, wsgi, service, needs, draft),
+    data: kind => (kind === 'file' ? [posix.join(directory, 'db.sqlite3')] : []),
+    workers: findCeleryWorker(code),
+    finish: (service, needs, draft) => addSettings(project, directory, wsgi, service, needs, draft),
   }
 }
 
@@ -58,13 +58,13 @@ export function djangoPlan(project: Project): Plan | undefined {
  */
 async function addSettings(
   project: Project,
-  folder: string,
+  directory: string,
   wsgi: string,
   service: Service,
   { database, env }: Needs,
   draft: Draft,
 ): Promise<void> {
-  const code = project.in(folder)
+  const code = project.in(directory)
   const named = /DJANGO_SETTINGS_MODULE["'\]]+\s*[,=]\s*["']([\w.]+)/.exec(
     code.text(wsgi, 'manage.py'),
   )?.[1]
@@ -95,7 +95,7 @@ async function addSettings(
     },
     hasUploads,
   )
-  const media = posix.join(folder, 'media')
+  const media = posix.join(directory, 'media')
   if (uploads !== 'no')
     service['data'] = [...new Set([...(Array.isArray(service['data']) ? service['data'] : []), media])]
   if (uploads === 'public')
@@ -130,22 +130,22 @@ async function addSettings(
     "               'handlers': {'log': {'class': 'logging.StreamHandler'}}, 'root': {'handlers': ['log']}}",
     uploads === 'no' ? [] : `MEDIA_ROOT = os.path.abspath('${media}')`,
     uploads === 'public' ? "MEDIA_URL = '/media/'" : [],
-    hasServer ? SERVER : [],
+    hasServer ? DATABASE_SERVER_SETTINGS : [],
     database === 'file'
       ? [
-          ...FILE,
-          `DATABASES['default']['NAME'] = os.path.abspath('${posix.join(folder, 'db.sqlite3')}')`,
+          ...SQLITE_SETTINGS,
+          `DATABASES['default']['NAME'] = os.path.abspath('${posix.join(directory, 'db.sqlite3')}')`,
         ]
       : [],
   ]
   draft.files[posix.join(code.path, path)] = `${lines.flat().join('\n')}\n`
 }
 
-const FILE = [
+const SQLITE_SETTINGS = [
   "if 'sqlite' not in DATABASES['default'].get('ENGINE', ''):",
   "    DATABASES['default'] = {'ENGINE': 'django.db.backends.sqlite3'}",
 ]
-const SERVER = [
+const DATABASE_SERVER_SETTINGS = [
   "url = urllib.parse.urlsplit(os.environ['DATABASE_URL'])",
   "engine = 'mysql' if url.scheme == 'mysql' else 'postgresql'",
   "if engine not in DATABASES['default'].get('ENGINE', ''):",

@@ -71,7 +71,7 @@ export interface Docker {
 }
 
 /** The user's machine, and the means of asking the user questions. */
-export interface Laptop {
+export interface ClientMachine {
   /** Asks the user a question. Undefined if there is no terminal. */
   readonly ask: ((question: Question) => Promise<string>) | undefined
   /** True if the user also wants to be asked the questions that have a safe default. */
@@ -97,18 +97,18 @@ export interface Laptop {
 /**
  * Returns the unresolved `# OPEN:` comments in a `muster.yaml`, which the user still has to deal with.
  */
-export function openPointsIn(text: string): string[] {
+export function listOpenQuestions(text: string): string[] {
   return [...text.matchAll(/^# OPEN: (.*)/gm)].map(([, point = '']) => point)
 }
 
 /** Splits an answer into words at whitespace and commas. */
-export function wordsOf(answer: string): string[] {
+export function splitAnswer(answer: string): string[] {
   return answer.split(/[\s,]+/).filter(Boolean)
 }
 
 export class Draft {
   readonly site: Site
-  readonly laptop: Laptop
+  readonly client: ClientMachine
   readonly runtimes: Record<string, string> = {}
   readonly packages = new Set<string>()
   readonly services: Record<string, Service> = {}
@@ -128,9 +128,9 @@ export class Draft {
   readonly #volumes = new Map<string, string>()
   readonly #comments = new Map<string, string>()
 
-  constructor(site: Site, laptop: Laptop) {
+  constructor(site: Site, client: ClientMachine) {
     this.site = site
-    this.laptop = laptop
+    this.client = client
   }
 
   /**
@@ -140,7 +140,7 @@ export class Draft {
    *   set.
    */
   async ask(question: Question, isRequired = true): Promise<string> {
-    const { ask, asksAll } = this.laptop
+    const { ask, asksAll } = this.client
     if (ask !== undefined && (isRequired || asksAll)) return (await ask(question)).trim()
     const { text, choices, isMany, default: answer } = question
     const among = isMany ? ` (${Object.keys(choices ?? {}).join(', ')})` : ''
@@ -158,7 +158,7 @@ export class Draft {
       open: 'Stop before the deploy, so that I can fix this',
       accept: 'Continue anyway',
     }
-    const answer = await this.laptop.ask?.({ text: problem, choices, default: 'open' })
+    const answer = await this.client.ask?.({ text: problem, choices, default: 'open' })
     this[answer === 'accept' ? 'notes' : 'open'].add(problem)
   }
 
@@ -166,20 +166,20 @@ export class Draft {
    * Returns the variable name under which a secret is stored in `.env.muster`. Names that are set in
    * the user's shell are avoided, because the shell takes precedence over that file.
    */
-  variableOf(name: string): string {
-    const [prefix = '', own = ''] = [`${this.site.name}_`, name].map(text =>
+  chooseVariableName(name: string): string {
+    const [prefix = '', baseName = ''] = [`${this.site.name}_`, name].map(text =>
       text.toUpperCase().replace(/\W/g, '_'),
     )
-    const variable = own.startsWith(prefix) ? own : prefix + own
-    const { saved, exported } = this.laptop
+    const variable = baseName.startsWith(prefix) ? baseName : prefix + baseName
+    const { saved, exported } = this.client
     return exported.includes(variable) && !saved.includes(variable)
-      ? this.variableOf(`${variable}_2`)
+      ? this.chooseVariableName(`${variable}_2`)
       : variable
   }
 
   hasSecret(name: string): boolean {
-    const variable = this.variableOf(name)
-    return variable in this.secrets || this.laptop.saved.includes(variable)
+    const variable = this.chooseVariableName(name)
+    return variable in this.secrets || this.client.saved.includes(variable)
   }
 
   /**
@@ -187,7 +187,7 @@ export class Draft {
    * @returns the `${NAME}` reference to use in `env`.
    */
   secret(name: string, value: string): string {
-    const variable = this.variableOf(name)
+    const variable = this.chooseVariableName(name)
     return (this.secrets[variable] ??= value) === value
       ? `\${${variable}}`
       : this.secret(`${name}_2`, value)
@@ -200,14 +200,14 @@ export class Draft {
    * @returns the `${NAME}` reference to use in `env`.
    */
   newSecret(name: string, example = ''): string {
-    const bytes = Buffer.from(this.laptop.random.bytes(128))
+    const bytes = Buffer.from(this.client.random.bytes(128))
     const length = example.length === 32 ? 32 : example.length > 64 ? 128 : 64
     const value =
       /^(base64:|[\w+/-]{43}=$)/.test(example) || /FERNET/.test(name)
         ? (example.startsWith('base64:') ? 'base64:' : '') +
           bytes.toString('base64', 0, 32).replace(/[+/]/g, 'A')
         : bytes.toString('hex').slice(0, /PASS/i.test(name) ? 32 : length)
-    return this.secret(name, this.secrets[this.variableOf(name)] ?? value)
+    return this.secret(name, this.secrets[this.chooseVariableName(name)] ?? value)
   }
 
   /**
@@ -223,7 +223,7 @@ export class Draft {
   }
 
   /** Returns the name of the volume for a path. Different paths always get different names. */
-  volumeFor(path: string): string {
+  chooseVolumeName(path: string): string {
     let name = path
       .replace(/\W+/g, '-')
       .replace(/^[-_]+|-$/g, '')

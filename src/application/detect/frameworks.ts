@@ -4,17 +4,17 @@
  */
 import { posix } from 'node:path'
 import { shell } from '../../base/tools/index.ts'
-import { kindIn } from './databases.ts'
+import { detectDatabaseKind } from './databases.ts'
 import { djangoPlan } from './django.ts'
 import type { Service, Site } from './draft.ts'
 import {
-  celeryOf,
+  findCeleryWorker,
   go,
   GUNICORN,
   html,
   java,
   type Language,
-  moduleOf,
+  toPythonModule,
   node,
   php,
   python,
@@ -42,7 +42,7 @@ interface Framework extends Pick<Part, 'name' | 'language' | 'isBackend' | 'isGe
  * A readiness check that only needs the port to be open, because an API often has no page at `/`. A
  * deploy still requests that page, and the canary check still monitors live traffic.
  */
-const ANY_PAGE = { ready: { tcp: true } }
+const TCP_READINESS = { ready: { tcp: true } }
 const NO_COMMAND = "The repository doesn't declare a start command."
 const FLASK_KEY_NOTE =
   "Flask doesn't read SECRET_KEY from the environment by itself. Check that your code does, because a key in the repository lets anyone forge a login."
@@ -59,7 +59,7 @@ const NODE_SERVERS = [
   '@remix-run/serve',
 ]
 /** Maps other static site generators to their output directories. */
-const SITE_FOLDERS: Readonly<Record<string, string>> = {
+const STATIC_OUTPUT_DIRECTORIES: Readonly<Record<string, string>> = {
   'react-scripts': 'build',
   '@docusaurus/core': 'build',
   '@vue/cli-service': 'dist',
@@ -84,7 +84,7 @@ const FRAMEWORKS: readonly Framework[] = [
       const hasUploads =
         project.text('db/schema.rb').includes('active_storage') ||
         project.find(/^db\/migrate\/.*active_storage/).length > 0
-      const database = kindIn(
+      const database = detectDatabaseKind(
         /^\s*adapter:\s*(\w+)/m.exec(production + project.text('config/database.yml'))?.[1] ?? '',
       )
       const more = [...production.matchAll(/^ {2}(cache|queue|cable):/gm)].map(([, name = '']) => [
@@ -101,7 +101,7 @@ const FRAMEWORKS: readonly Framework[] = [
           assets: hasAssets ? 'public/assets' : undefined,
           ...(project.text('config/routes.rb').includes('rails/health')
             ? { ready: { http: '/up' } }
-            : ANY_PAGE),
+            : TCP_READINESS),
         },
         migration: project.has('config/database.yml') ? 'bundle exec rails db:prepare' : undefined,
         env: {
@@ -175,7 +175,7 @@ const FRAMEWORKS: readonly Framework[] = [
         libraries: ['uvicorn'],
         web: {
           command: `uvicorn --host 0.0.0.0 --port $PORT ${target.replace(/(.*)\(\)$/, '--factory $1')}`,
-          ...ANY_PAGE,
+          ...TCP_READINESS,
         },
       })),
   },
@@ -193,7 +193,7 @@ const FRAMEWORKS: readonly Framework[] = [
         // the application creates at startup.
         web: {
           command: `${GUNICORN.replace('2 --threads 16', '1 --threads 64')} '${target}'`,
-          ...ANY_PAGE,
+          ...TCP_READINESS,
         },
         ...(project.has('migrations/env.py') && { migration: `flask --app '${target}' db upgrade` }),
       })),
@@ -225,7 +225,7 @@ const FRAMEWORKS: readonly Framework[] = [
             ? 'go build -o bin/ ./...'
             : shell`go build -o bin/server ${main === '.' ? main : `./${main}`}`,
         ],
-        web: { command: 'bin/server', ...ANY_PAGE },
+        web: { command: 'bin/server', ...TCP_READINESS },
         choosesPort: true,
         unknown: {
           build:
@@ -251,7 +251,7 @@ const FRAMEWORKS: readonly Framework[] = [
     language: node,
     libraries: ['next'],
     plan(project) {
-      const isStatic = /^\s*output:\s*["']export/m.test(configOf(project, 'next'))
+      const isStatic = /^\s*output:\s*["']export/m.test(readToolConfig(project, 'next'))
       // Only use the start script if it runs a custom server. A script that just calls Next.js often
       // sets a port or address for development.
       const isOwn = /^(node|tsx) (?!\.next)/.test(project.manifest.scripts?.['start'] ?? '')
@@ -271,7 +271,9 @@ const FRAMEWORKS: readonly Framework[] = [
       // Serve Nuxt's assets separately. Nuxt only serves the files from its own build, so a page from
       // the previous release would fail to load its scripts.
       const folder = '.output/public/_nuxt'
-      const isElsewhere = /buildAssetsDir|cdnURL|app:\s*\{[^}]*baseURL/.test(configOf(project, 'nuxt'))
+      const isElsewhere = /buildAssetsDir|cdnURL|app:\s*\{[^}]*baseURL/.test(
+        readToolConfig(project, 'nuxt'),
+      )
       return {
         ...nodePlan(project, { command: 'node .output/server/index.mjs' }),
         files: isElsewhere ? undefined : { static: folder, assets: folder, path: '/_nuxt' },
@@ -284,7 +286,7 @@ const FRAMEWORKS: readonly Framework[] = [
     libraries: ['@sveltejs/kit'],
     plan(project, site) {
       const adapter = /^import .*["']@sveltejs\/adapter-(\w+)/m.exec(
-        configOf(project, 'svelte') + configOf(project, 'vite'),
+        readToolConfig(project, 'svelte') + readToolConfig(project, 'vite'),
       )?.[1]
       if (adapter === 'static') return nodePlan(project, { static: 'build' })
       return {
@@ -307,7 +309,7 @@ const FRAMEWORKS: readonly Framework[] = [
     language: node,
     libraries: ['astro'],
     plan(project) {
-      const config = configOf(project, 'astro')
+      const config = readToolConfig(project, 'astro')
       if (!/^\s*adapter:/m.test(config)) return nodePlan(project, { static: 'dist' })
       const isStandalone = config.includes('@astrojs/node') && config.includes('standalone')
       return {
@@ -356,7 +358,7 @@ const FRAMEWORKS: readonly Framework[] = [
     language: node,
     libraries: ['vite'],
     plan(project) {
-      const config = configOf(project, 'vite')
+      const config = readToolConfig(project, 'vite')
       const folder = /outDir:\s*["'](?:\.\/)?(\w[\w/.-]*)["']/.exec(config)?.[1]
       const isServed = /^(node|tsx|bun) /.test(project.manifest.scripts?.['start'] ?? '')
       if (!project.has('index.html') || isServed) return undefined
@@ -374,10 +376,10 @@ const FRAMEWORKS: readonly Framework[] = [
   {
     name: 'a static site',
     language: node,
-    libraries: Object.keys(SITE_FOLDERS),
+    libraries: Object.keys(STATIC_OUTPUT_DIRECTORIES),
     plan: project =>
       nodePlan(project, {
-        static: node.libraries(project).flatMap(name => SITE_FOLDERS[name] ?? [])[0],
+        static: node.libraries(project).flatMap(name => STATIC_OUTPUT_DIRECTORIES[name] ?? [])[0],
       }),
   },
   {
@@ -395,20 +397,20 @@ const FRAMEWORKS: readonly Framework[] = [
           command:
             !/^(public\/|web\/)?index/.test(index) && 'There is no index.php in the usual places.',
         },
-        ...wordPressDataOf(project, web.php),
+        ...planWordPressData(project, web.php),
       }
     },
   },
-  generic('Ruby', ruby, project =>
+  createGenericFramework('Ruby', ruby, project =>
     project.has('config.ru')
       ? 'bundle exec rackup --host 0.0.0.0 --port $PORT --env production'
-      : `bundle exec ruby ${mainOf(project, 'rb')}`,
+      : `bundle exec ruby ${guessMainFile(project, 'rb')}`,
   ),
-  generic('Maven', java, () => 'java -jar target/*.jar'),
-  generic('Python', python, project =>
+  createGenericFramework('Maven', java, () => 'java -jar target/*.jar'),
+  createGenericFramework('Python', python, project =>
     python.libraries(project).includes('streamlit')
-      ? `streamlit run ${mainOf(project, 'py')} --server.port $PORT --server.headless true`
-      : `python ${mainOf(project, 'py')}`,
+      ? `streamlit run ${guessMainFile(project, 'py')} --server.port $PORT --server.headless true`
+      : `python ${guessMainFile(project, 'py')}`,
   ),
   {
     name: 'a static site',
@@ -432,7 +434,7 @@ const FRAMEWORKS: readonly Framework[] = [
  * Detects the framework in a directory, using the first entry of `FRAMEWORKS` that matches. Returns
  * undefined if none does.
  */
-export function partIn(
+export function detectPart(
   project: Project,
   site: Site,
   isWanted: (row: Framework) => boolean = () => true,
@@ -454,7 +456,7 @@ export function partIn(
  */
 export function unknownPart(project: Project): Part {
   const plan: Plan = {
-    web: { command: '', ...ANY_PAGE },
+    web: { command: '', ...TCP_READINESS },
     choosesPort: true,
     unknown: { build: "Muster doesn't recognize this kind of project.", command: NO_COMMAND },
   }
@@ -473,17 +475,21 @@ export function unknownPart(project: Project): Part {
  * Creates the fallback entry for projects in a language whose framework isn't recognized. The start
  * command is only a guess, which is offered to the user as a default.
  */
-function generic(name: string, language: Language, commandOf: (project: Project) => string): Framework {
+function createGenericFramework(
+  name: string,
+  language: Language,
+  commandOf: (project: Project) => string,
+): Framework {
   const plan = (project: Project): Plan => ({
     build: [node.isUsed(project) && !project.manifest.scripts?.['build'] && node.install(project, [])],
-    web: { command: commandOf(project), ...ANY_PAGE },
+    web: { command: commandOf(project), ...TCP_READINESS },
     choosesPort: true,
     unknown: { command: NO_COMMAND },
   })
   return { name, language, isBackend: true, isGeneric: true, plan }
 }
 
-function mainOf(project: Project, extension: string): string {
+function guessMainFile(project: Project, extension: string): string {
   const files = project.find(new RegExp(`\\.${extension}$`))
   return files.find(name => /(main|app|server|run|bot)\./.test(name)) ?? files[0] ?? `main.${extension}`
 }
@@ -493,7 +499,7 @@ function mainOf(project: Project, extension: string): string {
  * code, which every deploy replaces. If the repository has none, their directories hold data, because
  * WordPress installs them at runtime.
  */
-function wordPressDataOf(project: Project, root: string): Partial<Plan> {
+function planWordPressData(project: Project, root: string): Partial<Plan> {
   if (!project.has(posix.join(root, 'wp-load.php'))) return {}
   const pathOf = (name: string) => posix.join(root, 'wp-content', name)
   const installed = ['plugins', 'themes']
@@ -506,7 +512,7 @@ function wordPressDataOf(project: Project, root: string): Partial<Plan> {
   }
 }
 
-function configOf(project: Project, tool: string): string {
+function readToolConfig(project: Project, tool: string): string {
   return project.text(
     ...['js', 'mjs', 'ts', 'mts', 'cjs'].map(extension => `${tool}.config.${extension}`),
   )
@@ -524,17 +530,17 @@ function nodePlan(project: Project, web: Service): Plan {
   }
   const schema = project.text(...project.find(/\.prisma$/))
   const hasPrisma = schema !== '' && node.libraries(project).includes('prisma')
-  const ofPrisma = project.has('prisma/migrations') ? 'prisma migrate deploy' : 'prisma db push'
+  const prismaMigration = project.has('prisma/migrations') ? 'prisma migrate deploy' : 'prisma db push'
   return {
     generate: hasPrisma && 'prisma generate',
     build: [scripts['build'] && scriptCommand(project, 'build')],
     unknown: { build: !scripts['build'] && 'package.json has no "build" script.' },
     web,
     basePath: /^\s*base:\s*["'](\/[\w./-]+?)\/?["']/m.exec(
-      configOf(project, 'vite') + configOf(project, 'astro'),
+      readToolConfig(project, 'vite') + readToolConfig(project, 'astro'),
     )?.[1],
-    migration: hasPrisma ? ofPrisma : scriptOf('migrate:deploy', 'db:migrate', 'migrate'),
-    database: kindIn(/^datasource[^}]*provider\s*=\s*"(\w+)/m.exec(schema)?.[1] ?? ''),
+    migration: hasPrisma ? prismaMigration : scriptOf('migrate:deploy', 'db:migrate', 'migrate'),
+    database: detectDatabaseKind(/^datasource[^}]*provider\s*=\s*"(\w+)/m.exec(schema)?.[1] ?? ''),
     variables: Object.fromEntries(
       [...schema.matchAll(/env\("(\w+)"\)/g)].map(([, name]) => [name, { value: '' }]),
     ),
@@ -575,7 +581,7 @@ function nodeServerPlan(project: Project): Plan {
       : file
         ? `${isBun ? 'bun' : 'node'} ${file}`
         : ''
-  const plan = nodePlan(project, { command, ...ANY_PAGE })
+  const plan = nodePlan(project, { command, ...TCP_READINESS })
   return {
     ...plan,
     // With `--env-file`, Node exits if `.env` is missing. An empty file is enough, because the
@@ -616,14 +622,14 @@ function pythonPlan(
   const isPackage = project.path !== '.' && project.has('__init__.py')
   const path = isPackage ? '..' : top && !project.has(`${top}/__init__.py`) && top
   const file = posix.join(isPackage ? posix.basename(project.path) : '', found.file)
-  const target = `${moduleOf(file)}:${found.match[1]}${objects.length > 0 ? '' : '()'}`
+  const target = `${toPythonModule(file)}:${found.match[1]}${objects.length > 0 ? '' : '()'}`
   // A production server skips the `if __name__ == '__main__'` block, which often creates the database
   // tables.
   const main = project.search(/^if __name__ == .__main__.:[^]*\.run\(/m)[0]?.match[0] ?? ''
   return {
     migration: project.has('alembic.ini') ? 'alembic upgrade head' : undefined,
     env: path ? { PYTHONPATH: `.:${path}` } : {},
-    workers: celeryOf(project),
+    workers: findCeleryWorker(project),
     unknown: {
       command:
         (objects.length > 1 &&

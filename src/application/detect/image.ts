@@ -7,9 +7,9 @@ import { isWithin } from '../../host/volumes/index.ts'
 import { type Draft, type ImageConfig, type Service, unlessEmpty } from './draft.ts'
 import type { Part } from './plan.ts'
 import { python } from './languages.ts'
-import { limitReplicas, migrationOf, needsOf } from './needs.ts'
-import { addWorkers, DATA_COMMENT, procfileOf } from './parts.ts'
-import { instructionsIn } from './project.ts'
+import { limitReplicas, askMigrationCommand, resolveNeeds } from './needs.ts'
+import { addWorkers, DATA_COMMENT, readProcfile } from './parts.ts'
+import { extractInstructions } from './project.ts'
 
 interface Image {
   readonly ports: readonly number[]
@@ -23,15 +23,15 @@ interface Image {
  * instructions that set metadata are built, so none of the repository's commands run. If that fails,
  * falls back to the literal ports and paths in the last stage, which serve as defaults for questions.
  */
-export async function imageOf(
+export async function inspectDockerfile(
   dockerfile: string,
   target: string | undefined,
-  { laptop }: Draft,
+  { client }: Draft,
 ): Promise<Image> {
-  const stages = stagesOf(dockerfile, target)
-  const config = await laptop.docker?.image(stages.join(''))
+  const stages = extractStageMetadata(dockerfile, target)
+  const config = await client.docker?.image(stages.join(''))
   const written = (key: string, pattern: RegExp) =>
-    instructionsIn(stages.at(-1) ?? '', key)
+    extractInstructions(stages.at(-1) ?? '', key)
       .join(' ')
       .match(pattern) ?? []
   const ports = config ? Object.keys(config.ExposedPorts ?? {}) : written('EXPOSE', /\d+(\/udp)?/g)
@@ -45,8 +45,8 @@ export async function imageOf(
 }
 
 /** Returns the metadata instructions of each build stage, up to and including `target`. */
-function stagesOf(dockerfile: string, target?: string): string[] {
-  const lines = instructionsIn(dockerfile, 'FROM|ARG|ENV|EXPOSE|WORKDIR|VOLUME|CMD|ENTRYPOINT')
+function extractStageMetadata(dockerfile: string, target?: string): string[] {
+  const lines = extractInstructions(dockerfile, 'FROM|ARG|ENV|EXPOSE|WORKDIR|VOLUME|CMD|ENTRYPOINT')
   const all = lines.join('\n').split(/^(?=\s*FROM)/im)
   return all.slice(
     0,
@@ -57,7 +57,7 @@ function stagesOf(dockerfile: string, target?: string): string[] {
 export async function addImage(part: Part, dockerfile: string, draft: Draft): Promise<void> {
   const { project, plan } = part
   const text = project.root.text(dockerfile)
-  const { ports, volumes: declared, config } = await imageOf(text, undefined, draft)
+  const { ports, volumes: declared, config } = await inspectDockerfile(text, undefined, draft)
   const web: Service = { build: { dockerfile } }
   draft.add('web', web)
   const port = await draft.ask(
@@ -68,8 +68,8 @@ export async function addImage(part: Part, dockerfile: string, draft: Draft): Pr
     },
     ports.length !== 1,
   )
-  const ofImage = Object.fromEntries((config?.Env ?? []).map(pair => pair.split(/=(.*)/s)))
-  const needs = await needsOf('web', part, draft, ofImage)
+  const imageEnv = Object.fromEntries((config?.Env ?? []).map(pair => pair.split(/=(.*)/s)))
+  const needs = await resolveNeeds('web', part, draft, imageEnv)
   const dataDir = declared[0] ?? '/data'
   const texts = Object.entries({
     ...(part.language === python && { FORWARDED_ALLOW_IPS: '*' }),
@@ -78,30 +78,36 @@ export async function addImage(part: Part, dockerfile: string, draft: Draft): Pr
   const env = unlessEmpty(
     Object.fromEntries(texts.map(([name, value]) => [name, value.replace('${DATA_DIR}', dataDir)])),
   )
-  const own = [
+  const volumeDirectories = [
     ...declared,
     ...(texts.some(([, value]) => value.includes('${DATA_DIR}')) ? [dataDir] : []),
   ]
-  const folders = await foldersFor(needs.data ?? [], own, config, text, draft)
-  const volumes = unlessEmpty(folders.map(folder => `${draft.volumeFor(folder)}:${folder}`))
-  const { web: command, release } = procfileOf(project)
+  const directories = await chooseVolumeDirectories(
+    needs.data ?? [],
+    volumeDirectories,
+    config,
+    text,
+    draft,
+  )
+  const volumes = unlessEmpty(directories.map(folder => `${draft.chooseVolumeName(folder)}:${folder}`))
+  const { web: command, release } = readProcfile(project)
   // Don't propose a migration command if the image has an entrypoint, because such images often run
   // their own migrations.
   const likely = /^\s*ENTRYPOINT\b|^\s*CMD.*migrat/im.test(text)
     ? undefined
     : [plan.check, plan.migration].filter(Boolean).join(' && ')
-  const migration = await migrationOf('web', part, needs.database, release ?? likely, draft)
+  const migration = await askMigrationCommand('web', part, needs.database, release ?? likely, draft)
   draft.comment(
     'web',
     'pre_deploy',
     plan.check && "This command first checks the framework's settings, and fails if they are unsafe.",
   )
-  if (plan.check && !migration?.includes(plan.check)) await draft.warn(uncheckedText(part))
+  if (plan.check && !migration?.includes(plan.check)) await draft.warn(describeUncheckedSettings(part))
   const hasOnlyEntrypoint = /^\s*ENTRYPOINT\b/im.test(text) && !/^\s*CMD\b/im.test(text)
   Object.assign(web, {
-    command: /^\s*(CMD|ENTRYPOINT)\b/im.test(text) ? undefined : inShell(command),
+    command: /^\s*(CMD|ENTRYPOINT)\b/im.test(text) ? undefined : wrapInShellIfNeeded(command),
     port: Number(port),
-    pre_deploy: inShell(migration),
+    pre_deploy: wrapInShellIfNeeded(migration),
     domains: [draft.site.domain],
     ready: { tcp: true },
     volumes,
@@ -113,7 +119,7 @@ export async function addImage(part: Part, dockerfile: string, draft: Draft): Pr
     build: { dockerfile },
     // If the image has no CMD, its entrypoint is the web server and would receive the worker's command
     // as arguments, so replace the entrypoint instead.
-    [hasOnlyEntrypoint ? 'entrypoint' : 'command']: inShell(line),
+    [hasOnlyEntrypoint ? 'entrypoint' : 'command']: wrapInShellIfNeeded(line),
     volumes: volumes && [...volumes],
     data: volumes && true,
     env,
@@ -126,7 +132,7 @@ export async function addImage(part: Part, dockerfile: string, draft: Draft): Pr
  * @param paths The application's data paths, which may be relative to the image's working directory.
  * @param known The directories that get a volume in any case.
  */
-async function foldersFor(
+async function chooseVolumeDirectories(
   paths: readonly string[],
   known: readonly string[],
   config: ImageConfig | undefined,
@@ -148,7 +154,7 @@ async function foldersFor(
   return [...folders]
 }
 
-export function uncheckedText({ name, plan }: Part): string {
+export function describeUncheckedSettings({ name, plan }: Part): string {
   return `DEBUG may be on in this ${name} image. To check its settings at every deploy, use this pre_deploy command: ${plan.check}`
 }
 
@@ -156,6 +162,6 @@ export function uncheckedText({ name, plan }: Part): string {
  * Wraps a command in `sh -c` if it uses shell syntax, because a container runs its command without a
  * shell.
  */
-function inShell(line: string | undefined): string | string[] | undefined {
+function wrapInShellIfNeeded(line: string | undefined): string | string[] | undefined {
   return line && /[$&|;<>]/.test(line) ? ['sh', '-c', line] : line
 }

@@ -72,7 +72,7 @@ export function scriptCommand(project: Project, script: string): string {
  * Returns the root of the workspace that a package belongs to, or undefined if the repository isn't a
  * workspace.
  */
-export function workspaceOf({ root }: Project): Project | undefined {
+export function findWorkspaceRoot({ root }: Project): Project | undefined {
   return /^packages:/m.test(root.text('pnpm-workspace.yaml')) || 'workspaces' in root.manifest
     ? root
     : undefined
@@ -83,26 +83,26 @@ export function workspaceOf({ root }: Project): Project | undefined {
  * order. If the root has a `build` script, returns only the root, because that script builds all
  * packages.
  */
-export function workspaceBuildsFor(project: Project): Project[] {
+export function listWorkspaceBuilds(project: Project): Project[] {
   const { root } = project
   const builds = ({ manifest }: Project) => manifest.scripts?.['build'] !== undefined
   if (builds(root)) return [root]
-  const left = new Map(
+  const unvisited = new Map(
     root
       .find(/\/package\.json$/)
       .map(path => root.in(posix.dirname(path)))
       .map(each => [each.manifest.name, each]),
   )
-  const withNeeds = (own: Project): Project[] => {
-    left.delete(own.manifest.name)
+  const withDependencies = (own: Project): Project[] => {
+    unvisited.delete(own.manifest.name)
     return [
       ...node
         .libraries(own)
-        .flatMap(name => (left.has(name) ? withNeeds(left.get(name) as Project) : [])),
+        .flatMap(name => (unvisited.has(name) ? withDependencies(unvisited.get(name) as Project) : [])),
       own,
     ]
   }
-  return withNeeds(project).filter(builds)
+  return withDependencies(project).filter(builds)
 }
 
 function isModernYarn(range: string): boolean {
@@ -187,14 +187,16 @@ export const python: Language = {
  * Returns the command for a Celery worker, if the project defines a Celery app. Because only one
  * replica of the worker runs, it can also schedule the periodic tasks with `--beat`.
  */
-export function celeryOf(project: Project): Record<string, string> {
+export function findCeleryWorker(project: Project): Record<string, string> {
   const [app] = project.search(/^\w+\s*=\s*Celery\(/m)
   return app
-    ? { worker: shell`celery --app ${moduleOf(app.file)} worker --beat --schedule /tmp/celerybeat` }
+    ? {
+        worker: shell`celery --app ${toPythonModule(app.file)} worker --beat --schedule /tmp/celerybeat`,
+      }
     : {}
 }
 
-export function moduleOf(file: string): string {
+export function toPythonModule(file: string): string {
   return file.replace(/(\/__init__)?\.py$/, '').replaceAll('/', '.')
 }
 

@@ -6,67 +6,67 @@ import { posix } from 'node:path'
 import { split } from 'shlex'
 import {
   addDatabase,
-  addonsOf,
+  listHerokuAddons,
   addRedis,
   chooseDatabase,
-  fieldOf,
-  hasAddress,
-  kindIn,
+  findDatabaseField,
+  hasDatabaseAddress,
+  detectDatabaseKind,
 } from './databases.ts'
 import type { Draft } from './draft.ts'
 import type { DatabaseKind, Needs, Part } from './plan.ts'
 import type { Project } from './project.ts'
 import {
   DATA_NAME,
-  envFor,
-  escaped,
+  buildProductionEnv,
+  escapeDollarSigns,
   isSecret,
-  textFor,
+  toEnvValue,
   type Variables,
-  variablesIn,
-  variablesOfApp,
-  variablesOfDockerfile,
+  readEnvFileVariables,
+  readAppJsonVariables,
+  readDockerfileVariables,
 } from './variables.ts'
 
 /**
  * Matches libraries that suggest that the application reads settings or a secret key from environment
  * variables, whose names may only appear in its code.
  */
-const NEEDS_VARIABLES =
+const ENV_READING_LIBRARIES =
   /dotenv$|decouple|environ$|jwt|^(pydantic-settings|viper|envconfig|@nestjs\/config|jsonwebtoken|python-jose|(express|cookie)-session|(next|better)-auth|flask-(login|wtf))$/
 /** These libraries usually save uploads on the local disk. */
-const TAKES_UPLOADS =
+const UPLOAD_LIBRARIES =
   /^(multer|formidable|busboy|express-fileupload|@fastify\/multipart|flask-(re)?uploads?|pillow)$/
-const INSIDE = /^(?![/-]|\.\/?$)(?!(.*\/)?\.\.(\/|$))/
+const PATH_INSIDE_PROJECT = /^(?![/-]|\.\/?$)(?!(.*\/)?\.\.(\/|$))/
 
 /**
  * Determines a service's database, environment variables and data paths, and adds any database servers
  * that it needs to the draft.
- * @param ofImage The environment variables of the service's image, if it has one. They take precedence
+ * @param imageEnv The environment variables of the service's image, if it has one. They take precedence
  *   over the repository's development values.
  */
-export async function needsOf(
+export async function resolveNeeds(
   service: string,
   part: Part,
   draft: Draft,
-  ofImage?: Record<string, string>,
+  imageEnv?: Record<string, string>,
 ): Promise<Needs> {
   const { project, plan, libraries } = part
-  const { declared, portVariable } = declaredBy(part, draft)
+  const { declared, portVariable } = readDeclaredVariables(part, draft)
   const variables: Variables = {
-    ...(!ofImage && variablesOfDockerfile(project)),
+    ...(!imageEnv && readDockerfileVariables(project)),
     ...declared,
   }
   for (const [name, variable] of Object.entries(plan.variables ?? {}))
     if (!variables[name]?.value) variables[name] = variable
-  for (const [name, value] of Object.entries(ofImage ?? {}))
+  for (const [name, value] of Object.entries(imageEnv ?? {}))
     if (name in variables || (isSecret(name, value) && !/GPG/.test(name))) variables[name] = { value }
 
-  const key = plan.keyFile && draft.laptop.files.in(project.path).text(plan.keyFile.path).trim()
+  const key = plan.keyFile && draft.client.files.in(project.path).text(plan.keyFile.path).trim()
   if (plan.keyFile && key) {
     const { path, variable } = plan.keyFile
     variables[variable] = { value: key, isPrivate: true }
-    if (draft.laptop.isTracked(posix.join(project.path, path)))
+    if (draft.client.isTracked(posix.join(project.path, path)))
       await draft.warn(
         `${path} is in git, so anyone who can read the repository can decrypt its secrets.`,
       )
@@ -76,10 +76,10 @@ export async function needsOf(
   const hasServer = database !== 'file' && database !== 'none'
   for (const [name, value] of Object.entries(plan.databaseVariables?.(database) ?? {}))
     if (!variables[name]?.isPrivate) variables[name] = { value }
-  const lacksAddress = hasServer && !hasAddress(variables)
+  const lacksAddress = hasServer && !hasDatabaseAddress(variables)
   const usualNames = 'DB_PASSWORD' in variables ? 'DB_HOST DB_PORT DB_USER DB_NAME' : 'DATABASE_URL'
   const lacksExample =
-    Object.keys(declared).length === 0 && libraries.some(name => NEEDS_VARIABLES.test(name))
+    Object.keys(declared).length === 0 && libraries.some(name => ENV_READING_LIBRARIES.test(name))
   const reason = lacksAddress
     ? `Muster doesn't know which environment variables ${service} uses for the database's address. Enter their names. Muster fills in the values for common names, such as DATABASE_URL or DB_HOST DB_USER DB_PASSWORD DB_NAME. You can add other environment variables too.`
     : `${lacksExample ? `The repository has no .env.example, so Muster doesn't know whether ${service} needs environment variables, such as a secret key. ` : ''}Which environment variables should Muster add to ${service}? Press Enter for none.`
@@ -98,12 +98,14 @@ export async function needsOf(
   const typed: Record<string, string> = {}
   for (const [name = '', value] of split(answer).map(word => word.split(/=(.*)/))) {
     variables[name] = { value: value ?? '', isRequired: true }
-    if (value !== undefined) typed[name] = textFor(name, value, draft)
+    if (value !== undefined) typed[name] = toEnvValue(name, value, draft)
   }
-  for (const addon of addonsOf(part).filter(name => !kindIn(name) && !name.includes('redis')))
+  for (const addon of listHerokuAddons(part).filter(
+    name => !detectDatabaseKind(name) && !name.includes('redis'),
+  ))
     draft.notes.add(`The add-on ${addon} in app.json is left out.`)
 
-  const places = placesIn(variables, database, part, ofImage)
+  const places = findDataLocations(variables, database, part, imageEnv)
   const decided = {
     ...plan.env,
     ...(await addDatabase(database, part, variables, draft)),
@@ -111,10 +113,10 @@ export async function needsOf(
     ...typed,
     ...places.env,
   }
-  const env = await envFor(service, variables, decided, draft)
+  const env = await buildProductionEnv(service, variables, decided, draft)
   const paths = [
     ...(plan.data?.(database) ?? []),
-    ...places.paths.filter(path => !hasCode(project, path)),
+    ...places.paths.filter(path => !containsSourceCode(project, path)),
   ].map(path => posix.normalize(path).replace(/\/$/, ''))
   const hasData = paths.length > 0 || Object.values(env).some(text => text.includes('${DATA_DIR}'))
   return { database, env, portVariable, data: hasData ? [...new Set(paths)] : undefined }
@@ -125,24 +127,24 @@ export async function needsOf(
  * `PORT` is left out, because Muster sets it. `portVariable` is the name of the variable from which the
  * application reads its port.
  */
-export function declaredBy(
+export function readDeclaredVariables(
   { project, plan }: Part,
   draft: Draft,
 ): { declared: Variables; portVariable: string | undefined } {
   const read = (folder: Project) => ({
-    ...variablesIn(folder, '.env', draft),
-    ...variablesIn(folder, '.env.production', draft),
+    ...readEnvFileVariables(folder, '.env', draft),
+    ...readEnvFileVariables(folder, '.env.production', draft),
     // Next.js and Vite also load `.env.local`, but it is only part of the release if it is tracked by
     // git.
-    ...(draft.laptop.isTracked(posix.join(folder.path, '.env.local')) &&
-      variablesIn(folder, '.env.local', draft)),
-    ...variablesOfApp(folder),
+    ...(draft.client.isTracked(posix.join(folder.path, '.env.local')) &&
+      readEnvFileVariables(folder, '.env.local', draft)),
+    ...readAppJsonVariables(folder),
   })
-  const own = Object.entries(read(project))
+  const partVariables = Object.entries(read(project))
   const shared = Object.entries(read(project.root)).filter(
     ([name]) => !('static' in plan.web) || /^(VITE|\w+_APP|\w*PUBLIC)_/.test(name),
   )
-  const all = [...shared, ...own]
+  const all = [...shared, ...partVariables]
   const isPort = ([name]: [string, unknown]) =>
     /^((APP|SERVER|HTTP|API|WEB|LISTEN|BACKEND)_)?PORT$/.test(name)
   const isUsable = (name: string) =>
@@ -159,17 +161,17 @@ export function declaredBy(
  * Finds the environment variables that hold data locations, and returns their production values and the
  * paths to preserve. A relative path is left unchanged, because the code may join it with other paths.
  */
-function placesIn(
+function findDataLocations(
   variables: Variables,
   database: DatabaseKind,
   { libraries }: Part,
-  ofImage: object | undefined,
+  imageEnv: object | undefined,
 ) {
   const env: Record<string, string> = {}
   const paths: string[] = []
   for (const [name, variable] of Object.entries(variables)) {
     const value = variable.value.includes(':memory:') ? '' : variable.value
-    const isUrl = fieldOf(name) === 'URL'
+    const isUrl = findDatabaseField(name) === 'URL'
     const isFile =
       database === 'file' &&
       (isUrl || /(DB|DATABASE|SQLITE)_(FILE(NAME)?|PATH)$/.test(name) || /\.(db|sqlite3?)$/.test(value))
@@ -188,17 +190,21 @@ function placesIn(
         ? 'sqlite+aiosqlite:///'
         : 'sqlite:///'
     const example =
-      isUrl && kindIn(value) !== 'file' ? `${usual}app.db` : value || (isFile ? '/app.db' : '/files')
+      isUrl && detectDatabaseKind(value) !== 'file'
+        ? `${usual}app.db`
+        : value || (isFile ? '/app.db' : '/files')
     const [, scheme = '', path = '', options = ''] =
       /^(sqlite[\w+]*:\/{0,3}|file:|jdbc:(?:sqlite|h2:\w+):)?([^?;]*)(.*)/s.exec(example) ?? []
     const isInside =
-      scheme === '' && INSIDE.test(path) && !(ofImage && isFile && posix.dirname(path) === '.')
-    if (isInside || (ofImage && value !== '' && path.startsWith('/'))) {
-      env[name] = escaped(value)
+      scheme === '' &&
+      PATH_INSIDE_PROJECT.test(path) &&
+      !(imageEnv && isFile && posix.dirname(path) === '.')
+    if (isInside || (imageEnv && value !== '' && path.startsWith('/'))) {
+      env[name] = escapeDollarSigns(value)
       paths.push(isFile && DATA_NAME.test(posix.dirname(path)) ? posix.dirname(path) : path)
     } else
       env[name] =
-        `${scheme}\${DATA_DIR}${isFile || !/DATA|data\/?$/.test(name + value) ? escaped(`/${isFile ? posix.basename(path) : name.toLowerCase()}${options}`) : ''}`
+        `${scheme}\${DATA_DIR}${isFile || !/DATA|data\/?$/.test(name + value) ? escapeDollarSigns(`/${isFile ? posix.basename(path) : name.toLowerCase()}${options}`) : ''}`
   }
   return { env, paths }
 }
@@ -207,8 +213,8 @@ function placesIn(
  * Returns true if the directory contains source code. Such a directory can't become a volume, because
  * deploys would no longer update it.
  */
-function hasCode(project: Project, folder: string): boolean {
-  return project.in(folder).find(/\.([cm]?[jt]sx?|py|php|go|rb|sql|prisma|html|css)$/).length > 0
+function containsSourceCode(project: Project, directory: string): boolean {
+  return project.in(directory).find(/\.([cm]?[jt]sx?|py|php|go|rb|sql|prisma|html|css)$/).length > 0
 }
 
 /**
@@ -221,7 +227,7 @@ export function limitReplicas(name: string, part: Part, database: DatabaseKind, 
   const has = (pattern: RegExp) => part.libraries.find(library => pattern.test(library))
   const mayWriteFiles =
     database === 'file' ||
-    has(TAKES_UPLOADS) ||
+    has(UPLOAD_LIBRARIES) ||
     (database === 'none' && (part.isBackend || service['php'] !== undefined))
   if (mayWriteFiles && draft.site.hosts.length > 1) {
     service['hosts'] = draft.site.hosts.slice(0, 1)
@@ -251,7 +257,7 @@ export function limitReplicas(name: string, part: Part, database: DatabaseKind, 
  * unknown. Without a command, offers to initialize the database from a SQL file.
  * @param known The command that the repository or its framework declares.
  */
-export async function migrationOf(
+export async function askMigrationCommand(
   service: string,
   { project }: Part,
   database: DatabaseKind,

@@ -4,10 +4,10 @@
  */
 import { posix } from 'node:path'
 import { isDomainWithPath, messageOf, shell } from '../../base/tools/index.ts'
-import { textsIn } from '../file/file.ts'
+import { collectStrings } from '../file/file.ts'
 import { RUNTIME_NAMES } from '../file/runtimes.ts'
-import { type Draft, type Service, unlessEmpty, wordsOf } from './draft.ts'
-import { partIn, unknownPart } from './frameworks.ts'
+import { type Draft, type Service, unlessEmpty, splitAnswer } from './draft.ts'
+import { detectPart, unknownPart } from './frameworks.ts'
 import {
   html,
   type Language,
@@ -15,14 +15,14 @@ import {
   php,
   python,
   scriptCommand,
-  workspaceBuildsFor,
-  workspaceOf,
+  listWorkspaceBuilds,
+  findWorkspaceRoot,
 } from './languages.ts'
-import { declaredBy, limitReplicas, migrationOf, needsOf } from './needs.ts'
+import { readDeclaredVariables, limitReplicas, askMigrationCommand, resolveNeeds } from './needs.ts'
 import type { Part } from './plan.ts'
 import type { Project } from './project.ts'
-import { envFor } from './variables.ts'
-import { declarationsOf, runtimeFor } from './versions.ts'
+import { buildProductionEnv } from './variables.ts'
+import { listVersionDeclarations, chooseRuntimeVersion } from './versions.ts'
 
 const MANIFEST =
   /^([\w.-]+\/){0,2}(package\.json|requirements\.txt|pyproject\.toml|Pipfile|go\.mod|pom\.xml|composer\.json|Gemfile)$/
@@ -32,7 +32,7 @@ const UNKNOWN_MANIFEST =
  * For each runtime, a pattern for the commands that it provides. A script that calls one of them needs
  * that runtime.
  */
-const PROGRAMS = {
+const RUNTIME_COMMANDS = {
   node: 'node|npm|npx|pnpm|yarn',
   bun: 'bunx?',
   python: 'python3?|pip',
@@ -61,31 +61,32 @@ const FIXED_PORT = /(?:\blisten\(|\bport(?:: number)?\s*:?[=:]|"(?:0\.0\.0\.0)?:
  * Returns the applications in the repository's root and its subdirectories. If nothing is recognized,
  * returns a single unknown part.
  */
-export function partsOf(root: Project, { site, notes }: Draft): Part[] {
+export function findParts(root: Project, { site, notes }: Draft): Part[] {
   const unknown = root.find(UNKNOWN_MANIFEST).map(path => posix.dirname(path))
   const first = unknown.includes('.')
-    ? (partIn(root, site, row => row.language !== node && row.language !== html) ?? unknownPart(root))
-    : partIn(root, site)
+    ? (detectPart(root, site, row => row.language !== node && row.language !== html) ??
+      unknownPart(root))
+    : detectPart(root, site)
   const all = [...new Set([...root.find(MANIFEST).map(path => posix.dirname(path)), ...unknown])]
     .filter(folder => !/^\.$|(^|\/)(public|static|assets|templates|themes|wp-content)\//.test(folder))
     .flatMap(folder => {
       try {
-        return partIn(root.in(folder), site) ?? unknownPart(root.in(folder))
+        return detectPart(root.in(folder), site) ?? unknownPart(root.in(folder))
       } catch (failure) {
         notes.add(`Left out: ${messageOf(failure)}`)
         return []
       }
     })
   const below = all.filter(part => !isLibrary(part, first))
-  const own = first && {
+  const rootPart = first && {
     ...first,
     libraries: [first, ...all.filter(part => !below.includes(part))].flatMap(part => part.libraries),
   }
-  if (own === undefined) return below.length > 0 ? below : [unknownPart(root)]
+  if (rootPart === undefined) return below.length > 0 ? below : [unknownPart(root)]
   // A root package whose scripts only delegate to its subdirectories is not an application.
   if (
-    own.isGeneric &&
-    own.language === node &&
+    rootPart.isGeneric &&
+    rootPart.language === node &&
     below.length > 0 &&
     !root.has('Procfile') &&
     !/^(node|tsx|bun) /.test(root.manifest.scripts?.['start'] ?? '')
@@ -93,25 +94,31 @@ export function partsOf(root: Project, { site, notes }: Draft): Part[] {
     return below
   // The root directory may contain a frontend's sources as well as the server.
   const hasPages =
-    own.language === node ? own.isBackend : !own.plan.buildsPages && root.manifest.scripts?.['build']
+    rootPart.language === node
+      ? rootPart.isBackend
+      : !rootPart.plan.buildsPages && root.manifest.scripts?.['build']
   const pages = hasPages
-    ? partIn(root, site, row => row.language === node && (own.language !== node || !row.isBackend))
+    ? detectPart(
+        root,
+        site,
+        row => row.language === node && (rootPart.language !== node || !row.isBackend),
+      )
     : undefined
-  return [own, ...(pages ? [pages] : []), ...below]
+  return [rootPart, ...(pages ? [pages] : []), ...below]
 }
 
 /**
  * Returns true if a part isn't a separate application, either because the root's build already includes
  * it or because it has nothing to run.
  */
-function isLibrary({ project, language, isGeneric, plan }: Part, own: Part | undefined): boolean {
+function isLibrary({ project, language, isGeneric, plan }: Part, rootPart: Part | undefined): boolean {
   if (language !== node)
     return (
-      language === own?.language &&
+      language === rootPart?.language &&
       ((isGeneric === true && !project.has('requirements.txt')) || project.has('pom.xml'))
     )
   const scripts = Object.keys(project.manifest.scripts ?? {})
-  if (workspaceOf(project) === undefined)
+  if (findWorkspaceRoot(project) === undefined)
     return isGeneric === true && !plan.web['command'] && scripts.every(name => name === 'test')
   return (
     !('static' in plan.web) &&
@@ -130,10 +137,11 @@ export async function addParts(parts: readonly Part[], draft: Draft): Promise<vo
   // Sort a workspace's static sites last. The first part builds the workspace and gets every part's
   // environment variables, so a static site in that position would copy the server's secrets to every
   // host.
-  const isLate = ({ project, plan }: Part) => Number('static' in plan.web && !!workspaceOf(project))
+  const isLate = ({ project, plan }: Part) =>
+    Number('static' in plan.web && !!findWorkspaceRoot(project))
   const running = used.filter(part => !helpers.includes(part)).sort((a, b) => isLate(a) - isLate(b))
   const envOfPages = async (part: Part) =>
-    envFor(labelOf(part), declaredBy(part, draft).declared, {}, draft)
+    buildProductionEnv(describePart(part), readDeclaredVariables(part, draft).declared, {}, draft)
   const shared: Record<string, string> = {}
   for (const part of helpers.filter(({ project }) => project.path !== running[0]?.project.path))
     Object.assign(shared, await envOfPages(part))
@@ -167,19 +175,19 @@ export async function addParts(parts: readonly Part[], draft: Draft): Promise<vo
       })
     } else await addProcess(name, part, domains, isFirst ? shared : {}, draft)
     // The service that builds a workspace needs the environment variables of all the workspace's parts.
-    if (workspaceOf(project) !== undefined && (builder ??= service) !== service)
+    if (findWorkspaceRoot(project) !== undefined && (builder ??= service) !== service)
       builder['env'] = unlessEmpty({ ...(service['env'] as object), ...(builder['env'] as object) })
   }
   addRuntimes(used, draft)
 }
 
-function labelOf({ project, name }: Part): string {
+function describePart({ project, name }: Part): string {
   return `${project.path === '.' ? 'the top directory' : `${project.path}/`} (${name})`
 }
 
 async function askRoles(parts: readonly Part[], draft: Draft): Promise<Map<Part, Role>> {
   const roles = proposeRoles(parts)
-  const lines = [...roles].map(([part, role]) => `\n  ${labelOf(part)} ${ROLES[role]}`)
+  const lines = [...roles].map(([part, role]) => `\n  ${describePart(part)} ${ROLES[role]}`)
   const question = {
     text: `This repository has several parts. Muster suggests these roles:${lines.join('')}\nIs that right?`,
     choices: { yes: 'Yes', no: 'No, let me choose for each part' },
@@ -189,13 +197,14 @@ async function askRoles(parts: readonly Part[], draft: Draft): Promise<Map<Part,
   if (parts.length > 1 && (await draft.ask(question, isUnclear)) === 'no') {
     const choices: Partial<typeof ROLES> = { ...ROLES }
     for (const [part, proposed] of roles) {
-      const text = `Complete the sentence: ${labelOf(part)} …`
+      const text = `Complete the sentence: ${describePart(part)} …`
       const role = await draft.ask({ text, choices, default: proposed in choices ? proposed : 'none' })
       roles.set(part, role as Role)
       if (role === 'site') delete choices.site
     }
   }
-  for (const [part, role] of roles) if (role === 'none') draft.notes.add(`Left out: ${labelOf(part)}.`)
+  for (const [part, role] of roles)
+    if (role === 'none') draft.notes.add(`Left out: ${describePart(part)}.`)
   return roles
 }
 
@@ -236,11 +245,13 @@ function addRuntimes(parts: readonly Part[], draft: Draft): void {
     for (const name of [...language.packages(project), ...native]) draft.packages.add(name)
   }
   const folders = parts.map(({ project }) => project)
-  const commands = textsIn([
+  const commands = collectStrings([
     Object.values(draft.services).map(({ build, command, pre_deploy }) => [build, command, pre_deploy]),
     folders.map(({ manifest: { scripts = {} } }) => [scripts['start'], scripts['build']]),
   ]).join(' ')
-  const declared = declarationsOf(folders).filter(({ from }) => /mise|tool-versions/.test(from))
+  const declared = listVersionDeclarations(folders).filter(({ from }) =>
+    /mise|tool-versions/.test(from),
+  )
   for (const name of RUNTIME_NAMES) {
     const isOwn = parts.some(
       ({ language, libraries }) =>
@@ -248,11 +259,11 @@ function addRuntimes(parts: readonly Part[], draft: Draft): void {
     )
     if (
       !isOwn &&
-      !new RegExp(`(^|[ (]|\\./)(${PROGRAMS[name]}) `).test(commands) &&
+      !new RegExp(`(^|[ (]|\\./)(${RUNTIME_COMMANDS[name]}) `).test(commands) &&
       !declared.some(({ language }) => language === name)
     )
       continue
-    draft.runtimes[name] = runtimeFor(name, folders, draft.laptop.nodeMajor)
+    draft.runtimes[name] = chooseRuntimeVersion(name, folders, draft.client.nodeMajor)
   }
 }
 
@@ -270,7 +281,7 @@ async function askBuild(
   done: Set<string>,
   draft: Draft,
 ): Promise<string | undefined> {
-  const steps = [...helpers, part].flatMap(stepsOf).flatMap(([folder, all]) => {
+  const steps = [...helpers, part].flatMap(listBuildSteps).flatMap(([folder, all]) => {
     const commands = all.filter(command => command && !done.has(`${folder} ${command}`))
     for (const command of commands) done.add(`${folder} ${command}`)
     const path = posix.relative(`/${part.project.path}`, `/${folder}`)
@@ -299,17 +310,17 @@ async function askBuild(
     part.language === html && part.isGeneric === true,
   )
   const declared = part.project.text('Aptfile').match(/^[a-z0-9][a-z0-9+.-]+$/gm) ?? []
-  for (const name of [...declared, ...wordsOf(packages)]) draft.packages.add(name)
+  for (const name of [...declared, ...splitAnswer(packages)]) draft.packages.add(name)
   return build || undefined
 }
 
 /** Returns a part's build commands, grouped by the directory in which they run. */
-function stepsOf({
+function listBuildSteps({
   project,
   language,
   plan,
 }: Part): [string, readonly (string | false | undefined)[]][] {
-  const workspace = language === node ? workspaceOf(project) : undefined
+  const workspace = language === node ? findWorkspaceRoot(project) : undefined
   if (workspace === undefined)
     return [
       [
@@ -320,7 +331,7 @@ function stepsOf({
   return [
     [workspace.path, [node.install(workspace, [])]],
     [project.path, [plan.generate]],
-    ...workspaceBuildsFor(project).map((each): [string, string[]] => [
+    ...listWorkspaceBuilds(project).map((each): [string, string[]] => [
       each.path,
       [scriptCommand(each, 'build')],
     ]),
@@ -337,7 +348,7 @@ async function askStart(
   { project, plan, language }: Part,
   draft: Draft,
 ): Promise<Service> {
-  const { web: declared, release: _, ...workers } = procfileOf(project, language)
+  const { web: declared, release: _, ...workers } = readProcfile(project, language)
   const reason = plan.unknown?.command || ''
   const askDirectory = async (key: string, isRequired: boolean) => {
     const text = `${key in plan.web ? reason : ''} Which directory of ${service} should be served? Anyone can download its files.`
@@ -368,16 +379,16 @@ async function askStart(
  */
 export async function askDomains(
   service: string,
-  likely: string,
+  defaultAnswer: string,
   draft: Draft,
 ): Promise<string[] | undefined> {
   const entriesOf = (answer: string) =>
-    wordsOf(answer).map(word =>
+    splitAnswer(answer).map(word =>
       word.startsWith('/') ? draft.site.domain + word.replace(/\/$/, '') : word,
     )
   const answer = await draft.ask({
     text: `Which requests should go to the service "${service}"? Enter path prefixes or a separate domain, for example: /api /uploads admin.example.org`,
-    default: likely,
+    default: defaultAnswer,
     check: text =>
       entriesOf(text).every(isDomainWithPath) ? undefined : 'Enter domains, or paths that begin with /',
   })
@@ -388,18 +399,18 @@ async function addProcess(
   name: string,
   part: Part,
   domains: string[] | undefined,
-  ofBuild: object,
+  buildEnv: object,
   draft: Draft,
 ): Promise<void> {
   const { project, plan, language } = part
   const service = draft.services[name] as Service
   if (plan.problem) await draft.warn(plan.problem)
-  const needs = await needsOf(
+  const needs = await resolveNeeds(
     name,
     { ...part, plan: { ...plan, env: { ...language.env, ...plan.env } } },
     draft,
   )
-  const { web, release = plan.migration } = procfileOf(project, language)
+  const { web, release = plan.migration } = readProcfile(project, language)
   const port =
     domains && service['command']
       ? await askPort(
@@ -420,7 +431,7 @@ async function addProcess(
   } else if (port !== 'PORT' && port !== 'none') {
     service['command'] = `env ${port}=$PORT ${String(service['command'])}`
   }
-  service['pre_deploy'] = await migrationOf(name, part, needs.database, release, draft)
+  service['pre_deploy'] = await askMigrationCommand(name, part, needs.database, release, draft)
   const isWorker = domains === undefined || port === 'none'
   Object.assign(service, isWorker ? { ready: undefined } : { domains }, {
     data: needs.data && (unlessEmpty(needs.data) ?? true),
@@ -439,7 +450,7 @@ async function addProcess(
   // `FORWARDED_ALLOW_IPS` makes gunicorn and uvicorn trust the load balancer's header that says a
   // request arrived over HTTPS.
   const env = (service['env'] = unlessEmpty({
-    ...ofBuild,
+    ...buildEnv,
     ...(language === python && { FORWARDED_ALLOW_IPS: '*' }),
     ...needs.env,
   }))
@@ -502,7 +513,7 @@ export function addWorkers(
   serviceOf: (command: string, index: number) => Service,
   draft: Draft,
 ): void {
-  const { web: _, release: __, ...declared } = procfileOf(project, language)
+  const { web: _, release: __, ...declared } = readProcfile(project, language)
   const workers = Object.entries(unlessEmpty(declared) ?? plan.workers ?? {}).flatMap(
     ([name, command]) => (command ? { name, command, schedule: undefined } : []),
   )
@@ -524,7 +535,7 @@ export function addWorkers(
  * @param language Used to rewrite each command so that it finds the programs that the build installed.
  *   Omit it for an image.
  */
-export function procfileOf(project: Project, language?: Language): Record<string, string> {
+export function readProcfile(project: Project, language?: Language): Record<string, string> {
   const lines = [...project.text('Procfile').matchAll(/^([A-Za-z0-9][\w-]*):[ \t]*(.*\S)/gm)]
   return Object.fromEntries(
     lines.map(([, name, command = '']) => [name, language?.inProcfile?.(command) ?? command]),

@@ -33,7 +33,7 @@ export interface Manifest {
 const BYTES_MAX = { source: 256 * 1024, any: 32 * 2 ** 20 }
 const PATHS_MAX = 20_000
 const SOURCE = /(?<![._](test|spec|min|config))\.([cm]?[jt]s|py|go)$|^bin\/www$/
-const NOT_OWN =
+const IGNORED_PATHS =
   /(^|\/)(\.(?!(git)?keep$)[^/]*|node_modules|vendor|venv|env|dist|build|target|tests?|__tests__|spec|e2e)$|^(docs?|examples?)$/
 /** Maps each lock file to its package manager, in order of precedence. */
 const LOCK_FILES = {
@@ -65,8 +65,8 @@ export class Project {
     this.path = path
   }
 
-  in(folder: string): Project {
-    return new Project(this.#files, posix.join(this.path, folder))
+  in(directory: string): Project {
+    return new Project(this.#files, posix.join(this.path, directory))
   }
 
   get root(): Project {
@@ -120,9 +120,9 @@ export class Project {
   }
 
   /** Returns the sorted names of a directory's entries. */
-  list(folder = '.'): string[] {
-    return this.#stats(folder)?.isDirectory()
-      ? this.#files.list(posix.join(this.path, folder)).sort()
+  list(directory = '.'): string[] {
+    return this.#stats(directory)?.isDirectory()
+      ? this.#files.list(posix.join(this.path, directory)).sort()
       : []
   }
 
@@ -187,7 +187,7 @@ export class Project {
       name,
       locked,
       from: posix.join(folder.path, file),
-      range: rangeOfLock(name, folder.text(file)),
+      range: inferVersionFromLockFile(name, folder.text(file)),
     }
   }
 
@@ -199,7 +199,7 @@ export class Project {
     const paths = ['.']
     for (const folder of paths)
       for (const path of this.list(folder).map(name => posix.join(folder, name)))
-        if (!NOT_OWN.test(path) && paths.length < PATHS_MAX) paths.push(path)
+        if (!IGNORED_PATHS.test(path) && paths.length < PATHS_MAX) paths.push(path)
     return paths.slice(1)
   }
 }
@@ -208,7 +208,7 @@ export class Project {
  * Returns the Dockerfile's instructions that have one of the given keywords, each as a single line.
  * @param names The keywords, separated by `|`, such as `CMD|ENTRYPOINT`.
  */
-export function instructionsIn(dockerfile: string, names: string): string[] {
+export function extractInstructions(dockerfile: string, names: string): string[] {
   return DockerfileParser.parse(dockerfile)
     .getInstructions()
     .filter(instruction => names.split('|').includes(instruction.getKeyword()))
@@ -220,7 +220,7 @@ export function instructionsIn(dockerfile: string, names: string): string[] {
  * Returns the version range of a package manager that can read the given lock file without rewriting
  * it, or an empty string if any version can.
  */
-function rangeOfLock(name: string, lock: string): string {
+function inferVersionFromLockFile(name: string, lock: string): string {
   if (name === 'yarn') {
     const format = /^__metadata:\n +version: (\d+)/m.exec(lock)?.[1]
     return format === undefined ? '1.22' : Number(format) >= 8 ? '4' : '3'

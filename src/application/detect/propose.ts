@@ -6,20 +6,20 @@ import { DockerfileParser } from 'dockerfile-ast'
 import { messageOf, UsageError } from '../../base/tools/index.ts'
 import { APPLICATION_FILE, readApplication } from '../file/file.ts'
 import { withSecrets } from '../release/secrets.ts'
-import { addCompose, composeSourcesOf, DEVELOPMENT } from './compose.ts'
+import { addCompose, findComposeSources, DEV_SERVER_COMMAND } from './compose.ts'
 import type { Draft } from './draft.ts'
 import { unknownPart } from './frameworks.ts'
-import { addImage, uncheckedText } from './image.ts'
+import { addImage, describeUncheckedSettings } from './image.ts'
 import { html } from './languages.ts'
-import { addParts, partsOf } from './parts.ts'
+import { addParts, findParts } from './parts.ts'
 import type { Part } from './plan.ts'
-import { instructionsIn, type Project } from './project.ts'
+import { extractInstructions, type Project } from './project.ts'
 
 export const SOURCE_KINDS = ['compose', 'dockerfile', 'code'] as const
 export type SourceKind = (typeof SOURCE_KINDS)[number]
 
 const FOR_DEVELOPMENT = 'seems to be for development'
-const OF_OTHER_TOOLS =
+const OTHER_TOOLS_CONFIG_FILE =
   /^(\.envrc.*|(fly|netlify|nixpacks)\.toml|(vercel|railpack|railway)\.json|render\.yaml|Caddyfile|Staticfile)$/
 
 /** One way to run a repository: with a Compose file, with a Dockerfile, or directly from its code. */
@@ -41,13 +41,17 @@ interface Source {
  * @param kind If given, only sources of this kind are considered.
  * @throws UsageError if a file cannot be read, or if there is no source of that kind.
  */
-export async function propose(project: Project, draft: Draft, kind?: SourceKind): Promise<void> {
-  const parts = partsOf(project, draft)
+export async function proposeApplication(
+  project: Project,
+  draft: Draft,
+  kind?: SourceKind,
+): Promise<void> {
+  const parts = findParts(project, draft)
   const hasCode = parts.some(part => part.language !== html || !part.isGeneric)
   const needsCompose = kind ? kind === 'compose' : !hasCode && !project.has('Dockerfile')
-  const all = await sourcesOf(project, parts, needsCompose, draft)
+  const all = await listSources(project, parts, needsCompose, draft)
   const isUsable = (source: Source) =>
-    source.kind === 'code' ? hasCode || all.length === 1 : !hasCode || draft.laptop.docker !== undefined
+    source.kind === 'code' ? hasCode || all.length === 1 : !hasCode || draft.client.docker !== undefined
   const isKnown = parts.some(part => !part.isGeneric)
   // The lowest rank is preferred. Most Compose files are written for development, so a Compose file
   // only ranks first if its name contains "prod".
@@ -74,7 +78,7 @@ export async function propose(project: Project, draft: Draft, kind?: SourceKind)
       (each.kind === chosen.kind || each.kind === 'compose' || chosen.kind === 'code'),
   ))
     draft.notes.add(`Not used: ${source.label}.`)
-  for (const name of project.list().filter(each => OF_OTHER_TOOLS.test(each)))
+  for (const name of project.list().filter(each => OTHER_TOOLS_CONFIG_FILE.test(each)))
     draft.notes.add(`Not used: ${name}.`)
   for (const name of chosen.kind === 'code' ? project.find(/(^|\/)cron(tab|jobs)$/) : [])
     if (project.text(name))
@@ -82,17 +86,18 @@ export async function propose(project: Project, draft: Draft, kind?: SourceKind)
         `The cron jobs in ${name} won't run until you add a service with a "schedule" for each.`,
       )
   await chosen.add()
-  for (const part of parts) if (chosen.builds && part.plan.check) await draft.warn(uncheckedText(part))
+  for (const part of parts)
+    if (chosen.builds && part.plan.check) await draft.warn(describeUncheckedSettings(part))
   if (draft.site.hasSubdomains) await addSubdomains(project, draft)
-  checkFile(draft)
+  recordDraftProblems(draft)
 }
 
 async function addSubdomains(project: Project, draft: Draft): Promise<void> {
   const { domain, hostname, origin } = draft.site
   for (const { domains } of Object.values(draft.services))
     if (Array.isArray(domains))
-      for (const own of domains.filter(each => `${each}/`.startsWith(`${domain}/`)))
-        domains.push(own.replace(hostname, '*.$&'))
+      for (const siteDomain of domains.filter(each => `${each}/`.startsWith(`${domain}/`)))
+        domains.push(siteDomain.replace(hostname, '*.$&'))
   if (!origin.startsWith('https')) return
   const hook = await draft.ask({
     text: `A certificate for *.${hostname} needs a TXT record in DNS. Which script in this repository sets that record? Muster calls the script the same way as the "exec" provider in lego does.`,
@@ -106,7 +111,7 @@ async function addSubdomains(project: Project, draft: Draft): Promise<void> {
  * Validates the draft as a deploy would, and records the problems in `draft.open`. An environment
  * variable that would be read from the user's shell also counts as a problem.
  */
-function checkFile(draft: Draft): void {
+function recordDraftProblems(draft: Draft): void {
   const variables = new Proxy(draft.secrets, {
     get(secrets, name: string) {
       if (name && !(name in secrets))
@@ -125,7 +130,7 @@ function checkFile(draft: Draft): void {
   }
 }
 
-async function sourcesOf(
+async function listSources(
   project: Project,
   parts: readonly Part[],
   needsCompose: boolean,
@@ -133,7 +138,7 @@ async function sourcesOf(
 ): Promise<Source[]> {
   const server = parts.find(({ plan }) => !('static' in plan.web)) ?? unknownPart(project)
   const dockerfiles = project.list().filter(name => /^Dockerfile([.-](?!.*ignore)[\w.-]+)?$/.test(name))
-  const composed = await composeSourcesOf(project, needsCompose, draft)
+  const composed = await findComposeSources(project, needsCompose, draft)
   return [
     ...composed.map(source => ({
       ...source,
@@ -162,7 +167,10 @@ async function sourcesOf(
  */
 function findFlaw(project: Project, dockerfile: string): string | undefined {
   const text = project.text(dockerfile)
-  if (/dev|test/.test(dockerfile) || DEVELOPMENT.test(instructionsIn(text, 'CMD').at(-1) ?? ''))
+  if (
+    /dev|test/.test(dockerfile) ||
+    DEV_SERVER_COMMAND.test(extractInstructions(text, 'CMD').at(-1) ?? '')
+  )
     return FOR_DEVELOPMENT
   const copies = DockerfileParser.parse(text)
     .getCOPYs()

@@ -5,20 +5,21 @@
 import { parseAllDocuments } from 'yaml'
 import { parseEnvFile } from '../../base/tools/index.ts'
 import { isRecord } from '../../config/settings.ts'
-import { kindIn } from './databases.ts'
+import { detectDatabaseKind } from './databases.ts'
 import type { Plan } from './plan.ts'
 import { java } from './languages.ts'
 import type { Project } from './project.ts'
 import { isSecret, type Variables } from './variables.ts'
 
 export function springPlan(project: Project): Plan {
-  const properties = propertiesOf(project)
+  const properties = readSpringProperties(project)
   const libraries = java.libraries(project)
   const variables: Variables = {}
   for (const [name, value] of Object.entries(properties)) {
     if (name.startsWith('SPRING_DATASOURCE')) continue
-    for (const [, own = '', fallback] of value.matchAll(/\$\{([A-Z]\w*)(?::([^{}]*))?\}/g))
-      if (own !== 'PORT') variables[own] = { value: fallback ?? '', isRequired: fallback === undefined }
+    for (const [, variableName = '', fallback] of value.matchAll(/\$\{([A-Z]\w*)(?::([^{}]*))?\}/g))
+      if (variableName !== 'PORT')
+        variables[variableName] = { value: fallback ?? '', isRequired: fallback === undefined }
     if (
       !value.includes('${') &&
       (isSecret(name, value) || /localhost|REDIS_PORT|UPLOAD/.test(name + value))
@@ -46,7 +47,7 @@ export function springPlan(project: Project): Plan {
       ...(hasH2 && { SPRING_H2_CONSOLE_ENABLED: 'false' }),
     },
     variables,
-    database: isInMemory ? undefined : kindIn(url),
+    database: isInMemory ? undefined : detectDatabaseKind(url),
     isInMemory,
     databaseVariables: kind =>
       kind === 'none'
@@ -70,7 +71,7 @@ export function springPlan(project: Project): Plan {
  * Returns the Spring properties of the active profile, keyed by the names of the corresponding
  * environment variables, such as `SERVER_PORT`.
  */
-function propertiesOf(project: Project): Record<string, string> {
+function readSpringProperties(project: Project): Record<string, string> {
   const flat = (value: unknown, path: string[]): [string, string][] =>
     isRecord(value)
       ? Object.entries(value).flatMap(([key, child]) => flat(child, [...path, key]))

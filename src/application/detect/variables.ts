@@ -2,7 +2,7 @@
 import { posix } from 'node:path'
 import { DockerfileParser } from 'dockerfile-ast'
 import { parseEnvFile } from '../../base/tools/index.ts'
-import { type Draft, type Site, unlessEmpty, wordsOf } from './draft.ts'
+import { type Draft, type Site, unlessEmpty, splitAnswer } from './draft.ts'
 import type { Project } from './project.ts'
 
 export interface Variable {
@@ -30,25 +30,25 @@ const SECRET_WORD = /(SECRETS?|PASS(WORD|WD|PHRASE)?|PWD?|TOKEN|KEYS?|SALT|PEPPE
  * Matches names that mention a secret although their value isn't secret, such as `PUBLIC_KEY` or
  * `TOKEN_TTL`.
  */
-const ABOUT_SECRET =
+const NOT_A_SECRET =
   /PUBLIC|PUBLISHABLE|^(VITE|REACT_APP)_|EXPIR|[_.-](UR[LI]|ENDPOINT|FILE|PATH|DIR|NAME|TYPE|ALG\w*|HEADER|PREFIX|ISSUER|AUDIENCE|LENGTH|SIZE|ROUNDS|TTL|AGE|\w*TIME\w*|DURATION|MS|SECONDS|MINUTES|HOURS|DAYS)$/i
 /**
  * Matches the names of secrets that only the application itself needs to know, so that Muster can
  * generate random values for them.
  */
-export const OWN_SECRET =
+export const INTERNAL_SECRET =
   /^((DJANGO|FLASK|APP|AUTH|NEXTAUTH|BETTER_AUTH|PAYLOAD|ACCESS|REFRESH|(ACCESS_|REFRESH_)?TOKEN)_)?SECRET(_?KEY)?(_BASE)?$|^APP_KEYS?$|(^|_)(JWT|SESSION|COOKIE|CSRF|ENCRYPTION|FERNET)(?!\w*PRIVATE)|SALT$|PEPPER$/
 const LOGIN_PASSWORD =
   /^(?!\w*(MAIL|SMTP|LDAP|IMAP)).*(PASS(WORD|WD)?|PIN|SHARED_SECRET|ADMIN_(TOKEN|KEY))$/
 const LOCAL_URL =
   /\b(http|ws)s?:\/\/(localhost|127\.0\.0\.1|0\.0\.0\.0|([\w-]+\.)*(example|your-?domain)\.\w+)(:(\d+|\$\{\w+\}))?/g
-const OWN_URL =
+const SITE_URL_VARIABLE =
   /ORIGIN|CORS|CALLBACK|REDIRECT|^((APP|SITE|BASE|ROOT|WEB|WEBSITE|NEXT|NUXT|PUBLIC|VITE|REACT|VUE|NEXTAUTH|BETTER|AUTH|API|SERVER|SOCKET|WS|CLIENT|FRONTEND|BACKEND|EXTERNAL|DOMAIN|HOST|URL|ENDPOINT)(_|$))+$/
 
 export function isSecret(name: string, value: string): boolean {
   return (
     SECRET_WORD.test(name) &&
-    !ABOUT_SECRET.test(name) &&
+    !NOT_A_SECRET.test(name) &&
     !/^(true|false|yes|no|null|\d{1,2}|\d+[smhd]|\$\{\w+\})$/i.test(value)
   )
 }
@@ -69,25 +69,25 @@ export function isRemote({ value, isPrivate }: Variable): boolean {
  * supplying defaults. A value counts as private only if the env file is untracked and no example file
  * has the same value.
  */
-export function variablesIn(project: Project, path: string, { laptop }: Draft): Variables {
-  const [folder, name] = [
-    laptop.files.in(posix.join(project.path, posix.dirname(path))),
+export function readEnvFileVariables(project: Project, path: string, { client }: Draft): Variables {
+  const [directory, name] = [
+    client.files.in(posix.join(project.path, posix.dirname(path))),
     posix.basename(path),
   ]
   const isExample = (file: string) =>
     name === '.env'
       ? EXAMPLE_FILE.test(file)
       : file.replace(/[.-](example|sample|template|dist)$/, '') === name && file !== name
-  const examples = folder
+  const examples = directory
     .list()
     .filter(isExample)
-    .map(file => parseEnvFile(folder.text(file)))
-  const isOwn = !laptop.isTracked(posix.join(folder.path, name))
-  const all = [...examples, parseEnvFile(folder.text(name))].flatMap(file => Object.entries(file))
+    .map(file => parseEnvFile(directory.text(file)))
+  const isUntracked = !client.isTracked(posix.join(directory.path, name))
+  const all = [...examples, parseEnvFile(directory.text(name))].flatMap(file => Object.entries(file))
   return Object.fromEntries(
     all.map(([key, value]) => [
       key,
-      { value, isPrivate: isOwn && examples.every(file => file[key] !== value) },
+      { value, isPrivate: isUntracked && examples.every(file => file[key] !== value) },
     ]),
   )
 }
@@ -96,18 +96,18 @@ export function variablesIn(project: Project, path: string, { laptop }: Draft): 
  * Reads the `ENV` instructions of the project's Dockerfile. Omits environment variables that only
  * concern the image, such as those for its tools, user, port and code directories.
  */
-export function variablesOfDockerfile(project: Project): Variables {
+export function readDockerfileVariables(project: Project): Variables {
   const path = project.first('Dockerfile', 'docker/Dockerfile', '.docker/Dockerfile') ?? ''
   const pairs = DockerfileParser.parse(project.text(path))
     .getENVs()
     .flatMap(env => env.getProperties())
     .map(property => [property.getName(), property.getValue() ?? ''] as const)
-  const ofImage =
+  const imageOnlyName =
     /^(PYTHON|PIP|POETRY|UV_|NODE|NPM|PNPM|YARN|C?GO|JAVA|LANG|LC_|DEBIAN|APACHE|COMPOSER|BUNDLE|DJANGO_SETTINGS|P?[UG]ID$|USER$)|DOCKER|PORT$|VERSION$/
   return Object.fromEntries(
     pairs.flatMap(([name, value]) =>
       !/^\w+$/.test(name) ||
-      ofImage.test(name) ||
+      imageOnlyName.test(name) ||
       /^$|\$/.test(value) ||
       (value.startsWith('/') && !DATA_NAME.test(value))
         ? []
@@ -117,7 +117,7 @@ export function variablesOfDockerfile(project: Project): Variables {
 }
 
 /** Reads the environment variables that Heroku's `app.json` declares. */
-export function variablesOfApp(project: Project): Variables {
+export function readAppJsonVariables(project: Project): Variables {
   type Entry = string | { value?: string; generator?: string; required?: boolean } | null
   const entries = Object.entries(project.json<{ env: Record<string, Entry> }>('app.json').env ?? {})
   return Object.fromEntries(
@@ -141,7 +141,7 @@ export function variablesOfApp(project: Project): Variables {
  * @param owner What the environment variables belong to, as it is named in the question to the user.
  * @param decided Entries of `env` that are already decided. They override the declared values.
  */
-export async function envFor(
+export async function buildProductionEnv(
   owner: string,
   variables: Variables,
   decided: Readonly<Record<string, string>>,
@@ -152,26 +152,26 @@ export async function envFor(
   for (const [name, variable] of Object.entries(variables)) {
     if (name in env) continue
     const { value, isPrivate, isGenerated, isRequired } = variable
-    const forSite = productionValueOf(name, value, draft.site)
+    const productionValue = toProductionValue(name, value, draft.site)
     const secret = isSecret(name, value)
     if (
       isPrivate &&
       value !== '' &&
-      (secret || (forSite === value && /^(?!.*(\$\{|localhost|127\.0\.0\.1)).{12}/.test(value)))
+      (secret || (productionValue === value && /^(?!.*(\$\{|localhost|127\.0\.0\.1)).{12}/.test(value)))
     ) {
       env[name] = draft.secret(name, value)
       draft.notes.add(`The value of ${name} was copied from a file on your machine.`)
-    } else if (isGenerated || (secret && OWN_SECRET.test(name)) || draft.hasSecret(name))
+    } else if (isGenerated || (secret && INTERNAL_SECRET.test(name)) || draft.hasSecret(name))
       env[name] = draft.newSecret(name, value)
-    else if (isRequired && forSite === '') env[name] = await askValue(name, value, draft)
+    else if (isRequired && productionValue === '') env[name] = await askValue(name, value, draft)
     else {
-      env[name] = escaped(forSite)
-      settable[name] = secret || URL_PASSWORD.test(value) ? name : `${name}=${forSite}`
+      env[name] = escapeDollarSigns(productionValue)
+      settable[name] = secret || URL_PASSWORD.test(value) ? name : `${name}=${productionValue}`
     }
   }
   const text = `Select the environment variables of ${owner} that you want to set yourself.`
   const question = { text, choices: settable, isMany: true, isAboutVariables: true, default: '' }
-  const chosen = wordsOf(unlessEmpty(settable) ? await draft.ask(question, false) : '')
+  const chosen = splitAnswer(unlessEmpty(settable) ? await draft.ask(question, false) : '')
   const random: string[] = []
   for (const name of Object.keys(settable)) {
     const { value = '' } = variables[name] ?? {}
@@ -191,9 +191,9 @@ export async function envFor(
     draft.notes.add(
       `These environment variables get random values, which you can read and change in .env.muster: ${random.join(', ')}.`,
     )
-  for (const [name, own] of Object.entries(env))
+  for (const [name, envValue] of Object.entries(env))
     if (!(name in decided))
-      env[name] = own.replace(
+      env[name] = envValue.replace(
         /\$\$\{(\w+)(?::?-([^}]*))?\}/g,
         (whole, other: string, fallback?: string) =>
           (other === name ? undefined : env[other]) ?? fallback ?? whole,
@@ -213,7 +213,7 @@ export async function askValue(name: string, example: string, draft: Draft): Pro
     const answer = await draft.ask({ text, default: '', isSecret: true, isAboutVariables: true })
     return answer === '' ? draft.newSecret(name, example) : draft.secret(name, answer)
   }
-  return textFor(
+  return toEnvValue(
     name,
     await draft.ask({
       text: `What is the value of the environment variable ${name}?`,
@@ -228,16 +228,16 @@ export async function askValue(name: string, example: string, draft: Draft): Pro
  * Converts a value that the user typed to the string to put in `env`. A sensitive value is stored as a
  * secret in the draft, and a reference to that secret is returned.
  */
-export function textFor(name: string, value: string, draft: Draft): string {
+export function toEnvValue(name: string, value: string, draft: Draft): string {
   const isHidden = isSecret(name, value) || URL_PASSWORD.test(value) || /DSN|WEBHOOK/.test(name)
-  return isHidden && value !== '' ? draft.secret(name, value) : escaped(value)
+  return isHidden && value !== '' ? draft.secret(name, value) : escapeDollarSigns(value)
 }
 
 /**
  * Doubles every `$`, so that `muster.yaml` doesn't interpret it as a reference to an environment
  * variable.
  */
-export function escaped(value: string): string {
+export function escapeDollarSigns(value: string): string {
   return value.replaceAll('$', () => '$$')
 }
 
@@ -245,7 +245,7 @@ export function escaped(value: string): string {
  * Converts a development value, such as `DEBUG=true` or a localhost URL, to its production equivalent.
  * Other values are returned unchanged.
  */
-export function productionValueOf(name: string, value: string, site: Site): string {
+export function toProductionValue(name: string, value: string, site: Site): string {
   const { origin } = site
   // In Django's `ALLOWED_HOSTS`, a leading dot matches all subdomains.
   const hostname = (site.hasSubdomains && name.endsWith('ALLOWED_HOSTS') ? '.' : '') + site.hostname
@@ -268,7 +268,7 @@ export function productionValueOf(name: string, value: string, site: Site): stri
     /^((NEXTAUTH|BETTER_AUTH|APP|SITE)_URL|ORIGIN|\w*CSRF_TRUSTED_ORIGINS)$/.test(name)
   )
     return origin
-  return OWN_URL.test(name)
+  return SITE_URL_VARIABLE.test(name)
     ? value.replace(LOCAL_URL, (_, scheme: string) => origin.replace('http', scheme))
     : value
 }

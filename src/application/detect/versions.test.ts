@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { folderWith } from '../../../test/support/folder-with.ts'
-import { projectIn } from '../../deploy/drivers/source.ts'
+import { openProject } from '../../deploy/drivers/source.ts'
 import type { RuntimeName } from '../file/runtimes.ts'
-import { declarationsOf, runtimeFor } from './versions.ts'
+import { listVersionDeclarations, chooseRuntimeVersion } from './versions.ts'
 
 const engines = (node: string) => ({ 'package.json': { engines: { node } } })
 const requires = (range: string) => ({ 'pyproject.toml': `requires-python = "${range}"` })
@@ -38,7 +38,7 @@ test.each<[RuntimeName, Parameters<typeof folderWith>[0], string]>([
   ['java', { 'pom.xml': '<java.version>1.8</java.version>' }, '8'],
   ['java', { 'pom.xml': '<release>17</release>', '.sdkmanrc': 'java=21.0.2-tem' }, '21'],
 ])("with Node 20 on the user's machine, the %s version chosen for %j is %s", (name, files, written) => {
-  expect(runtimeFor(name, [projectIn(folderWith(files)).in('api')], '20')).toBe(written)
+  expect(chooseRuntimeVersion(name, [openProject(folderWith(files)).in('api')], '20')).toBe(written)
 })
 
 test('the libraries in composer.lock also constrain the PHP version', () => {
@@ -46,7 +46,7 @@ test('the libraries in composer.lock also constrain the PHP version', () => {
     'composer.json': { require: { php: '^7.4|~8.1' } },
     'composer.lock': { packages: [{}, { require: { php: '>=8.4' } }] },
   }
-  expect(declarationsOf([projectIn(folderWith(files))])).toMatchObject([
+  expect(listVersionDeclarations([openProject(folderWith(files))])).toMatchObject([
     { from: 'composer.json', range: '^7.4||^8.1' },
     { from: 'composer.lock', range: '>=8.4' },
   ])

@@ -7,7 +7,12 @@ import minVersion from 'semver/ranges/min-version.js'
 import validRange from 'semver/ranges/valid.js'
 import { isContainer } from '../../replicas/applications/index.ts'
 import type { ApplicationSpec } from '../file/file.ts'
-import { intersection, nearestLine, RUNTIME_NAMES, type RuntimeName } from '../file/runtimes.ts'
+import {
+  intersectRanges,
+  chooseNearestReleaseLine,
+  RUNTIME_NAMES,
+  type RuntimeName,
+} from '../file/runtimes.ts'
 import type { Manifest, Project, Requirement } from './project.ts'
 
 export type LanguageName = RuntimeName | 'php'
@@ -18,7 +23,7 @@ export interface Declaration extends Requirement {
    * True if the declaration is only a preference, because the file (such as `.nvmrc`) just records the
    * version that the developer uses. Other versions often work too.
    */
-  readonly isWish: boolean
+  readonly isPreference: boolean
 }
 
 /** A file name, and a function that extracts the version ranges from that file. */
@@ -31,63 +36,75 @@ const JAVA_LTS = [8, 11, 17, 21, 25]
  * The version ranges to use if a repository declares none. Every supported operating system satisfies
  * these ranges.
  */
-const UNDECLARED = { bun: '1', python: '>=3.11', ruby: '>=3.1', go: '>=1.19', java: '>=17' }
+const DEFAULT_RANGES = { bun: '1', python: '>=3.11', ruby: '>=3.1', go: '>=1.19', java: '>=17' }
 const FIRST_WORD = /^\s*([^#\s]+)/m
 const POM = /<(?:java\.version|(?:maven\.compiler\.)?(?:release|target|source))>\s*(?:1\.)?(\d+)\s*</
 const REQUIRES_PYTHON = /^(?:requires-)?python\s*=\s*["']([^"']+)/m
 
 /** The readers for strict version requirements, which a tool refuses to run without. */
-const NEEDS: Readonly<Record<LanguageName, readonly Reader[]>> = {
+const REQUIREMENT_READERS: Readonly<Record<LanguageName, readonly Reader[]>> = {
   node: [['package.json', (_, { manifest }) => [manifest.engines?.['node']]]],
   bun: [['package.json', (_, { manifest }) => [manifest.engines?.['bun']]]],
   python: [
-    reader('pyproject.toml', REQUIRES_PYTHON, npmRangeOf),
-    reader('uv.lock', REQUIRES_PYTHON, npmRangeOf),
+    createPatternReader('pyproject.toml', REQUIRES_PYTHON, toNpmRange),
+    createPatternReader('uv.lock', REQUIRES_PYTHON, toNpmRange),
     ...['.txt', '/base.txt', '/prod.txt', '/production.txt']
       .map(end => `requirements${end}`)
       .concat('pyproject.toml', 'Pipfile')
-      .map(file => reader(file, /(?:^|["'])django(?:\[.*?\])?[ (">=~^]+(6)\b/im, () => '>=3.12')),
+      .map(file =>
+        createPatternReader(file, /(?:^|["'])django(?:\[.*?\])?[ (">=~^]+(6)\b/im, () => '>=3.12'),
+      ),
   ],
-  ruby: [['Gemfile', rubyOfGemfile], reader('Gemfile.lock', /^ {4}railties \((8)\./m, () => '>=3.2')],
-  go: ['go.work', 'go.mod'].map(file => reader(file, /^go\s+([\d.]+)/m, least => `>=${least}`)),
-  java: [reader('pom.xml', POM, least => `>=${least}`)],
+  ruby: [
+    ['Gemfile', readGemfileRubyRanges],
+    createPatternReader('Gemfile.lock', /^ {4}railties \((8)\./m, () => '>=3.2'),
+  ],
+  go: ['go.work', 'go.mod'].map(file =>
+    createPatternReader(file, /^go\s+([\d.]+)/m, least => `>=${least}`),
+  ),
+  java: [createPatternReader('pom.xml', POM, least => `>=${least}`)],
   php: [
-    ['composer.json', (_, folder) => phpOf([folder.json('composer.json')], folder)],
+    ['composer.json', (_, folder) => readPhpRanges([folder.json('composer.json')], folder)],
     [
       'composer.lock',
-      (_, folder) => phpOf(folder.json<{ packages: [] }>('composer.lock').packages ?? [], folder),
+      (_, folder) =>
+        readPhpRanges(folder.json<{ packages: [] }>('composer.lock').packages ?? [], folder),
     ],
   ],
 }
 
-const WISHES: Readonly<Record<LanguageName, readonly Reader[]>> = {
+const PREFERENCE_READERS: Readonly<Record<LanguageName, readonly Reader[]>> = {
   node: [
-    ...versionFiles('node(?:js)?', ['.nvmrc', '.node-version'], text => minorOf(nodeRangeOf(text))),
-    ['package.json', (_, { manifest }) => [minorOf(manifest.volta?.node)]],
-    ['package-lock.json', (_, folder) => nodeOfLibraries(folder)],
+    ...createVersionFileReaders('node(?:js)?', ['.nvmrc', '.node-version'], text =>
+      toMinorVersion(resolveNvmAlias(text)),
+    ),
+    ['package.json', (_, { manifest }) => [toMinorVersion(manifest.volta?.node)]],
+    ['package-lock.json', (_, folder) => readDependencyNodeRanges(folder)],
     ['pnpm-lock.yaml', text => text.match(/(?<=engines: \{node: ')>= ?\d+(?=[\d.]*')/g) ?? []],
   ],
   bun: [
-    ...versionFiles('bun', ['.bun-version']),
-    reader('package.json', /"packageManager":\s*"bun@([\d.]+)/),
+    ...createVersionFileReaders('bun', ['.bun-version']),
+    createPatternReader('package.json', /"packageManager":\s*"bun@([\d.]+)/),
   ],
   python: [
-    ...versionFiles('python', ['.python-version', 'runtime.txt']),
-    reader('Dockerfile', /^FROM\s+python:([\d.]+)/im),
-    reader('Pipfile', /^python_(?:full_)?version\s*=\s*["']([\d.]+)/m),
+    ...createVersionFileReaders('python', ['.python-version', 'runtime.txt']),
+    createPatternReader('Dockerfile', /^FROM\s+python:([\d.]+)/im),
+    createPatternReader('Pipfile', /^python_(?:full_)?version\s*=\s*["']([\d.]+)/m),
   ],
   ruby: [
-    ...versionFiles('ruby', ['.ruby-version']),
-    reader('Gemfile.lock', /^RUBY VERSION\s+ruby (\S+)/m),
+    ...createVersionFileReaders('ruby', ['.ruby-version']),
+    createPatternReader('Gemfile.lock', /^RUBY VERSION\s+ruby (\S+)/m),
   ],
-  go: versionFiles('go(?:lang)?', []),
+  go: createVersionFileReaders('go(?:lang)?', []),
   java: [
-    ...versionFiles('java', ['.java-version'], javaOf),
-    reader('.sdkmanrc', /^java\s*=\s*(\S+)/m, javaOf),
-    reader('system.properties', /^java\.runtime\.version\s*=\s*(\S+)/m, javaOf),
+    ...createVersionFileReaders('java', ['.java-version'], parseJavaVersion),
+    createPatternReader('.sdkmanrc', /^java\s*=\s*(\S+)/m, parseJavaVersion),
+    createPatternReader('system.properties', /^java\.runtime\.version\s*=\s*(\S+)/m, parseJavaVersion),
     // Prefer the oldest LTS version that is new enough, because compiler plugins such as Lombok fail on
     // a Java version that is newer than they are.
-    reader('pom.xml', POM, least => String(JAVA_LTS.find(lts => lts >= Number(least)) ?? least)),
+    createPatternReader('pom.xml', POM, least =>
+      String(JAVA_LTS.find(lts => lts >= Number(least)) ?? least),
+    ),
   ],
   php: [],
 }
@@ -95,21 +112,28 @@ const WISHES: Readonly<Record<LanguageName, readonly Reader[]>> = {
 /**
  * Chooses the version range to write into the `runtimes` setting for a language, based on what the
  * repository declares.
- * @param laptopNode The major version of Node on the user's machine. For Node, the allowed version
+ * @param clientNodeVersion The major version of Node on the user's machine. For Node, the allowed version
  *   nearest to it is chosen.
  */
-export function runtimeFor(name: RuntimeName, folders: readonly Project[], laptopNode: string): string {
-  const range = intersection(declarationsFor(name, folders).map(each => each.range)) ?? '*'
-  if (name === 'node') return nearestLine(name, range, laptopNode)
-  return range === '*' ? UNDECLARED[name] : range
+export function chooseRuntimeVersion(
+  name: RuntimeName,
+  directories: readonly Project[],
+  clientNodeVersion: string,
+): string {
+  const range =
+    intersectRanges(listCompatibleDeclarations(name, directories).map(each => each.range)) ?? '*'
+  if (name === 'node') return chooseNearestReleaseLine(name, range, clientNodeVersion)
+  return range === '*' ? DEFAULT_RANGES[name] : range
 }
 
-export function declarationsOf(folders: readonly Project[]): Declaration[] {
-  return [...RUNTIME_NAMES, 'php' as const].flatMap(name => declarationsFor(name, folders))
+export function listVersionDeclarations(directories: readonly Project[]): Declaration[] {
+  return [...RUNTIME_NAMES, 'php' as const].flatMap(name =>
+    listCompatibleDeclarations(name, directories),
+  )
 }
 
 /** Returns the directories of the repository in which an application's processes run. */
-export function processFoldersOf({ services }: ApplicationSpec, code: Project): Project[] {
+export function listProcessDirectories({ services }: ApplicationSpec, code: Project): Project[] {
   const working = services.filter(
     service => !isContainer(service) && (service.static === undefined || service.build !== undefined),
   )
@@ -120,7 +144,7 @@ export function processFoldersOf({ services }: ApplicationSpec, code: Project): 
  * Converts an nvm alias, such as `lts/*` or `lts/iron`, to a version range. Any other string is
  * returned unchanged.
  */
-export function nodeRangeOf(text: string): string {
+export function resolveNvmAlias(text: string): string {
   const index = LTS_NAMES.indexOf(text.toLowerCase().replace('lts/', ''))
   if (index !== -1) return String(12 + 2 * index)
   return /^(lts(\/\*)?|node|stable|latest|current)$/.test(text) ? '*' : text
@@ -131,34 +155,39 @@ export function nodeRangeOf(text: string): string {
  * satisfy them all. In a conflict, a strict requirement wins over a preference, and after that the file
  * in the nearer directory wins.
  */
-function declarationsFor(language: LanguageName, folders: readonly Project[]): Declaration[] {
+function listCompatibleDeclarations(
+  language: LanguageName,
+  directories: readonly Project[],
+): Declaration[] {
   const found: Declaration[] = []
   let common = '*'
-  for (const readers of [NEEDS, WISHES])
-    for (const folder of folders.flatMap(withFoldersAbove))
+  for (const readers of [REQUIREMENT_READERS, PREFERENCE_READERS])
+    for (const directory of directories.flatMap(withParentDirectories))
       for (const [file, read] of readers[language])
-        for (const range of new Set(read(folder.text(file), folder))) {
-          const narrowed = range && validRange(range) && intersection([common, range])
+        for (const range of new Set(read(directory.text(file), directory))) {
+          const narrowed = range && validRange(range) && intersectRanges([common, range])
           if (!narrowed) continue
           common = narrowed
           found.push({
             language,
             range,
-            from: posix.join(folder.path, file),
-            isWish: readers === WISHES,
+            from: posix.join(directory.path, file),
+            isPreference: readers === PREFERENCE_READERS,
           })
         }
   return found
 }
 
-function withFoldersAbove(folder: Project): Project[] {
-  return /^[./]/.test(folder.path) ? [folder] : [folder, ...withFoldersAbove(folder.in('..'))]
+function withParentDirectories(directory: Project): Project[] {
+  return /^[./]/.test(directory.path)
+    ? [directory]
+    : [directory, ...withParentDirectories(directory.in('..'))]
 }
 
-function reader(
+function createPatternReader(
   file: string,
   pattern: RegExp,
-  convert: (text: string) => string | undefined = minorOf,
+  convert: (text: string) => string | undefined = toMinorVersion,
 ): Reader {
   return [file, text => pattern.exec(text)?.slice(1).map(convert) ?? []]
 }
@@ -167,9 +196,9 @@ function reader(
  * Returns the readers for the version files of mise and asdf, and for the language's own version files.
  * @param tool A regular expression for the language's name in mise and asdf.
  */
-function versionFiles(
+function createVersionFileReaders(
   tool: string,
-  own: readonly string[],
+  languageFiles: readonly string[],
   convert?: (text: string) => string | undefined,
 ): Reader[] {
   const inToml = new RegExp(
@@ -177,9 +206,9 @@ function versionFiles(
     'm',
   )
   return [
-    ...['mise.toml', '.mise.toml'].map(file => reader(file, inToml, convert)),
-    reader('.tool-versions', new RegExp(`^${tool}\\s+(\\S+)`, 'm'), convert),
-    ...own.map(file => reader(file, FIRST_WORD, convert)),
+    ...['mise.toml', '.mise.toml'].map(file => createPatternReader(file, inToml, convert)),
+    createPatternReader('.tool-versions', new RegExp(`^${tool}\\s+(\\S+)`, 'm'), convert),
+    ...languageFiles.map(file => createPatternReader(file, FIRST_WORD, convert)),
   ]
 }
 
@@ -187,19 +216,19 @@ function versionFiles(
  * Returns a version without its patch number, so that later security fixes also match. Returns
  * undefined for an alias such as `latest`.
  */
-function minorOf(text = ''): string | undefined {
+function toMinorVersion(text = ''): string | undefined {
   return /^(?:v|c?python[-@]|ruby-)?(\d+(?:\.\d+)?)/.exec(text)?.[1]
 }
 
 /** Extracts the major Java version from a string such as `temurin-21.0.2`, `21.0.2-tem` or `1.8`. */
-function javaOf(text: string): string | undefined {
+function parseJavaVersion(text: string): string | undefined {
   return /(?:^|-)(?:1\.)?(\d+)/.exec(text)?.[1]
 }
 
 /**
  * Converts a pip, Poetry or Bundler version range to npm's notation. Exclusions with `!=` are ignored.
  */
-function npmRangeOf(text: string): string {
+function toNpmRange(text: string): string {
   return text
     .replace(/!=\s*[\d.*]+|,/g, ' ')
     .replace(/~[=>]\s*(?=\d+\.\d+\.\d)/g, '~')
@@ -214,9 +243,9 @@ function npmRangeOf(text: string): string {
  * Returns the Node version ranges that the direct dependencies require, according to
  * `package-lock.json`.
  */
-function nodeOfLibraries(folder: Project): (string | undefined)[] {
-  const { packages = {} } = folder.json<{ packages: Record<string, Manifest> }>('package-lock.json')
-  const { dependencies, devDependencies } = folder.manifest
+function readDependencyNodeRanges(directory: Project): (string | undefined)[] {
+  const { packages = {} } = directory.json<{ packages: Record<string, Manifest> }>('package-lock.json')
+  const { dependencies, devDependencies } = directory.manifest
   // Keep only the major versions. The newest release of a major version satisfies the range, so a minor
   // version isn't worth a note to the user.
   return Object.keys({ ...dependencies, ...devDependencies }).map(name =>
@@ -228,12 +257,12 @@ function nodeOfLibraries(folder: Project): (string | undefined)[] {
  * Returns the Ruby version range that a Gemfile requires. The patch number is kept because Bundler
  * enforces it, even if the Gemfile reads the version from another file.
  */
-function rubyOfGemfile(text: string, folder: Project): (string | undefined)[] {
+function readGemfileRubyRanges(text: string, directory: Project): (string | undefined)[] {
   const line = /^ruby[ (]([^#\n]*)/m.exec(text)?.[1] ?? ''
   const [file] = /\.ruby-version|\.tool-versions/.exec(line) ?? []
-  if (file !== undefined) return [/^(?:ruby[- ]+)?(\d[\d.]*)/m.exec(folder.text(file))?.[1]]
+  if (file !== undefined) return [/^(?:ruby[- ]+)?(\d[\d.]*)/m.exec(directory.text(file))?.[1]]
   const [quoted = ''] = /^(\s*["'][^"']+["'],?)+/.exec(line) ?? []
-  return [npmRangeOf(quoted.replace(/["']/g, ''))]
+  return [toNpmRange(quoted.replace(/["']/g, ''))]
 }
 
 /**
@@ -241,10 +270,13 @@ function rubyOfGemfile(text: string, folder: Project): (string | undefined)[] {
  * version, only the lower bounds are returned, because Composer then checks only those against the
  * installed PHP.
  */
-function phpOf(packages: readonly { require?: { php?: string } }[], folder: Project): string[] {
-  const { config } = folder.json<{ config: { platform?: { php?: string } } }>('composer.json')
+function readPhpRanges(
+  packages: readonly { require?: { php?: string } }[],
+  directory: Project,
+): string[] {
+  const { config } = directory.json<{ config: { platform?: { php?: string } } }>('composer.json')
   return packages.map(each => {
-    const range = npmRangeOf((each.require?.php ?? '').replaceAll('~', '~>').replace(/\|+/g, '||'))
+    const range = toNpmRange((each.require?.php ?? '').replaceAll('~', '~>').replace(/\|+/g, '||'))
     return config?.platform?.php && validRange(range) ? `>=${minVersion(range)?.version}` : range
   })
 }

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
-import { singlePointsOf } from '../../replicas/applications/index.ts'
-import { readApplication, releaseFor, withSecrets } from '../index.ts'
-import { applicationFrom, originFor, originOf } from '../release/origin.ts'
+import { describeSinglePointsOfFailure } from '../../replicas/applications/index.ts'
+import { readApplication, buildHostRelease, withSecrets } from '../index.ts'
+import { recreateApplication, restrictOriginToHost, createOrigin } from '../release/origin.ts'
 import type { PlacedHost } from '../release/release.ts'
-import { hostPortsFor, withAddresses } from './addresses.ts'
+import { chooseHostPorts, withAddresses } from './addresses.ts'
 
 const A = { destination: 'a', ip: '10.0.0.1', stateDir: '/s', isBalancer: true, isNamed: true }
 const B = { ...A, destination: 'b', ip: '10.0.0.2', isBalancer: false, isNamed: false }
@@ -21,13 +21,13 @@ function specOf(services: object, more: object = {}) {
 
 function releaseOn(host: PlacedHost, services: object, more: object = {}) {
   const { application } = specOf(services, more)
-  const origin = originFor(originOf(application, 'salt', 'code'), host)
+  const origin = restrictOriginToHost(createOrigin(application, 'salt', 'code'), host)
   const placed = withAddresses(
-    applicationFrom(origin, application),
+    recreateApplication(origin, application),
     { db: 30_123 },
     name => (name === 'a' ? A : B).ip,
   )
-  return { ...releaseFor(placed, host, [A, B], part => part), origin }
+  return { ...buildHostRelease(placed, host, [A, B], part => part), origin }
 }
 
 test("a service gets its database's address and port, and neither is a secret", () => {
@@ -44,10 +44,12 @@ test("a service gets its database's address and port, and neither is a secret", 
 
 test('a database keeps its host port, and a new database avoids the ports of other applications', () => {
   const { application } = specOf({ db: DB })
-  const { db: first = 0 } = hostPortsFor(application, {}, [])
-  expect(hostPortsFor(application, {}, [first])).toEqual({ db: first + 1 })
-  expect(hostPortsFor(application, { db: 30_001 }, [])).toEqual({ db: 30_001 })
-  expect(hostPortsFor(specOf({ db: { ...DB, ports: ['5433:5432'] } }).application, {}, [])).toEqual({})
+  const { db: first = 0 } = chooseHostPorts(application, {}, [])
+  expect(chooseHostPorts(application, {}, [first])).toEqual({ db: first + 1 })
+  expect(chooseHostPorts(application, { db: 30_001 }, [])).toEqual({ db: 30_001 })
+  expect(chooseHostPorts(specOf({ db: { ...DB, ports: ['5433:5432'] } }).application, {}, [])).toEqual(
+    {},
+  )
 })
 
 test("a host that is not a load balancer gets none of the load balancer's settings or secrets", () => {
@@ -72,10 +74,14 @@ test('each single point of failure is described in one line', () => {
   const release = releaseOn(A, { web: { ...WEB, domains: ['shop.example.org'] }, db: DB })
   const volumes = [{ name: 'data', host: 'b', generation: 1, users: [{ service: 'db', paths: [] }] }]
   const linesOf = (balancers: string[], hasFailover: boolean) =>
-    singlePointsOf(new Map([['shop', { ...release, balancers, volumes }]]), hasFailover, {
-      volumes: [{ application: 'shop', name: 'data', host: 'b', copyMs: 1 }],
-      nowMs: 400_000,
-    })
+    describeSinglePointsOfFailure(
+      new Map([['shop', { ...release, balancers, volumes }]]),
+      hasFailover,
+      {
+        volumes: [{ application: 'shop', name: 'data', host: 'b', copyMs: 1 }],
+        nowMs: 400_000,
+      },
+    )
   const data =
     'if b dies, db of shop is down until you restore a backup, which would currently lose the last 7 minutes of writes'
   expect(linesOf([A.ip], true)).toEqual([
@@ -92,7 +98,7 @@ test('a volume without a confirmed backup is reported as unconfirmed, rather tha
   const release = releaseOn(A, { db: DB })
   const volumes = [{ name: 'data', host: 'b', generation: 2, users: [{ service: 'db', paths: [] }] }]
   const releases = new Map([['shop', { ...release, volumes }]])
-  expect(singlePointsOf(releases, true, { volumes: [], nowMs: 0 })).toEqual([
+  expect(describeSinglePointsOfFailure(releases, true, { volumes: [], nowMs: 0 })).toEqual([
     'if b dies, db of shop is down, and no other host has confirmed a backup of its current data yet',
   ])
 })

@@ -5,7 +5,7 @@ import { createHash } from 'node:crypto'
 import { formatAddress } from '../../base/tools/index.ts'
 import { containerKeys } from '../../host/supervisor/schema.ts'
 import { isContainer } from '../../replicas/applications/index.ts'
-import { type ApplicationService, type ApplicationSpec, poolOf } from './file.ts'
+import { type ApplicationService, type ApplicationSpec, findPoolName } from './file.ts'
 
 /**
  * The range of host ports on which containers are published. Kubernetes uses the same range for its
@@ -17,7 +17,7 @@ const HOST_PORTS = { first: 30_000, count: 2_768 }
  * Returns the names of the environment variables that hold a service's address, such as
  * `DB_SERVICE_HOST` and `DB_SERVICE_PORT`. Kubernetes uses the same names.
  */
-export function addressVariablesOf({ name }: ApplicationService): [host: string, port: string] {
+export function toAddressVariableNames({ name }: ApplicationService): [host: string, port: string] {
   const prefix = name.toUpperCase().replaceAll('-', '_')
   return [`${prefix}_SERVICE_HOST`, `${prefix}_SERVICE_PORT`]
 }
@@ -29,7 +29,7 @@ export function addressVariablesOf({ name }: ApplicationService): [host: string,
 export function hasAddress(service: ApplicationService): boolean {
   const { port, scale } = service.settings
   const isSingle = service.hosts.length === 1 && scale === undefined
-  return isSingle && typeof port === 'number' && poolOf(service) === undefined
+  return isSingle && typeof port === 'number' && findPoolName(service) === undefined
 }
 
 /**
@@ -40,7 +40,7 @@ export function hasAddress(service: ApplicationService): boolean {
  * @param taken The host ports that other applications use.
  * @returns The host ports, by service name.
  */
-export function hostPortsFor(
+export function chooseHostPorts(
   application: ApplicationSpec,
   running: Readonly<Record<string, number>>,
   taken: readonly number[],
@@ -48,7 +48,8 @@ export function hostPortsFor(
   const ports: Record<string, number> = {}
   const used = new Set([...taken, ...Object.values(running)])
   for (const service of application.services) {
-    if (!hasAddress(service) || !isContainer(service) || ownPortOf(service) !== undefined) continue
+    if (!hasAddress(service) || !isContainer(service) || findPublishedPort(service) !== undefined)
+      continue
     // Start the search at a hash of the names. This makes a collision unlikely if two applications are
     // first deployed at the same time, when neither can see the other's ports.
     const start = createHash('sha256').update(`${application.name} ${service.name}`).digest()
@@ -78,24 +79,27 @@ export function withAddresses(
 ): ApplicationSpec {
   const variables: Record<string, string> = {}
   for (const service of application.services.filter(hasAddress)) {
-    const [host, port] = addressVariablesOf(service)
+    const [host, port] = toAddressVariableNames(service)
     const ip = ipOf(service.hosts[0] ?? '')
     variables[host] = formatAddress({ ip, port: 0 }).replace(/:0$/, '')
-    variables[port] = String(ports[service.name] ?? ownPortOf(service) ?? service.settings.port)
+    variables[port] = String(ports[service.name] ?? findPublishedPort(service) ?? service.settings.port)
   }
-  const replaced = (text: string) =>
+  const substituteAddresses = (text: string) =>
     text.replace(
       /\$\{(\w+_SERVICE_(?:HOST|PORT))\}/g,
       (whole, name: string) => variables[name] ?? whole,
     )
   const services = application.services.map(service => {
     const { env = {}, image, port, ports: written = [] } = service.settings
-    const own = Object.entries(env).map(([name, text]) => [name, replaced(String(text))])
-    const outside = hasAddress(service) ? ports[service.name] : undefined
+    const envEntries = Object.entries(env).map(([name, text]) => [
+      name,
+      substituteAddresses(String(text)),
+    ])
+    const hostPort = hasAddress(service) ? ports[service.name] : undefined
     const settings = {
       ...service.settings,
-      env: { ...(image === undefined && variables), ...Object.fromEntries(own) },
-      ...(outside && { ports: [...written, `${outside}:${String(port)}`] }),
+      env: { ...(image === undefined && variables), ...Object.fromEntries(envEntries) },
+      ...(hostPort && { ports: [...written, `${hostPort}:${String(port)}`] }),
     }
     return { ...service, settings }
   })
@@ -106,7 +110,7 @@ export function withAddresses(
  * Returns the host port on which a container's `ports` setting publishes its `port` on all interfaces,
  * or undefined if there is no such TCP mapping.
  */
-function ownPortOf({ settings }: ApplicationService): number | undefined {
+function findPublishedPort({ settings }: ApplicationService): number | undefined {
   const mappings = containerKeys.ports.safeParse(settings.ports).data ?? []
   return mappings.find(
     ({ inside, outside, protocol, ip }) =>

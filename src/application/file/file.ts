@@ -4,22 +4,22 @@
  */
 import validRange from 'semver/ranges/valid.js'
 import * as z from 'zod'
-import { PROTECTION_KEYS, visitorLimits } from '../../balancer/haproxy/config/schema.ts'
-import { hintFor, shell } from '../../base/tools/index.ts'
+import { PROTECTION_KEYS, clientLimits } from '../../balancer/haproxy/config/schema.ts'
+import { formatSpellingHint, shell } from '../../base/tools/index.ts'
 import { line, listOf, mapOf, settings, text } from '../../base/tools/schema.ts'
 import {
   assertNoProblems,
-  checkAgainst,
+  checkAgainstSchema,
   type ConfigProblem,
   mergeSources,
   type Path,
   type SettingsSource,
-  substitute,
+  substituteVariables,
   type Variables,
-  yamlSource,
+  parseYamlSource,
 } from '../../config/index.ts'
 import { service, type WrittenService } from '../../host/supervisor/schema.ts'
-import { detectDataMounts, parseMount, writable } from '../../host/volumes/index.ts'
+import { detectDataMounts, parseMount, filterWritableMounts } from '../../host/volumes/index.ts'
 import { runsDatabase } from '../../replicas/applications/index.ts'
 import {
   APPLICATION_NAME,
@@ -43,7 +43,7 @@ export const VARIABLES_FILE = '.env.muster'
 const destination = line.regex(/^[^\s-]\S*$/, 'must be an SSH destination, such as root@203.0.113.10')
 const destinations = listOf('must be a host', destination)
 /** A path that stays inside the repository. */
-const ownPath = line.regex(
+const repositoryPath = line.regex(
   /^(?![/-])(?!(.*\/)?\.\.(\/|$)).+$/,
   "must be a path inside the application's directory",
 )
@@ -118,14 +118,14 @@ export const head = z.object({
     .describe(
       'The packages to install with apt on every host. Any daemons that they contain are not started.',
     ),
-  include: listOf('must be a path', ownPath)
+  include: listOf('must be a path', repositoryPath)
     .prefault([])
     .describe('Files and directories to upload even though git ignores them.'),
 })
 
 const dockerBuild = settings({
-  dockerfile: ownPath.default('Dockerfile').describe('The path of the Dockerfile.'),
-  context: ownPath.default('.').describe('The directory that Docker uses as the build context.'),
+  dockerfile: repositoryPath.default('Dockerfile').describe('The path of the Dockerfile.'),
+  context: repositoryPath.default('.').describe('The directory that Docker uses as the build context.'),
   target: line.optional().describe('The Dockerfile stage to build. Default: the last stage.'),
   args: z.record(text, text).default({}).describe("Values for the Dockerfile's `ARG` instructions."),
 })
@@ -148,29 +148,29 @@ export const APPLICATION_KEYS = {
     .describe(
       'The domains that the service serves, each with an optional path. Muster sets up a pool, a port, routes and certificates for them.',
     ),
-  static: ownPath
+  static: repositoryPath
     .optional()
     .describe('A directory that nginx serves as a static site. Use it instead of `command`.'),
-  php: ownPath
+  php: repositoryPath
     .optional()
     .describe(
       'The directory that contains `index.php`, which Apache serves. Use it instead of `command`.',
     ),
   data: z
     .union(
-      [z.literal(true), listOf('must be a path', ownPath)],
+      [z.literal(true), listOf('must be a path', repositoryPath)],
       'must be true, or a list of the files and directories that contain data',
     )
     .optional()
     .describe(
       "Declares that the service stores [data](../guides/data.md). Such a service runs as a single replica and stays on its host, and its old instance stops before a new one starts. Any paths that you list are linked into `DATA_DIR`, so that they survive deploys. `~/` stands for the service's home directory.",
     ),
-  public_data: listOf('must be a path', ownPath)
+  public_data: listOf('must be a path', repositoryPath)
     .optional()
     .describe(
       'For a `static` or `php` service, the paths in `data` from which clients may download files. Scripts in these paths are never executed.',
     ),
-  executable_data: listOf('must be a path', ownPath)
+  executable_data: listOf('must be a path', repositoryPath)
     .optional()
     .describe(
       'For a `php` service, the paths in `data` in which scripts are executed and other files are served, such as a plugin directory.',
@@ -199,7 +199,7 @@ export const APPLICATION_KEYS = {
  */
 export const POOL_KEYS = {
   ...PROTECTION_KEYS,
-  client_limits: visitorLimits,
+  client_limits: clientLimits,
   redirect_from: listOf('must be a domain', line)
     .optional()
     .describe(PROTECTION_KEYS.redirect_from.description ?? ''),
@@ -312,7 +312,7 @@ export function readApplication(
   files: readonly { readonly path: string; readonly text: string }[],
   variables: Variables,
 ): ApplicationSpec {
-  const sources = files.map(file => yamlSource(file.path, file.text))
+  const sources = files.map(file => parseYamlSource(file.path, file.text))
   const merged = mergeSources(sources)
   assertNoProblems(merged.problems)
   const problems: ConfigProblem[] = []
@@ -322,7 +322,7 @@ export function readApplication(
       message: `${path.join('.')}: ${message}`,
       ...merged.place(path),
     })
-  const heads = sources.map(({ value }) => keysOf(value, isHeadKey))
+  const heads = sources.map(({ value }) => pickKeys(value, isHeadKey))
   if (heads.length > 1 && [undefined, heads[0]?.['name']].includes(heads.at(-1)?.['name']))
     report(
       ['name'],
@@ -330,30 +330,45 @@ export function readApplication(
     )
   // These keys are replaced instead of merged, because merging the `hosts` maps would deploy staging to
   // the production hosts.
-  const ownHead = substitute(Object.assign({}, ...heads), [], variables, report) as object
-  const written = { ...(isRecord(merged.value) && merged.value), ...ownHead }
+  const substitutedHead = substituteVariables(
+    Object.assign({}, ...heads),
+    [],
+    variables,
+    report,
+  ) as object
+  const written = { ...(isRecord(merged.value) && merged.value), ...substitutedHead }
   assertNoProblems(problems)
-  const { value, problems: wrong } = checkAgainst(ApplicationFileSchema, { ...merged, value: written })
-  assertNoProblems(wrong)
+  const { value, problems: schemaProblems } = checkAgainstSchema(ApplicationFileSchema, {
+    ...merged,
+    value: written,
+  })
+  assertNoProblems(schemaProblems)
   const checked = value as NonNullable<typeof value>
-  const hosts = hostsOf(checked.hosts)
+  const hosts = toHostSpecs(checked.hosts)
   if (hosts.length === 0) report(['hosts'], 'needs at least one host')
-  const all = hosts.map(host => host.destination)
+  const allDestinations = hosts.map(host => host.destination)
   const find = (names: readonly string[], path: Path) =>
-    (substitute(names, path, variables, report) as string[]).flatMap(name => {
-      const found = findHost(all, name)
+    (substituteVariables(names, path, variables, report) as string[]).flatMap(name => {
+      const found = findHost(allDestinations, name)
       if (found === undefined)
-        report(path, `${name} is not one of the application's hosts${hintFor(name, all)}`)
+        report(
+          path,
+          `${name} is not one of the application's hosts${formatSpellingHint(name, allDestinations)}`,
+        )
       return found ?? []
     })
-  const { services: writtenServices, backup: _, ...sections } = keysOf(written, key => !isHeadKey(key))
+  const {
+    services: writtenServices,
+    backup: _,
+    ...sections
+  } = pickKeys(written, key => !isHeadKey(key))
   const floating: string[] = []
   const poolSettings: Record<string, WrittenPool> = {}
   const services = Object.entries(checked.services).map(([name, given]): ApplicationService => {
     const { hosts: own, build, domains, assets, php, data } = given
     const keys = (writtenServices as Record<string, unknown>)[name]
-    const others: WrittenService = keysOf(keys, key => Object.hasOwn(service.in.shape, key))
-    poolSettings[name] = keysOf(keys, key => Object.hasOwn(POOL_KEYS, key))
+    const agentSettings: WrittenService = pickKeys(keys, key => Object.hasOwn(service.in.shape, key))
+    poolSettings[name] = pickKeys(keys, key => Object.hasOwn(POOL_KEYS, key))
     const read = {
       name,
       build,
@@ -366,14 +381,14 @@ export function readApplication(
       executableData: given.executable_data,
       secrets: given.secrets,
       hasSettingsPart:
-        (runsDatabase({ ...others, mounts: detectDataMounts(others) }) &&
-          others.volumes?.some(each => each.startsWith('.'))) ||
+        (runsDatabase({ ...agentSettings, mounts: detectDataMounts(agentSettings) }) &&
+          agentSettings.volumes?.some(each => each.startsWith('.'))) ||
         undefined,
-      settings: others,
+      settings: agentSettings,
     }
     if (own !== undefined) return { ...read, hosts: find(own, ['services', name, 'hosts']) }
     if (hasData(read)) floating.push(name)
-    return { ...read, hosts: hasData(read) ? all.slice(0, 1) : all }
+    return { ...read, hosts: hasData(read) ? allDestinations.slice(0, 1) : allDestinations }
   })
   const [backupHost] = find([checked.backup.host ?? []].flat(), ['backup', 'host'])
   const balancers = checked.balancers && find(checked.balancers, ['balancers'])
@@ -384,7 +399,7 @@ export function readApplication(
       sources.at(-1)?.value,
     ) === undefined
   const { name, include, wireguard, runtimes } = checked
-  const packages = [...new Set([...checked.packages, ...services.flatMap(serverPackagesOf)])]
+  const packages = [...new Set([...checked.packages, ...services.flatMap(listWebServerPackages)])]
   const [secondFile, place] = [files[1]?.path, merged.place]
   return {
     name,
@@ -400,7 +415,7 @@ export function readApplication(
     sections,
     poolSettings,
     secrets: [],
-    envFiles: [...new Set(sources.flatMap(({ value }) => envFilesIn(value)))],
+    envFiles: [...new Set(sources.flatMap(({ value }) => listEnvFiles(value)))],
     secondFile,
     place,
     isInherited,
@@ -414,18 +429,18 @@ export function readApplication(
  */
 export function hasData({ data, settings }: Pick<ApplicationService, 'data' | 'settings'>): boolean {
   const isSingle = settings.scale === undefined && settings.schedule === undefined
-  return data !== undefined || (isSingle && writableVolumesOf(settings).length > 0)
+  return data !== undefined || (isSingle && listWritableVolumes(settings).length > 0)
 }
 
 /** Returns the named volumes and the bind mount sources that a service writes to. */
-export function writableVolumesOf({ volumes = [] }: WrittenService): string[] {
-  return writable(volumes.map(parseMount)).map(({ volume }) => volume)
+export function listWritableVolumes({ volumes = [] }: WrittenService): string[] {
+  return filterWritableMounts(volumes.map(parseMount)).map(({ volume }) => volume)
 }
 
 /**
  * Returns the values of a container's `secrets`, keyed by their absolute paths inside the container.
  */
-export function secretFilesOf({ secrets = {} }: DeclaredService): Record<string, string> {
+export function mapSecretsToPaths({ secrets = {} }: DeclaredService): Record<string, string> {
   return Object.fromEntries(
     Object.entries(secrets).map(([key, value]) => [
       key.startsWith('/') ? key : `/run/secrets/${key}`,
@@ -438,7 +453,7 @@ export function secretFilesOf({ secrets = {} }: DeclaredService): Record<string,
  * Returns the name of a service's pool without the application's prefix, or undefined if the service
  * has no pool.
  */
-export function poolOf({ name, domains, settings }: ApplicationService): string | undefined {
+export function findPoolName({ name, domains, settings }: ApplicationService): string | undefined {
   return settings.pool ?? (domains && name)
 }
 
@@ -447,11 +462,11 @@ export function poolOf({ name, domains, settings }: ApplicationService): string 
  * if none matches.
  */
 export function findHost(all: readonly string[], name: string): string | undefined {
-  return all.find(known => known === name || labelOf(known) === name)
+  return all.find(known => known === name || toHostLabel(known) === name)
 }
 
 /** Returns an SSH destination without its `ssh://` scheme and user name. */
-export function labelOf(host: string): string {
+export function toHostLabel(host: string): string {
   return host.replace(/^(ssh:\/\/)?([^@]*@)?/, '')
 }
 
@@ -459,23 +474,23 @@ export function labelOf(host: string): string {
  * Returns the `--file` option to append to a suggested command, or an empty string if only
  * `muster.yaml` is used. Without the option, a command suggested for staging would act on production.
  */
-export function fileOptionOf({ secondFile }: Pick<ApplicationSpec, 'secondFile'>): string {
+export function formatFileOption({ secondFile }: Pick<ApplicationSpec, 'secondFile'>): string {
   return secondFile === undefined ? '' : shell` --file ${secondFile}`
 }
 
 /** Returns all the strings in a value, searching nested objects and arrays. */
-export function textsIn(value: unknown): string[] {
+export function collectStrings(value: unknown): string[] {
   if (typeof value === 'string') return [value]
-  return typeof value === 'object' && value !== null ? Object.values(value).flatMap(textsIn) : []
+  return typeof value === 'object' && value !== null ? Object.values(value).flatMap(collectStrings) : []
 }
 
 /** Returns the apt packages for the web server that a `php` or `static` service needs. */
-function serverPackagesOf({ php, static: site }: DeclaredService): string[] {
+function listWebServerPackages({ php, static: site }: DeclaredService): string[] {
   if (php !== undefined) return ['apache2-bin', 'libapache2-mod-php', 'media-types']
   return site === undefined ? [] : ['nginx']
 }
 
-function hostsOf(hosts: z.output<typeof head>['hosts']): HostSpec[] {
+function toHostSpecs(hosts: z.output<typeof head>['hosts']): HostSpec[] {
   if (Array.isArray(hosts)) return [...new Set(hosts)].map(host => ({ destination: host }))
   return Object.entries(hosts).map(([host, own]) => {
     return {
@@ -487,7 +502,7 @@ function hostsOf(hosts: z.output<typeof head>['hosts']): HostSpec[] {
   })
 }
 
-function envFilesIn(file: unknown): string[] {
+function listEnvFiles(file: unknown): string[] {
   const services = isRecord(file) && isRecord(file['services']) ? Object.values(file['services']) : []
   const paths = services.flatMap(service => (isRecord(service) ? service['env_file'] : []))
   return paths.filter(path => typeof path === 'string')
@@ -501,7 +516,7 @@ function isHeadKey(key: string): boolean {
  * Returns a copy of an object with only the keys that `isWanted` accepts, or an empty object if `value`
  * is not an object.
  */
-function keysOf(value: unknown, isWanted: (key: string) => boolean): Record<string, unknown> {
+function pickKeys(value: unknown, isWanted: (key: string) => boolean): Record<string, unknown> {
   const entries = isRecord(value) ? Object.entries(value) : []
   return Object.fromEntries(entries.filter(([key]) => isWanted(key)))
 }

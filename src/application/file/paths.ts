@@ -1,5 +1,5 @@
 /** Finds the repository files that an application's settings refer to. This file does no I/O. */
-import { type NamedPath, type Path, pathsIn } from '../../config/index.ts'
+import { type NamedPath, type Path, listSettingPaths } from '../../config/index.ts'
 import { isWithin, parseMount } from '../../host/volumes/index.ts'
 import type { ApplicationService, ApplicationSpec } from './file.ts'
 import { FileSchema } from '../../config/schema.ts'
@@ -8,8 +8,8 @@ import { FileSchema } from '../../config/schema.ts'
  * Lists the relative paths in the settings that a host or `docker build` will open, as the user wrote
  * them.
  */
-export function pathsInCode({ sections, services }: ApplicationSpec): NamedPath[] {
-  const all = [...pathsIn(sections, FileSchema), ...services.flatMap(pathsOfService)]
+export function listRepositoryPaths({ sections, services }: ApplicationSpec): NamedPath[] {
+  const all = [...listSettingPaths(sections, FileSchema), ...services.flatMap(listServicePaths)]
   return all.filter(({ path }) => !path.startsWith('/'))
 }
 
@@ -21,7 +21,7 @@ export function checkPaths(
   application: ApplicationSpec,
   report: (setting: Path, message: string) => void,
 ): void {
-  const paths = pathsInCode(application)
+  const paths = listRepositoryPaths(application)
   for (const { setting, path, isSecret } of paths) {
     const secret = paths.find(other => other.isSecret && isWithin(other.path, path))
     if (isWithin('..', path)) report(setting, `${path} is outside the application's directory`)
@@ -50,14 +50,14 @@ export function checkPaths(
   }
 }
 
-function pathsOfService({ name, settings, build, assets }: ApplicationService): NamedPath[] {
+function listServicePaths({ name, settings, build, assets }: ApplicationService): NamedPath[] {
   const named = (path: string, ...keys: string[]) => ({
     setting: ['services', name, ...keys],
     path,
     isSecret: false,
   })
-  const { env_file: _, ...ofHost } = settings
-  const paths = pathsIn({ services: { [name]: ofHost } }, FileSchema)
+  const { env_file: _, ...hostSettings } = settings
+  const paths = listSettingPaths({ services: { [name]: hostSettings } }, FileSchema)
   if (typeof build === 'object')
     paths.push(named(build.dockerfile, 'build', 'dockerfile'), named(build.context, 'build', 'context'))
   else if (assets !== undefined && !assets.startsWith('/'))

@@ -23,7 +23,7 @@ export const DOWNLOADS_CACHE = '.cache/muster-runtimes'
  * The directory that contains a subdirectory for each runtime version. All applications on a host share
  * these runtimes, and only root can modify them.
  */
-export const RUNTIMES_FOLDER = '/opt/muster'
+export const RUNTIMES_DIRECTORY = '/opt/muster'
 const SYSTEM_PATH = ['/usr/local/sbin', '/usr/local/bin', '/usr/sbin', '/usr/bin', '/sbin', '/bin']
 
 export interface Runtime {
@@ -32,12 +32,12 @@ export interface Runtime {
 }
 
 /** Returns the package name of a runtime, such as `muster-node-22.1.0`. */
-export function packageOf({ name, version }: Runtime): string {
+export function toRuntimePackageName({ name, version }: Runtime): string {
   return `muster-${name}-${version}`
 }
 
 /** Parses a package name such as `muster-node-22.1.0`. Returns undefined for an apt package. */
-export function runtimeOf(packageName: string): Runtime | undefined {
+export function parseRuntimePackageName(packageName: string): Runtime | undefined {
   const [, name, version] =
     /^muster-(node|npm|pnpm|yarn|bun|mise)-(\d+\.\d+\.\d+)$/.exec(packageName) ?? []
   return version === undefined ? undefined : { name: name as Runtime['name'], version }
@@ -47,7 +47,7 @@ export function runtimeOf(packageName: string): Runtime | undefined {
  * Returns the semver range of the versions that satisfy all the given ranges, or undefined if no
  * version does.
  */
-export function intersection(ranges: readonly string[]): string | undefined {
+export function intersectRanges(ranges: readonly string[]): string | undefined {
   const partsOf = (range: string) =>
     range.split('||').map(part => part.trim().replace(/(\S+) - (\S+)/, '>=$1 <=$2'))
   const both = (a: string, b: string) =>
@@ -64,7 +64,7 @@ export function intersection(ranges: readonly string[]): string | undefined {
  * and whose newest version satisfies `range`. If there is no such line, returns a more specific
  * version.
  */
-export function nearestLine(name: RuntimeName, range: string, near: string): string {
+export function chooseNearestReleaseLine(name: RuntimeName, range: string, near: string): string {
   const { major = 0, minor = 0, patch = 0 } = minVersion(range) ?? {}
   const [nearMajor = 0, nearMinor = 0] = near.split('.').map(Number)
   const isByMajor = name === 'node' || name === 'java'
@@ -83,7 +83,7 @@ export function nearestLine(name: RuntimeName, range: string, near: string): str
  * Returns the directory into which mise installs a language. Languages are part of the release, except
  * for Go, which only the build needs.
  */
-export function downloadFolderOf(language: string, current: string): string {
+export function resolveDownloadDirectory(language: string, current: string): string {
   return `${current}/${language === 'go' ? 'tmp' : 'app'}/.muster-runtimes/${language}`
 }
 
@@ -93,29 +93,31 @@ export function downloadFolderOf(language: string, current: string): string {
  * @param current The directory that contains the release's `app` directory.
  * @param cwd The absolute path of the working directory of the build or process.
  */
-export function runtimeVariablesOf(
+export function buildRuntimeEnv(
   { packages, downloads = {} }: Pick<Origin, 'packages' | 'downloads'>,
   current: string,
   cwd: string,
 ): Record<string, string> {
-  const runtimes = packages.filter(name => ![undefined, 'mise'].includes(runtimeOf(name)?.name))
-  const node = runtimes.find(name => runtimeOf(name)?.name === 'node')
-  const folders = [
+  const runtimes = packages.filter(
+    name => ![undefined, 'mise'].includes(parseRuntimePackageName(name)?.name),
+  )
+  const node = runtimes.find(name => parseRuntimePackageName(name)?.name === 'node')
+  const binDirectories = [
     ...(packages.includes('python3-venv') || downloads.python ? [`${cwd}/.venv/bin`] : []),
     ...Object.keys(downloads)
       .sort()
-      .map(language => `${downloadFolderOf(language, current)}/bin`),
-    ...runtimes.map(name => `${RUNTIMES_FOLDER}/${name}/.bin`),
+      .map(language => `${resolveDownloadDirectory(language, current)}/bin`),
+    ...runtimes.map(name => `${RUNTIMES_DIRECTORY}/${name}/.bin`),
     ...(runtimes.length === 0 ? [] : [`${cwd}/node_modules/.bin`]),
   ]
   return {
-    ...(folders.length > 0 && { PATH: [...folders, ...SYSTEM_PATH].join(':') }),
+    ...(binDirectories.length > 0 && { PATH: [...binDirectories, ...SYSTEM_PATH].join(':') }),
     ...(packages.includes('default-jdk-headless') && { JAVA_HOME: '/usr/lib/jvm/default-java' }),
-    ...(downloads.java && { JAVA_HOME: downloadFolderOf('java', current) }),
+    ...(downloads.java && { JAVA_HOME: resolveDownloadDirectory('java', current) }),
     ...(node !== undefined && {
       // Point node-gyp at the installed Node, so that it doesn't download headers.
-      npm_package_config_node_gyp_nodedir: `${RUNTIMES_FOLDER}/${node}`,
-      ...(/-1[0-7]\./.test(node) && { npm_config_nodedir: `${RUNTIMES_FOLDER}/${node}` }), // for npm before 10
+      npm_package_config_node_gyp_nodedir: `${RUNTIMES_DIRECTORY}/${node}`,
+      ...(/-1[0-7]\./.test(node) && { npm_config_nodedir: `${RUNTIMES_DIRECTORY}/${node}` }), // for npm before 10
       npm_config_update_notifier: 'false',
       // Yarn's global cache would keep the dependencies in the build's HOME, which is not part of the
       // release.

@@ -2,9 +2,14 @@
  * Creates the build commands that use mise to install the languages that apt doesn't provide. This file
  * does no I/O.
  */
-import { DOWNLOADS_CACHE, downloadFolderOf, MISE, RUNTIMES_FOLDER } from '../file/runtimes.ts'
+import {
+  DOWNLOADS_CACHE,
+  resolveDownloadDirectory,
+  MISE,
+  RUNTIMES_DIRECTORY,
+} from '../file/runtimes.ts'
 import { shell } from '../../base/tools/index.ts'
-import { pathsOf } from '../../replicas/applications/schema.ts'
+import { applicationPaths } from '../../replicas/applications/schema.ts'
 import type { ApplicationSpec } from '../file/file.ts'
 import type { BuildCommand } from './release.ts'
 
@@ -23,14 +28,14 @@ const MISE_SETTINGS = {
  * Returns a build command for each language that mise installs. These commands run before the
  * application's build commands, outside its code directory and without its environment variables.
  */
-export function downloadCommandsOf(
+export function createDownloadCommands(
   { name, downloads = {} }: ApplicationSpec,
   stateDir: string,
 ): BuildCommand[] {
-  const { current } = pathsOf(stateDir, name)
+  const { current } = applicationPaths(stateDir, name)
   return Object.entries(downloads).map(([language, version]) => {
-    const [folder, cache] = [
-      downloadFolderOf(language, current),
+    const [directory, cache] = [
+      resolveDownloadDirectory(language, current),
       `${current}/home/${DOWNLOADS_CACHE}/${language}`,
     ]
     // Use Temurin for Java, because the builds from mise's default vendor only get fixes for six
@@ -38,7 +43,7 @@ export function downloadCommandsOf(
     const tool = `${language}@${language === 'java' ? 'temurin-' : ''}${version}`
     const lines = [
       'set -e',
-      shell`mise=${`${RUNTIMES_FOLDER}/${MISE}/.bin/mise`} folder=${folder} cache=${cache}`,
+      shell`mise=${`${RUNTIMES_DIRECTORY}/${MISE}/.bin/mise`} folder=${directory} cache=${cache}`,
       'rm -rf "$folder" "$cache.new"',
       'mkdir -p "$folder"',
       '[ ! -d "$cache" ] || exec cp -aT "$cache" "$folder"',

@@ -5,8 +5,14 @@
 import { createHmac } from 'node:crypto'
 import type { Origin } from '../../replicas/applications/schema.ts'
 import { hasAddress } from '../file/addresses.ts'
-import { type ApplicationSpec, hasData, labelOf, textsIn, writableVolumesOf } from '../file/file.ts'
-import { BALANCER_SECTIONS, type PlacedHost, secretsPartOf } from './release.ts'
+import {
+  type ApplicationSpec,
+  hasData,
+  toHostLabel,
+  collectStrings,
+  listWritableVolumes,
+} from '../file/file.ts'
+import { BALANCER_SECTIONS, type PlacedHost, chooseSecretsPart } from './release.ts'
 
 /**
  * Hashes a value to 32 hexadecimal digits. Anyone who doesn't know the salt can't use the hash to test
@@ -19,14 +25,16 @@ export function saltedHash(salt: string, value: unknown): string {
 /**
  * Creates a release's origin, with the settings of all its services. The `trees` field is still empty.
  */
-export function originOf(application: ApplicationSpec, salt: string, code: string): Origin {
+export function createOrigin(application: ApplicationSpec, salt: string, code: string): Origin {
   const { packages, downloads, sections, commit, secrets } = application
   const services = application.services.map(({ hosts, ...written }) => ({
     name: written.name,
     hosts:
-      hosts.length === application.hosts.length && !hasData(written) ? undefined : hosts.map(labelOf),
+      hosts.length === application.hosts.length && !hasData(written)
+        ? undefined
+        : hosts.map(toHostLabel),
     digest: saltedHash(salt, written),
-    hasVolumes: hasData(written) || writableVolumesOf(written.settings).length > 0 || undefined,
+    hasVolumes: hasData(written) || listWritableVolumes(written.settings).length > 0 || undefined,
     hasAddress: hasAddress({ ...written, hosts }) || undefined,
     variables: Object.keys(written.settings.env ?? {}),
     written,
@@ -48,17 +56,17 @@ export function originOf(application: ApplicationSpec, salt: string, code: strin
  * Recreates an application from a release's origin, for the hosts that are in the current
  * `muster.yaml`.
  */
-export function applicationFrom(
+export function recreateApplication(
   { packages, downloads, sections, services, commit, fileSalt, trees }: Origin,
-  file: ApplicationSpec,
+  current: ApplicationSpec,
 ): ApplicationSpec {
-  const all = file.hosts.map(({ destination }) => destination)
+  const all = current.hosts.map(({ destination }) => destination)
   const placed = services.map(({ hosts, written }) => ({
     ...written,
-    hosts: all.filter(destination => hosts?.includes(labelOf(destination)) ?? true),
+    hosts: all.filter(destination => hosts?.includes(toHostLabel(destination)) ?? true),
   }))
   return {
-    ...file,
+    ...current,
     commit,
     packages,
     downloads,
@@ -75,13 +83,13 @@ export function applicationFrom(
  * @param entrusted The names of services whose full settings the host gets even though it doesn't run
  *   them.
  */
-export function originFor(
+export function restrictOriginToHost(
   origin: Origin,
   { destination, isBalancer }: PlacedHost,
   entrusted: readonly string[] = [],
 ): Origin {
   const services = origin.services.map(service => {
-    const runsHere = service.hosts?.includes(labelOf(destination)) ?? true
+    const runsHere = service.hosts?.includes(toHostLabel(destination)) ?? true
     if (runsHere || entrusted.includes(service.name)) return service
     // For a service that runs elsewhere, keep only the settings that determine its pool and the address
     // at which other services reach it.
@@ -91,21 +99,21 @@ export function originFor(
       written: { ...service.written, secrets: undefined, settings: { pool, port, ports, scale } },
     }
   })
-  const own = { ...(isBalancer ? origin : withoutBalancerSections(origin)), services }
-  const texts = textsIn([
-    own.sections,
+  const restricted = { ...(isBalancer ? origin : withoutBalancerSections(origin)), services }
+  const texts = collectStrings([
+    restricted.sections,
     services.map(({ written }) => [written.settings.env, written.secrets]),
   ])
   const secrets = [...new Set(origin.secrets)].filter(secret =>
     texts.some(text => text.includes(secret)),
   )
-  return { ...own, secrets }
+  return { ...restricted, secrets }
 }
 
 function withoutBalancerSections(origin: Origin): Origin {
   const sections = Object.entries(origin.sections).filter(([key]) => !BALANCER_SECTIONS.includes(key))
   // Also remove the digest of the load balancer's secret files, because a short password could be
   // guessed from it.
-  const { [secretsPartOf('balancer')]: _, ...trees } = origin.trees
+  const { [chooseSecretsPart('balancer')]: _, ...trees } = origin.trees
   return { ...origin, sections: Object.fromEntries(sections), trees }
 }

@@ -5,37 +5,42 @@ import { createHash, createHmac } from 'node:crypto'
 import { posix } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { splitDomain } from '../../base/tools/index.ts'
-import { fullNameOf } from '../../cluster/tags/tags.ts'
-import { type Path, pathsIn, resolvePaths } from '../../config/index.ts'
+import { toFullName } from '../../cluster/tags/tags.ts'
+import { type Path, listSettingPaths, resolvePaths } from '../../config/index.ts'
 import { pairs, serviceScale, splitScale, type WrittenService } from '../../host/supervisor/schema.ts'
-import { DATA_DIR, type DataMount, dataDirOf, detectDataMounts } from '../../host/volumes/index.ts'
 import {
-  dataPathsOf,
+  DATA_DIR,
+  type DataMount,
+  buildDataDirPath,
+  detectDataMounts,
+} from '../../host/volumes/index.ts'
+import {
+  listDataPaths,
   isContainer,
   isDatabase,
-  OWN_IMAGES,
-  writableMountsOf,
+  BUILT_IMAGE_REGISTRY,
+  listWritableMounts,
 } from '../../replicas/applications/index.ts'
 import {
-  pathsOf,
+  applicationPaths,
   type Release,
   type ReleasedService,
   type Sections,
-  userOf,
+  applicationUserName,
   type WrittenBalancer,
 } from '../../replicas/applications/schema.ts'
 import { FileSchema } from '../../config/schema.ts'
 import { isRecord } from '../../config/settings.ts'
 import {
-  labelOf,
-  poolOf,
-  secretFilesOf,
+  toHostLabel,
+  findPoolName,
+  mapSecretsToPaths,
   type ApplicationSpec,
   type ApplicationService,
 } from '../file/file.ts'
-import { runtimeVariablesOf } from '../file/runtimes.ts'
-import { serverCommandOf } from './servers.ts'
-import { processPartOf } from './sites.ts'
+import { buildRuntimeEnv } from '../file/runtimes.ts'
+import { buildWebServerCommand } from './servers.ts'
+import { chooseProcessPart } from './sites.ts'
 
 /** A host of the application, as its agent describes it. */
 export interface PlacedHost {
@@ -86,9 +91,9 @@ export interface AssetsPlan {
  * - `app` or `site`, in which the processes run
  * - `code`, the repository's files as used by root and by containers
  * - `image-SERVICE`, a Docker image
- * - a name returned by `secretsPartOf` or `settingsPartOf`
+ * - a name returned by `chooseSecretsPart` or `chooseSettingsPart`
  */
-type TreeOf = (part: string) => string
+type TreeNameResolver = (part: string) => string
 
 /** The configuration sections that are only sent to load balancers. */
 export const BALANCER_SECTIONS = ['balancer', 'acme']
@@ -97,21 +102,27 @@ export const BALANCER_SECTIONS = ['balancer', 'acme']
  * Returns the name of the release part that contains the secret files of a configuration section. Only
  * root can read that part.
  */
-export function secretsPartOf(section: PropertyKey | undefined): string {
+export function chooseSecretsPart(section: PropertyKey | undefined): string {
   return BALANCER_SECTIONS.includes(String(section)) ? 'balancer-secrets' : 'secrets'
 }
 
 /**
- * Returns true if the file that a setting refers to is deployed in a secrets part (see `secretsPartOf`)
+ * Returns true if the file that a setting refers to is deployed in a secrets part (see `chooseSecretsPart`)
  * instead of with the code. This also applies to the load balancer's files that aren't secret, because
  * paths in the code change with every commit, which would make every deploy reload HAProxy.
  */
-export function isApartFromCode({ setting, isSecret }: { setting: Path; isSecret: boolean }): boolean {
+export function isStoredInSecretsPart({
+  setting,
+  isSecret,
+}: {
+  setting: Path
+  isSecret: boolean
+}): boolean {
   return isSecret || BALANCER_SECTIONS.includes(String(setting[0]))
 }
 
 /** Returns the name of the release part from which a container mounts repository files. */
-export function settingsPartOf({ name, hasSettingsPart }: ApplicationService): string {
+export function chooseSettingsPart({ name, hasSettingsPart }: ApplicationService): string {
   return hasSettingsPart ? `settings-${name}` : 'code'
 }
 
@@ -121,68 +132,77 @@ type Settings = Record<string, unknown>
  * need.
  * @param hosts All the application's hosts.
  */
-export function releaseFor(
+export function buildHostRelease(
   application: ApplicationSpec,
   host: PlacedHost,
   hosts: readonly PlacedHost[],
-  treeOf: TreeOf,
+  treeOf: TreeNameResolver,
 ): Release {
-  const paths = pathsOf(host.stateDir, application.name)
-  const folderOf = (part: string) => `${paths.tree(treeOf(part))}/files`
+  const paths = applicationPaths(host.stateDir, application.name)
+  const resolvePartDirectory = (part: string) => `${paths.tree(treeOf(part))}/files`
   const ipsOf = (destinations: readonly string[]) =>
     hosts
       .flatMap(({ destination, ip }) => (destinations.includes(destination) ? (ip ?? []) : []))
       .sort()
-  const own = application.services.filter(service => service.hosts.includes(host.destination))
-  const all = own.map(service => {
-    const settings = settingsOf(application, service, host.stateDir, treeOf)
-    const mounts = mountsAmong(service, own)
+  const hostServices = application.services.filter(service => service.hosts.includes(host.destination))
+  const configuredServices = hostServices.map(service => {
+    const settings = buildServiceSettings(application, service, host.stateDir, treeOf)
+    const mounts = listRequiredMounts(service, hostServices)
     return { service, settings: mounts.length > 0 ? { ...settings, mounts } : settings }
   })
-  const processes = all.filter(({ service }) => !isContainer(service))
-  const named = [...new Set(processes.flatMap(({ service }) => dataPathsOf(service)))].sort()
+  const processes = configuredServices.filter(({ service }) => !isContainer(service))
+  const allDataPaths = [...new Set(processes.flatMap(({ service }) => listDataPaths(service)))].sort()
   // Drop paths that are inside another data path, because a symlink inside a symlinked directory would
   // point to itself.
-  const dataPaths = named.filter(
-    path => !named.some(other => other !== path && path.startsWith(other.replace(/\/?$/, '/'))),
+  const dataPaths = allDataPaths.filter(
+    path => !allDataPaths.some(other => other !== path && path.startsWith(other.replace(/\/?$/, '/'))),
   )
-  const processPart = processPartOf(application, host.destination)
+  const processPart = chooseProcessPart(application, host.destination)
   const writableLayer =
     processPart &&
-    layerIdOf([treeOf(processPart), ...dataPaths, ...application.packages].join('\n'), processes)
+    computeLayerId([treeOf(processPart), ...dataPaths, ...application.packages].join('\n'), processes)
   for (const each of processes)
     each.settings = { ...each.settings, writable_layer: paths.layer(writableLayer ?? '') }
   const { balancer, acme, ...sections } = resolvePaths(
     application.sections,
     [FileSchema],
-    folderOf('code'),
+    resolvePartDirectory('code'),
     (setting, isSecret) =>
-      isApartFromCode({ setting, isSecret }) ? folderOf(secretsPartOf(setting[0])) : undefined,
+      isStoredInSecretsPart({ setting, isSecret })
+        ? resolvePartDirectory(chooseSecretsPart(setting[0]))
+        : undefined,
   ) as Sections
   const failover = balancer?.failover
   const ownFailover = failover?.hook ? { failover: { public_ips: host.publicIps, ...failover } } : {}
-  const ofBalancer = { balancer: { ...balancerOf(application, balancer, ipsOf), ...ownFailover }, acme }
+  const balancerSections = {
+    balancer: { ...buildBalancerSettings(application, balancer, ipsOf), ...ownFailover },
+    acme,
+  }
   // These settings can contain undefined values. The JSON round trip below removes them, so that the
   // result matches the file on the host.
   const settings = {
     ...sections,
-    ...(host.isBalancer && ofBalancer),
+    ...(host.isBalancer && balancerSections),
     services: Object.fromEntries(
-      all.map(each => [fullNameOf(application.name, each.service.name), each.settings]),
+      configuredServices.map(each => [toFullName(application.name, each.service.name), each.settings]),
     ),
   }
-  const opened = pathsIn(settings, FileSchema)
+  const referencedPaths = listSettingPaths(settings, FileSchema)
   const parts = [
-    ...own.flatMap(service => partOf(application, service, host.destination) ?? []),
-    ...['code', ...own.map(settingsPartOf), ...Object.keys(settings).map(secretsPartOf)].filter(part =>
-      opened.some(({ path }) => path.startsWith(folderOf(part))),
-    ),
+    ...hostServices.flatMap(service => findServicePart(application, service, host.destination) ?? []),
+    ...[
+      'code',
+      ...hostServices.map(chooseSettingsPart),
+      ...Object.keys(settings).map(chooseSecretsPart),
+    ].filter(part => referencedPaths.some(({ path }) => path.startsWith(resolvePartDirectory(part)))),
   ]
   const trees = [...new Set(parts)].map(treeOf)
-  const databases = own.filter(isDatabase).map(({ name }) => fullNameOf(application.name, name))
-  const ips = Object.fromEntries(hosts.map(({ destination, ip }) => [labelOf(destination), ip]))
+  const databases = hostServices
+    .filter(isDatabase)
+    .map(({ name }) => toFullName(application.name, name))
+  const ips = Object.fromEntries(hosts.map(({ destination, ip }) => [toHostLabel(destination), ip]))
   const balancers = ipsOf(hosts.filter(({ isNamed }) => isNamed).map(({ destination }) => destination))
-  const secrets = own.flatMap(service => secretMountsOf(application, service))
+  const secrets = hostServices.flatMap(service => listSecretMounts(application, service))
   return JSON.parse(
     JSON.stringify({
       trees,
@@ -204,11 +224,11 @@ export function releaseFor(
  * that it reads while another service on the host writes to them. This includes `DATA_DIR` even for a
  * process without `data`, because all processes see the symlinks into it.
  */
-function mountsAmong(
+function listRequiredMounts(
   service: ApplicationService,
   services: readonly ApplicationService[],
 ): DataMount[] {
-  const written = services.flatMap(writableMountsOf).map(({ volume }) => volume)
+  const written = services.flatMap(listWritableMounts).map(({ volume }) => volume)
   const mounts: DataMount[] = isContainer(service)
     ? detectDataMounts(service.settings)
     : [{ volume: DATA_DIR, target: '', isReadOnly: !service.data, engine: 'files' }]
@@ -220,8 +240,8 @@ function mountsAmong(
  * that a changed value creates a new container. The hash is salted because every user on the host can
  * read the names of mounts.
  */
-function secretMountsOf({ fileSalt = '' }: ApplicationSpec, service: ApplicationService) {
-  return Object.entries(secretFilesOf(service))
+function listSecretMounts({ fileSalt = '' }: ApplicationSpec, service: ApplicationService) {
+  return Object.entries(mapSecretsToPaths(service))
     .sort(([a], [b]) => (a < b ? -1 : 1))
     .map(([target, value]) => ({
       target,
@@ -235,7 +255,7 @@ function secretMountsOf({ fileSalt = '' }: ApplicationSpec, service: Application
  * changes if the settings of any process change, or a package that it may load changes, so that all the
  * processes restart in a new layer.
  */
-function layerIdOf(
+function computeLayerId(
   files: string,
   processes: readonly { readonly settings: ReleasedService }[],
 ): string {
@@ -250,7 +270,7 @@ function layerIdOf(
  * Returns the build commands of all services. Identical commands that run in the same directory are
  * listed only once.
  */
-export function buildCommandsOf(application: ApplicationSpec, stateDir: string): BuildCommand[] {
+export function listBuildCommands(application: ApplicationSpec, stateDir: string): BuildCommand[] {
   const commands = new Map<string, BuildCommand>()
   for (const service of application.services) {
     const { build: command } = service
@@ -259,7 +279,7 @@ export function buildCommandsOf(application: ApplicationSpec, stateDir: string):
       cwd = '',
       env,
       cloud_metadata: cloudMetadata,
-    } = settingsOf({ ...application, commit: undefined }, service, stateDir, part => part)
+    } = buildServiceSettings({ ...application, commit: undefined }, service, stateDir, part => part)
     if (!commands.has(`${cwd} ${command}`))
       commands.set(`${cwd} ${command}`, { command, cwd, env: pairs.parse(env) ?? {}, cloudMetadata })
   }
@@ -267,10 +287,10 @@ export function buildCommandsOf(application: ApplicationSpec, stateDir: string):
 }
 
 /** Lists the asset directories of one host's services, each with the release part that contains it. */
-export function assetsOf(application: ApplicationSpec, destination: string) {
+export function listAssetDirectories(application: ApplicationSpec, destination: string) {
   return application.services.flatMap(service => {
     const { assets = service.static, hosts, settings } = service
-    const part = partOf(application, service, destination)
+    const part = findServicePart(application, service, destination)
     if (assets === undefined || part === undefined || !hosts.includes(destination)) return []
     const folder = isContainer(service) ? assets : posix.join(settings.cwd ?? '.', assets)
     return { part, folder: folder.replace(/(.)\/$/, '$1'), isSite: service.assets === undefined }
@@ -280,7 +300,7 @@ export function assetsOf(application: ApplicationSpec, destination: string) {
 /**
  * Returns the directory in an image's tree that holds the assets extracted from `path` in the image.
  */
-export function assetsFolderOf(tree: string, path: string): string {
+export function resolveAssetsDirectory(tree: string, path: string): string {
   return `${tree}/assets${path.replace(/\/$/, '').replace(/\W/g, '_')}`
 }
 
@@ -288,7 +308,7 @@ export function assetsFolderOf(tree: string, path: string): string {
  * Returns the Docker build settings for a release part, or undefined if the part is not an image.
  * @returns The settings, plus `builtAs`, the name of the first service that uses them.
  */
-export function dockerBuildOf(application: ApplicationSpec, part: string) {
+export function findDockerBuild(application: ApplicationSpec, part: string) {
   const service = application.services.find(({ name }) => part === `image-${name}`)
   return typeof service?.build === 'object' ? { ...service.build, builtAs: service.name } : undefined
 }
@@ -296,10 +316,11 @@ export function dockerBuildOf(application: ApplicationSpec, part: string) {
 /**
  * Returns the name of the Docker image that a tree contains, or undefined if the tree is not an image.
  */
-export function imageNameOf(application: string, tree: string): string | undefined {
+export function toImageName(application: string, tree: string): string | undefined {
   const [, service, tag = 'latest'] = /^image-([^.]+)(?:\.(\w+))?/.exec(tree) ?? []
   return (
-    service && `${OWN_IMAGES}/${application}/${service.toLowerCase().replace(/[_-]+/g, '-')}:${tag}`
+    service &&
+    `${BUILT_IMAGE_REGISTRY}/${application}/${service.toLowerCase().replace(/[_-]+/g, '-')}:${tag}`
   )
 }
 
@@ -307,12 +328,12 @@ export function imageNameOf(application: string, tree: string): string | undefin
  * Returns the name of the release part that a service runs from, or undefined if it runs a pulled
  * image. Services with the same Docker build settings share a part.
  */
-function partOf(
+function findServicePart(
   application: ApplicationSpec,
   service: ApplicationService,
   destination = '',
 ): string | undefined {
-  if (!isContainer(service)) return processPartOf(application, destination)
+  if (!isContainer(service)) return chooseProcessPart(application, destination)
   return (
     service.build &&
     `image-${application.services.find(({ build }) => isDeepStrictEqual(build, service.build))?.name}`
@@ -323,13 +344,13 @@ function partOf(
  * Converts a service from `muster.yaml` to the settings that the agent runs it with, by applying
  * defaults, prefixing names and resolving paths.
  */
-function settingsOf(
+function buildServiceSettings(
   application: ApplicationSpec,
   service: ApplicationService,
   stateDir: string,
-  treeOf: TreeOf,
+  treeOf: TreeNameResolver,
 ): ReleasedService {
-  const paths = pathsOf(stateDir, application.name)
+  const paths = applicationPaths(stateDir, application.name)
   const { settings: given, assets } = service
   const { commit } = application
   const written: WrittenService = {
@@ -339,9 +360,9 @@ function settingsOf(
     ...(commit && given.image === undefined && { env: { SOURCE_COMMIT: commit, ...given.env } }),
     ...(service.data && { stop: { ...given.stop, first: true } }),
   }
-  const pool = poolOf(service)
+  const pool = findPoolName(service)
   const domains = (service.domains ?? []).map(splitDomain)
-  const name = domains.find(({ host }) => !host.startsWith('*'))?.host
+  const checkDomain = domains.find(({ host }) => !host.startsWith('*'))?.host
   const { ready = {} } = written
   const hasOwnCheck = (ready.tcp ?? ready.fd ?? written.healthcheck) !== undefined
   // A service that only serves some paths of a domain has no page at `/` for the default readiness
@@ -353,8 +374,8 @@ function settingsOf(
       ? written
       : {
           ...written,
-          pool: fullNameOf(application.name, pool),
-          ready: hasOwnCheck || !hasPage ? ready : { http: '/', host: name, ...ready },
+          pool: toFullName(application.name, pool),
+          ready: hasOwnCheck || !hasPage ? ready : { http: '/', host: checkDomain, ...ready },
         }
   const resolved = (settings: WrittenService, base: string) =>
     (
@@ -366,41 +387,42 @@ function settingsOf(
     const cwd = posix.resolve(`${paths.current}/app`, written.cwd ?? '.')
     const own = Object.entries(written.env ?? {}).map(([key, text]) => [
       key,
-      String(text).replaceAll('${DATA_DIR}', dataDirOf(paths.folder)),
+      String(text).replaceAll('${DATA_DIR}', buildDataDirPath(paths.folder)),
     ])
     const env = {
-      DATA_DIR: dataDirOf(paths.folder),
-      ...runtimeVariablesOf(application, paths.current, cwd),
+      DATA_DIR: buildDataDirPath(paths.folder),
+      ...buildRuntimeEnv(application, paths.current, cwd),
       ...Object.fromEntries(own),
     }
     const defaults: WrittenService = {
-      command: serverCommandOf(service, application.serverFiles, application.services),
+      command: buildWebServerCommand(service, application.serverFiles, application.services),
       cwd: '.',
-      user: userOf(application.name),
+      user: applicationUserName(application.name),
       ...(pool !== undefined && { port: 'auto' }),
     }
     return resolved({ ...defaults, ...common, env }, `${paths.current}/app`)
   }
-  const own = (items: readonly string[] = []) => items.map(item => ownNameOf(application.name, item))
-  const part = partOf(application, service)
+  const own = (items: readonly string[] = []) =>
+    items.map(item => prefixUnlessPath(application.name, item))
+  const part = findServicePart(application, service)
   const tree = part === undefined ? '' : treeOf(part)
   const volumes = [
     ...own(written.volumes),
-    ...secretMountsOf(application, service).map(
+    ...listSecretMounts(application, service).map(
       ({ file, target }) => `${paths.secrets}/${file}:${target}:ro`,
     ),
     ...(assets === undefined
       ? []
-      : [`${assetsFolderOf(paths.tree(tree), assets)}/served:${assets}:ro`]),
+      : [`${resolveAssetsDirectory(paths.tree(tree), assets)}/served:${assets}:ro`]),
   ]
-  const image = imageNameOf(application.name, tree) ?? written.image
+  const image = toImageName(application.name, tree) ?? written.image
   const lists = {
     volumes: volumes.length > 0 ? volumes : undefined,
-    networks: written.networks ? own(written.networks) : defaultNetworksOf(application),
+    networks: written.networks ? own(written.networks) : chooseDefaultNetworks(application),
   }
   return resolved(
     { ...common, image, ...lists },
-    `${paths.tree(treeOf(settingsPartOf(service)))}/files`,
+    `${paths.tree(treeOf(chooseSettingsPart(service)))}/files`,
   )
 }
 
@@ -408,8 +430,8 @@ function settingsOf(
  * Prefixes a named volume or network with the application's name, so that two applications don't share
  * it by accident. A path is returned unchanged.
  */
-function ownNameOf(application: string, name: string): string {
-  return /^\w/.test(name) ? fullNameOf(application, name) : name
+function prefixUnlessPath(application: string, name: string): string {
+  return /^\w/.test(name) ? toFullName(application, name) : name
 }
 
 /**
@@ -417,39 +439,39 @@ function ownNameOf(application: string, name: string): string {
  * each other by name on the `default` network. Docker can only have a few networks, so an application
  * only gets this network if one of its containers is not behind a load balancer.
  */
-function defaultNetworksOf({ name, services }: ApplicationSpec): string[] | undefined {
-  const hasInner = services.some(service => isContainer(service) && poolOf(service) === undefined)
-  return hasInner ? [fullNameOf(name, 'default')] : undefined
+function chooseDefaultNetworks({ name, services }: ApplicationSpec): string[] | undefined {
+  const hasInner = services.some(service => isContainer(service) && findPoolName(service) === undefined)
+  return hasInner ? [toFullName(name, 'default')] : undefined
 }
 
 /**
  * Builds the `balancer` section of the agent's configuration. Adds a pool for each service that has
  * domains, and prefixes every pool name with the application's name.
  */
-function balancerOf(
+function buildBalancerSettings(
   application: ApplicationSpec,
   given: WrittenBalancer | undefined,
   ipsOf: (destinations: readonly string[]) => string[],
 ): Settings {
   const pools = { ...given?.pools }
-  for (const pool of new Set(application.services.flatMap(service => poolOf(service) ?? []))) {
-    const services = application.services.filter(service => poolOf(service) === pool)
+  for (const pool of new Set(application.services.flatMap(service => findPoolName(service) ?? []))) {
+    const services = application.services.filter(service => findPoolName(service) === pool)
     const domains = services.flatMap(service => service.domains ?? [])
     pools[pool] = {
       domains,
-      slots: slotsFor(services),
+      slots: computeSlotCount(services),
       allow_servers: ipsOf(services.flatMap(({ hosts }) => hosts)),
       ...pools[pool],
     }
   }
   const renamed = (value: unknown, key: string): unknown => {
     if (['pool', 'pools', 'plain_pool'].includes(key) && typeof value === 'string')
-      return fullNameOf(application.name, value)
+      return toFullName(application.name, value)
     if (Array.isArray(value)) return value.map(item => renamed(item, key))
     if (!isRecord(value) || key === 'data' || key === 'basic_auth') return value
     const entries = Object.entries(value).map(([name, child]) =>
       key === 'pools'
-        ? [fullNameOf(application.name, name), child ?? {}]
+        ? [toFullName(application.name, name), child ?? {}]
         : [name, renamed(child, name)],
     )
     return Object.fromEntries(entries)
@@ -462,7 +484,7 @@ function balancerOf(
  * so that a deploy doesn't have to reload HAProxy to add slots. A small pool gets fewer slots than the
  * default, because the agent reads every slot once a second.
  */
-function slotsFor(services: readonly ApplicationService[]): number {
+function computeSlotCount(services: readonly ApplicationService[]): number {
   const replicas = services.map(({ hosts, settings }) => {
     const { shared, perHost } = splitScale(serviceScale.safeParse(settings.scale).data)
     return shared?.max ?? perHost * hosts.length

@@ -3,15 +3,15 @@
  * I/O.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { hintFor, messageOf, parseEnvFile } from '../../base/tools/index.ts'
-import { applicationOf, shortNameOf } from '../../cluster/tags/tags.ts'
+import { formatSpellingHint, messageOf, parseEnvFile } from '../../base/tools/index.ts'
+import { getApplicationPrefix, toShortName } from '../../cluster/tags/tags.ts'
 import {
   assertNoProblems,
-  checkAgainst,
+  checkAgainstSchema,
   type ConfigProblem,
   EMPTY_SOURCE,
   type Path,
-  substitute,
+  substituteVariables,
   type Variables,
 } from '../../config/index.ts'
 import { FileSchema } from '../../config/schema.ts'
@@ -22,27 +22,27 @@ import {
   detectDataMounts,
   isServerMount,
   isWithin,
-  plainPath,
+  normalizePath,
 } from '../../host/volumes/index.ts'
 import {
-  dataPathsOf,
+  listDataPaths,
   isContainer,
   isDatabase,
   splitReleasedKeys,
-  usesOf,
+  listVolumeUses,
 } from '../../replicas/applications/index.ts'
 import type { Release, Sections } from '../../replicas/applications/schema.ts'
-import { addressVariablesOf, hasAddress } from '../file/addresses.ts'
+import { toAddressVariableNames, hasAddress } from '../file/addresses.ts'
 import {
   type ApplicationService,
   type ApplicationSpec,
   POOL_KEYS,
-  poolOf,
-  textsIn,
-  writableVolumesOf,
+  findPoolName,
+  collectStrings,
+  listWritableVolumes,
 } from '../file/file.ts'
 import { checkPaths } from '../file/paths.ts'
-import { releaseFor } from './release.ts'
+import { buildHostRelease } from './release.ts'
 
 type Settings = Record<string, unknown>
 type Report = (path: Path, message: string) => void
@@ -95,23 +95,28 @@ export function withSecrets(
     variable === undefined ? report(path, message) : unset.push({ variable, setting: path.map(String) })
   // Leave references to these environment variables in place. `withAddresses` and `settingsOf` replace
   // them later, once the hosts are known.
-  const addresses = ['DATA_DIR', ...application.services.filter(hasAddress).flatMap(addressVariablesOf)]
-  const known = new Proxy(variables, {
-    get: (all, name: string) => (addresses.includes(name) ? `\${${name}}` : all[name]),
+  const deferredNames = [
+    'DATA_DIR',
+    ...application.services.filter(hasAddress).flatMap(toAddressVariableNames),
+  ]
+  const substitutions = new Proxy(variables, {
+    get: (all, name: string) => (deferredNames.includes(name) ? `\${${name}}` : all[name]),
   })
-  const withValues = (value: unknown, path: Path, name: string) => {
+  const substituteSecrets = (value: unknown, path: Path, name: string) => {
     const used: string[] = []
-    const replaced = substitute(value, path, known, reportSecret, found => {
-      if (!addresses.includes(found.slice(2, -1))) used.push(found)
+    const replaced = substituteVariables(value, path, substitutions, reportSecret, found => {
+      if (!deferredNames.includes(found.slice(2, -1))) used.push(found)
     })
     if (used.length > 0) refuseInherited([...path, name])
     secrets.push(...used)
     return replaced as Settings
   }
-  const withAll = (values: object, ...path: string[]) =>
+  const substituteAllSecrets = (values: object, ...path: string[]) =>
     Object.assign(
       {},
-      ...Object.entries(values).map(([name, text]) => text && withValues({ [name]: text }, path, name)),
+      ...Object.entries(values).map(
+        ([name, text]) => text && substituteSecrets({ [name]: text }, path, name),
+      ),
     )
   const services = application.services.map(service => {
     const at = (key: string) => ['services', service.name, key]
@@ -127,42 +132,42 @@ export function withSecrets(
     secrets.push(...Object.values(all))
     for (const [key, given] of Object.entries({ environment, env }))
       for (const [name, text] of Object.entries(pairs.parse(given) ?? {}))
-        Object.assign(all, withValues({ [name]: text }, at(key), name))
-    const written = textsIn([environment, env])
+        Object.assign(all, substituteSecrets({ [name]: text }, at(key), name))
+    const written = collectStrings([environment, env])
     const isUsed = (name: string) => written.some(text => text.includes(`\${${name}}`))
     for (const other of application.services.filter(each => !hasAddress(each)))
-      if (addressVariablesOf(other).some(isUsed))
+      if (toAddressVariableNames(other).some(isUsed))
         report(
           at('env'),
           `${other.name} has no address. A service only has an address if it has a "port", lists exactly one host in "hosts", and does not use "domains" or "scale"`,
         )
     if (isContainer(service) && Object.values(all).some(text => text.includes('${DATA_DIR}')))
       report(at('env'), 'a container has no DATA_DIR. Use "volumes" instead')
-    const domains = substitute(service.domains, at('domains'), variables, report) as
+    const domains = substituteVariables(service.domains, at('domains'), variables, report) as
       | string[]
       | undefined
     checkService(service, (key, message) => report(key === '' ? at(key).slice(0, 2) : at(key), message))
     const files = service.secrets && {
       ...service.secrets,
-      ...withAll(service.secrets, ...at('secrets')),
+      ...substituteAllSecrets(service.secrets, ...at('secrets')),
     }
-    if (textsIn(files).some(text => addresses.some(name => text.includes(`\${${name}}`))))
+    if (collectStrings(files).some(text => deferredNames.some(name => text.includes(`\${${name}}`))))
       report(at('secrets'), 'DATA_DIR and service addresses can only be used in "env"')
     return { ...service, domains, secrets: files, settings: { ...others, env: all } }
   })
   checkPaths(application, report)
   checkVolumes(services, report)
-  const sections = withPoolKeys(application, report, (key, value, path) => {
-    if (key === 'redirect_from') return substitute(value, path, variables, report)
+  const sections = mergePoolSettings(application, report, (key, value, path) => {
+    if (key === 'redirect_from') return substituteVariables(value, path, variables, report)
     if (key !== 'basic_auth' || !isRecord(value)) return value
-    const users = Object.keys(value).map(user => withValues({ [user]: value[user] }, path, user))
+    const users = Object.keys(value).map(user => substituteSecrets({ [user]: value[user] }, path, user))
     return Object.assign({}, ...users)
   })
   const failover = sections.balancer?.failover
   if (isRecord(failover?.env)) {
     const path = ['balancer', 'failover', 'env']
     const all = Object.entries(failover.env).map(([name, text]) =>
-      withValues({ [name]: text }, path, name),
+      substituteSecrets({ [name]: text }, path, name),
     )
     sections.balancer = {
       ...sections.balancer,
@@ -173,15 +178,15 @@ export function withSecrets(
     // Escape the `NOTIFY_*` environment variables so that they aren't substituted here, because the
     // agent sets them for each notification.
     const escaped = sections['notify'].replaceAll(/\$+(?=\{?NOTIFY_)/g, () => '$$')
-    sections['notify'] = substitute(escaped, ['notify'], variables, reportSecret, value =>
+    sections['notify'] = substituteVariables(escaped, ['notify'], variables, reportSecret, value =>
       secrets.push(value),
     )
   }
   const { repository, password, env } = application.backup
   const backup = {
     ...application.backup,
-    ...withAll({ repository, password }, 'backup'),
-    env: withAll(env, 'backup', 'env'),
+    ...substituteAllSecrets({ repository, password }, 'backup'),
+    env: substituteAllSecrets(env, 'backup', 'env'),
   }
   if (unset.length === 0)
     checkBackup({ ...application, backup }, (key, message) => report(['backup', key], message))
@@ -192,7 +197,7 @@ export function withSecrets(
   for (const host of hosts)
     assertValid(
       application,
-      releaseFor(complete, host, hosts, part => part),
+      buildHostRelease(complete, host, hosts, part => part),
     )
   return { application: complete, unset }
 }
@@ -201,19 +206,19 @@ export function withSecrets(
  * Returns the configuration sections, with each service's pool settings (`POOL_KEYS`) moved into its
  * pool. Only load balancers get the `balancer` section, so the other hosts never receive a pool's
  * passwords.
- * @param valueOf Replaces the `${NAME}` references in a pool setting.
+ * @param substituteValue Replaces the `${NAME}` references in a pool setting.
  */
-function withPoolKeys(
+function mergePoolSettings(
   { sections, services, poolSettings }: ApplicationSpec,
   report: Report,
-  valueOf: (key: string, written: unknown, path: Path) => unknown,
+  substituteValue: (key: string, written: unknown, path: Path) => unknown,
 ): { -readonly [Key in keyof Sections]: Sections[Key] } {
   const { balancer } = sections
   const pools = { ...balancer?.pools }
   const move = (settings: unknown, path: Path, pool: string | undefined) => {
     for (const [key, written] of Object.entries(isRecord(settings) ? settings : {})) {
       if (!Object.hasOwn(POOL_KEYS, key)) continue
-      const value = valueOf(key, written, [...path, key])
+      const value = substituteValue(key, written, [...path, key])
       const other = path[0] === 'services' ? pools[pool ?? '']?.[key] : undefined
       if (pool === undefined)
         report([...path, key], 'needs "domains", because it only applies to requests')
@@ -228,7 +233,7 @@ function withPoolKeys(
   for (const [pool, settings] of Object.entries(pools))
     move(settings, ['balancer', 'pools', pool], pool)
   for (const service of services)
-    move(poolSettings[service.name], ['services', service.name], poolOf(service))
+    move(poolSettings[service.name], ['services', service.name], findPoolName(service))
   return { ...sections, ...(Object.keys(pools).length > 0 && { balancer: { ...balancer, pools } }) }
 }
 
@@ -247,16 +252,16 @@ function checkService(
       server,
       'makes Muster start a web server for this service. Remove "command", "image" or the Dockerfile, and use only one of "static" and "php"',
     )
-  if (server !== undefined && poolOf(service) === undefined) report(server, 'needs "domains"')
+  if (server !== undefined && findPoolName(service) === undefined) report(server, 'needs "domains"')
   if (data !== undefined && scale !== undefined)
     report('scale', 'a service with "data" can only have one replica; remove this line')
   if (
     data !== undefined &&
     isContainer(service) &&
-    (data !== true || writableVolumesOf(settings).length === 0)
+    (data !== true || listWritableVolumes(settings).length === 0)
   )
     report('data', 'a container keeps its data in "volumes", such as [data:/app/data]')
-  if (dataPathsOf(service).some(path => /^([.~]\/?$|\/)/.test(path)))
+  if (listDataPaths(service).some(path => /^([.~]\/?$|\/)/.test(path)))
     report('data', 'must list files or directories inside the code directory, not the whole directory')
   if (publicData !== undefined && server === undefined) report('public_data', 'needs "static" or "php"')
   if (executableData !== undefined && server !== 'php') report('executable_data', 'needs "php"')
@@ -281,7 +286,7 @@ function checkService(
     report('secrets', 'only applies to containers. Pass secrets to a process in "env"')
   if (!isContainer(service) && user !== undefined)
     report('user', 'every application runs as its own user, which cannot be changed; remove this line')
-  if (isContainer(service) && poolOf(service) !== undefined && port === undefined)
+  if (isContainer(service) && findPoolName(service) !== undefined && port === undefined)
     report('', '"port" is missing. Set it to the port on which the container listens')
   if (assets !== undefined && (image !== undefined || assets.startsWith('/') !== isContainer(service)))
     report(
@@ -299,11 +304,11 @@ function checkBackup(
   report: (key: string, message: string) => void,
 ): void {
   const { repository, password } = backup
-  const known = usesOf(services).map(({ name }) => name)
+  const known = listVolumeUses(services).map(({ name }) => name)
   for (const key of ['exclude', 'include'] as const)
     for (const name of backup[key])
-      if (!known.includes(plainPath(name)))
-        report(key, `no service uses the volume ${name}${hintFor(name, known)}`)
+      if (!known.includes(normalizePath(name)))
+        report(key, `no service uses the volume ${name}${formatSpellingHint(name, known)}`)
   if (repository === undefined ? password !== undefined : !/^\w+:./.test(repository))
     report('repository', 'must be a location outside the hosts, such as s3:s3.example.com/shop')
   else if (repository !== undefined && !password)
@@ -350,7 +355,7 @@ function assertValid(application: ApplicationSpec, release: Release): void {
   const { settings } = splitReleasedKeys(release.settings)
   const place = (path: Path, wrongKey?: string) => {
     const own = path.map(key =>
-      applicationOf(String(key)) === application.name ? shortNameOf(String(key)) : key,
+      getApplicationPrefix(String(key)) === application.name ? toShortName(String(key)) : key,
     )
     const [, , pool, key] = own.map(String)
     const isOfService =
@@ -360,8 +365,8 @@ function assertValid(application: ApplicationSpec, release: Release): void {
   const source = { ...EMPTY_SOURCE, value: settings, place }
   // The load balancer's settings are only partly validated here, because they can depend on settings
   // that the host's operator made. Each host validates them fully later.
-  assertNoProblems(checkAgainst(FileSchema, source, true).problems)
+  assertNoProblems(checkAgainstSchema(FileSchema, source, true).problems)
   assertNoProblems(
-    checkAgainst(FileSchema, { ...source, value: { services: settings.services } }).problems,
+    checkAgainstSchema(FileSchema, { ...source, value: { services: settings.services } }).problems,
   )
 }

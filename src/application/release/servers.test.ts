@@ -3,15 +3,15 @@ import { randomInt } from 'node:crypto'
 import { mkdirSync, readdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
-import { ownFolder, scriptCommand } from '../../base/tools/index.ts'
-import { freePort } from '../../sandbox/drivers/ports.ts'
+import { findInstallDirectory, buildScriptCommand } from '../../base/tools/index.ts'
+import { findFreePort } from '../../sandbox/drivers/ports.ts'
 import { programPath } from '../../../test/harness/programs.ts'
 import { TestProcess } from '../../../test/harness/test-process.ts'
 import { eventually } from '../../../test/harness/wait.ts'
 import { folderWith } from '../../../test/support/folder-with.ts'
 import { readServerFiles } from '../../deploy/index.ts'
 import type { DeclaredService } from '../../replicas/applications/schema.ts'
-import { serverCommandOf } from './servers.ts'
+import { buildWebServerCommand } from './servers.ts'
 
 const SITE = {
   'index.html': 'home',
@@ -34,7 +34,13 @@ async function serve(
 ) {
   programPath(keys.php ? 'apache2' : 'nginx')
   const folder = folderWith({})
-  const port = await freePort('nginx', 20_000 + randomInt(10_000), ['127.0.0.1'], [], () => undefined)
+  const port = await findFreePort(
+    'nginx',
+    20_000 + randomInt(10_000),
+    ['127.0.0.1'],
+    [],
+    () => undefined,
+  )
   const app = `${folder}/app`
   const add = (more: typeof files) => {
     for (const [path, text] of Object.entries(more)) {
@@ -55,7 +61,12 @@ async function serve(
   }
   const services = [service, { ...service, data: othersData }]
   linkData(folder, typeof keys.data === 'object' ? keys.data : [])
-  const command = ['env', '-C', app, ...(serverCommandOf(service, readServerFiles(), services) ?? [])]
+  const command = [
+    'env',
+    '-C',
+    app,
+    ...(buildWebServerCommand(service, readServerFiles(), services) ?? []),
+  ]
   const asOwner =
     process.getuid?.() === 0
       ? ['sh', '-c', 'chown -R nobody "$0" && exec setpriv --reuid nobody "$@"', folder]
@@ -91,7 +102,7 @@ function linkData(folder: string, paths: readonly string[]): void {
   execFileSync('env', [
     '-C',
     `${folder}/app`,
-    ...scriptCommand('link-data.sh', `${folder}/data`, ...paths),
+    ...buildScriptCommand('link-data.sh', `${folder}/data`, ...paths),
   ])
 }
 
@@ -166,7 +177,7 @@ test("hashed files are also cached as immutable if the site consists only of the
 })
 
 test('nginx accepts the bundled nginx.conf', { tags: 'system' }, () => {
-  const settings = `${ownFolder()}/packaging/servers/nginx.conf`
+  const settings = `${findInstallDirectory()}/packaging/servers/nginx.conf`
   expect(() =>
     execFileSync(programPath('nginx'), ['-tq', '-e', 'stderr', '-p', folderWith({}), '-c', settings]),
   ).not.toThrow()

@@ -5,7 +5,7 @@
 import { posix } from 'node:path'
 import { splitDomain } from '../../base/tools/index.ts'
 import { isWithin } from '../../host/volumes/index.ts'
-import { dataPathsOf } from '../../replicas/applications/index.ts'
+import { listDataPaths } from '../../replicas/applications/index.ts'
 import type { DeclaredService } from '../../replicas/applications/schema.ts'
 import type { ServerFiles } from '../file/file.ts'
 
@@ -15,19 +15,19 @@ import type { ServerFiles } from '../file/file.ts'
  * and Create React App, so a hash there must follow a separator and contain a digit or a capital
  * letter.
  */
-export const HASHED = String.raw`(^|/)((_next/static|_nuxt(?!/builds)|_astro|_app/immutable)/.*|(assets|static/(js|css|media))/.*[.-](?=[\w-]{0,7}[A-Z0-9])([\w-]{8}|[0-9a-f]{9,})(\.chunk)?)\.`
+export const HASHED_ASSET_PATTERN = String.raw`(^|/)((_next/static|_nuxt(?!/builds)|_astro|_app/immutable)/.*|(assets|static/(js|css|media))/.*[.-](?=[\w-]{0,7}[A-Z0-9])([\w-]{8}|[0-9a-f]{9,})(\.chunk)?)\.`
 /**
  * Matches the files that browsers may cache for a year. Images are excluded, because a photo's name can
  * look like a hash.
  */
-const IMMUTABLE = `${HASHED}(m?js|css|wasm|woff2)$`
+const IMMUTABLE = `${HASHED_ASSET_PATTERN}(m?js|css|wasm|woff2)$`
 
 /**
  * Returns the command that starts the web server of a `static` or `php` service, or undefined for any
  * other service. The command embeds the script and the server's configuration, so that upgrading Muster
  * doesn't change a running release.
  */
-export function serverCommandOf(
+export function buildWebServerCommand(
   service: DeclaredService,
   files: ServerFiles | undefined,
   services: readonly DeclaredService[],
@@ -41,7 +41,7 @@ export function serverCommandOf(
     ...args,
   ]
   if (service.php !== undefined)
-    return bash('php', 'apache.conf', service.php, ...pathArgumentsOf(service, services))
+    return bash('php', 'apache.conf', service.php, ...buildPathArguments(service, services))
   if (service.static === undefined) return undefined
   const prefixes = (service.domains ?? [])
     .flatMap(domain => splitDomain(domain).path || [])
@@ -53,10 +53,10 @@ export function serverCommandOf(
   return bash(
     'static',
     'nginx.conf',
-    anyOf(prefixes),
-    anyOf(immutable),
+    joinPatterns(prefixes),
+    joinPatterns(immutable),
     service.static,
-    ...pathArgumentsOf(service, services),
+    ...buildPathArguments(service, services),
   )
 }
 
@@ -65,26 +65,26 @@ export function serverCommandOf(
  * download anything. As in `link-data.sh`, a path without a file extension is assumed to be a
  * directory.
  */
-export function closedFoldersOf(
+export function listUnservedDirectories(
   service: DeclaredService,
   services: readonly DeclaredService[],
 ): string[] {
   const root = service.php ?? service.static
   if (root === undefined) return []
-  return closedDataOf(service, services)
+  return listUnservedDataPaths(service, services)
     .filter(path => posix.extname(path) === '' && !isWithin('..', path))
     .filter(path => isWithin(root, path) || isWithin(path, root))
-    .filter(path => !openDataOf(service).some(open => isWithin(path, open)))
+    .filter(path => !listServedDataPaths(service).some(open => isWithin(path, open)))
 }
 
 /**
  * Returns the arguments for `read_paths` in `paths.sh`: the application's root directory, followed by a
  * `KIND:PATH` rule for each data path.
  */
-function pathArgumentsOf(service: DeclaredService, services: readonly DeclaredService[]): string[] {
+function buildPathArguments(service: DeclaredService, services: readonly DeclaredService[]): string[] {
   return [
-    seenFrom(service, '.'),
-    ...closedDataOf(service, services).map(path => `closed:${path}`),
+    toRelativeToCwd(service, '.'),
+    ...listUnservedDataPaths(service, services).map(path => `closed:${path}`),
     ...(service.publicData ?? []).map(path => `public:${path}`),
     ...(service.executableData ?? []).map(path => `executable:${path}`),
   ]
@@ -95,17 +95,20 @@ function pathArgumentsOf(service: DeclaredService, services: readonly DeclaredSe
  * includes the data paths of other services, even though on a host without those services they aren't
  * symlinks and only contain the repository's files.
  */
-function closedDataOf(service: DeclaredService, services: readonly DeclaredService[]): string[] {
+function listUnservedDataPaths(
+  service: DeclaredService,
+  services: readonly DeclaredService[],
+): string[] {
   const paths = new Set(
     services
-      .flatMap(dataPathsOf)
+      .flatMap(listDataPaths)
       .filter(path => !path.startsWith('~'))
-      .map(path => seenFrom(service, path)),
+      .map(path => toRelativeToCwd(service, path)),
   )
-  return [...paths].filter(path => !openDataOf(service).some(open => isWithin(open, path)))
+  return [...paths].filter(path => !listServedDataPaths(service).some(open => isWithin(open, path)))
 }
 
-function openDataOf({ publicData = [], executableData = [] }: DeclaredService): string[] {
+function listServedDataPaths({ publicData = [], executableData = [] }: DeclaredService): string[] {
   return [...publicData, ...executableData]
 }
 
@@ -113,7 +116,7 @@ function openDataOf({ publicData = [], executableData = [] }: DeclaredService): 
  * Converts a path that is relative to the application's root to one that is relative to the service's
  * `cwd`.
  */
-function seenFrom({ settings }: DeclaredService, path: string): string {
+function toRelativeToCwd({ settings }: DeclaredService, path: string): string {
   return posix.relative(`/${settings.cwd ?? ''}`, `/${path}`) || '.'
 }
 
@@ -121,6 +124,6 @@ function seenFrom({ settings }: DeclaredService, path: string): string {
  * Combines regular expressions into one that matches any of them. For an empty list, the result matches
  * nothing.
  */
-function anyOf(patterns: readonly string[]): string {
+function joinPatterns(patterns: readonly string[]): string {
   return patterns.join('|') || '(?!)'
 }

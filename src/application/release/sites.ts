@@ -2,14 +2,14 @@
  * If a host's only processes are static sites, it gets the release part `site` instead of `app`. The
  * `site` part contains only the directories that those sites need. This file does no I/O.
  */
-import { plainPath } from '../../host/volumes/index.ts'
-import { dataPathsOf, isContainer, pathInCode } from '../../replicas/applications/index.ts'
+import { normalizePath } from '../../host/volumes/index.ts'
+import { listDataPaths, isContainer, resolvePathInCode } from '../../replicas/applications/index.ts'
 import type { ApplicationService, ApplicationSpec } from '../file/file.ts'
 
 /**
  * Returns the release part in which a host's processes run, or undefined if the host runs no processes.
  */
-export function processPartOf(
+export function chooseProcessPart(
   { services, lacksSitePart }: ApplicationSpec,
   destination: string,
 ): 'app' | 'site' | undefined {
@@ -22,22 +22,24 @@ export function processPartOf(
  * Lists the paths in the `app` part that the `site` part also contains. Paths in `data` are included
  * because their initial contents come from the release.
  */
-export function sitePathsOf({ services }: ApplicationSpec): string[] {
+export function listSitePaths({ services }: ApplicationSpec): string[] {
   const paths = services
     .filter(isPlainSite)
     .flatMap(service => [
-      ...[service.static ?? [], service.assets ?? []].flat().map(path => pathInCode(service, path)),
-      ...dataPathsOf(service),
+      ...[service.static ?? [], service.assets ?? []]
+        .flat()
+        .map(path => resolvePathInCode(service, path)),
+      ...listDataPaths(service),
     ])
-  return [...new Set(paths.map(plainPath))].sort()
+  return [...new Set(paths.map(normalizePath))].sort()
 }
 
 /**
  * Returns true for a static site that has no `pre_deploy`, `before` or `finish` command. Such a command
  * could need any file in the repository.
  */
-function isPlainSite({ static: folder, settings }: ApplicationService): boolean {
+function isPlainSite({ static: directory, settings }: ApplicationService): boolean {
   return (
-    folder !== undefined && (settings.pre_deploy ?? settings.before ?? settings.finish) === undefined
+    directory !== undefined && (settings.pre_deploy ?? settings.before ?? settings.finish) === undefined
   )
 }

@@ -3,7 +3,7 @@
  */
 import { posix } from 'node:path'
 import { DATA_DIR, formatMount, isWithin, parseMount } from '../../host/volumes/index.ts'
-import { dataPathsOf, isContainer, usesOf } from '../../replicas/applications/index.ts'
+import { listDataPaths, isContainer, listVolumeUses } from '../../replicas/applications/index.ts'
 import type { DeclaredService, Volume } from '../../replicas/applications/schema.ts'
 import type { ApplicationSpec } from '../file/file.ts'
 
@@ -11,26 +11,29 @@ import type { ApplicationSpec } from '../file/file.ts'
  * Returns the current volumes that belong to a service of an earlier release. If the service has since
  * been renamed, the volumes are found by the volume names in its settings.
  */
-export function volumesToday(service: DeclaredService, volumes: readonly Volume[]): Volume[] {
+export function findCurrentVolumes(service: DeclaredService, volumes: readonly Volume[]): Volume[] {
   const fitting = volumes.filter(({ name }) => (name === DATA_DIR) !== isContainer(service))
   const own = fitting.filter(({ users }) => users.some(user => user.service === service.name))
-  const names = usesOf([{ ...service, hosts: [''] }]).map(({ name }) => name)
+  const names = listVolumeUses([{ ...service, hosts: [''] }]).map(({ name }) => name)
   return own.length > 0 ? own : fitting.filter(({ name }) => names.includes(name))
 }
 
 /**
  * Returns an earlier release's application, with its services changed to use the given current volumes.
  */
-export function withVolumes(application: ApplicationSpec, volumes: readonly Volume[]): ApplicationSpec {
+export function withCurrentVolumes(
+  application: ApplicationSpec,
+  volumes: readonly Volume[],
+): ApplicationSpec {
   const services = application.services.map(service => {
-    const own = volumesToday(service, volumes)
-    if (own.length === 0) return service
+    const serviceVolumes = findCurrentVolumes(service, volumes)
+    if (serviceVolumes.length === 0) return service
     const { scale: _, ...single } = service.settings
-    const hadVolumes = usesOf([{ ...service, hosts: [''] }]).length > 0
+    const hadVolumes = listVolumeUses([{ ...service, hosts: [''] }]).length > 0
     const settings = hadVolumes || service.hosts.length > 1 ? service.settings : single
     return isContainer(service)
-      ? { ...service, settings: { ...settings, volumes: mountsFor(service, own) } }
-      : { ...service, settings, ...dataFor(service, own) }
+      ? { ...service, settings: { ...settings, volumes: buildVolumeMounts(service, serviceVolumes) } }
+      : { ...service, settings, ...buildDataSettings(service, serviceVolumes) }
   })
   return { ...application, services }
 }
@@ -39,7 +42,7 @@ export function withVolumes(application: ApplicationSpec, volumes: readonly Volu
  * Returns a container's `volumes` setting, changed so that each path mounts the volume that is
  * currently mounted there.
  */
-function mountsFor({ name, settings }: DeclaredService, volumes: readonly Volume[]): string[] {
+function buildVolumeMounts({ name, settings }: DeclaredService, volumes: readonly Volume[]): string[] {
   const sources = new Map(
     volumes.flatMap(volume =>
       (volume.users.find(({ service }) => service === name)?.paths ?? []).map(path => [
@@ -50,9 +53,9 @@ function mountsFor({ name, settings }: DeclaredService, volumes: readonly Volume
   )
   const written = (settings.volumes ?? []).map(line => {
     const mount = parseMount(line)
-    const today = sources.get(mount.target) ?? mount.volume
+    const currentVolume = sources.get(mount.target) ?? mount.volume
     sources.delete(mount.target)
-    return today === mount.volume ? line : formatMount({ ...mount, volume: today })
+    return currentVolume === mount.volume ? line : formatMount({ ...mount, volume: currentVolume })
   })
   // Don't mount a volume into a pulled image at a second path, because that would stop the planner from
   // noticing that a database still reads from its former path.
@@ -68,11 +71,11 @@ function mountsFor({ name, settings }: DeclaredService, volumes: readonly Volume
  * see the same symlinks, so the service also takes on the data paths of services that the earlier
  * release doesn't have.
  */
-function dataFor(service: DeclaredService, volumes: readonly Volume[]) {
+function buildDataSettings(service: DeclaredService, volumes: readonly Volume[]) {
   const users = volumes.flatMap(volume => volume.users)
   const own = typeof service.data === 'object' ? service.data : []
   const added = [...new Set(users.flatMap(({ paths }) => paths))]
-    .filter(path => !dataPathsOf(service).some(kept => isWithin(kept, path)))
+    .filter(path => !listDataPaths(service).some(kept => isWithin(kept, path)))
     .map(path =>
       path.startsWith('~') ? path : posix.relative(`/${service.settings.cwd ?? ''}`, `/${path}`),
     )

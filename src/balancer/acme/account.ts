@@ -12,7 +12,7 @@ export interface AcmeAccount {
  * Derives an ACME account from a secret. Load balancers with the same secret get the same account, so
  * any of them can respond to a challenge or complete an order that another one started.
  */
-export function accountOf(secret: string): AcmeAccount {
+export function deriveAcmeAccount(secret: string): AcmeAccount {
   const scalar = Buffer.from(hkdfSync('sha256', secret, '', 'muster acme: account key', 32))
   scalar.writeUInt8(scalar.readUInt8(0) & 0x7f, 0) // a key must be less than the order of the curve
   const curve = createECDH('prime256v1')

@@ -22,7 +22,7 @@ export const PEM_BYTES_MAX = 16_000
  * Returns the contents of a certificate's PEM file: a comment that names the certificate authority,
  * then the chain, then the private key.
  */
-export function pemOf(authority: string, chain: string, key: string): string {
+export function formatCertificatePem(authority: string, chain: string, key: string): string {
   return `# authority: ${authority}\n${chain.trim()}\n${key.trim()}\n`
 }
 
@@ -33,7 +33,7 @@ export function pemOf(authority: string, chain: string, key: string): string {
  */
 export function readCertificate(host: string, pem: string): Certificate | undefined {
   const [, authority] = /^# authority: (\S+)\n/.exec(pem) ?? []
-  const leaf = leafOf(pem)
+  const leaf = parseLeafCertificate(pem)
   if (authority === undefined || leaf === undefined) return undefined
   if (leaf.subjectAltName?.split(', ').includes(`DNS:${host}`) !== true) return undefined
   const [startsAtMs, endsAtMs] = [Date.parse(leaf.validFrom), Date.parse(leaf.validTo)]
@@ -47,10 +47,10 @@ export function readCertificate(host: string, pem: string): Certificate | undefi
 }
 
 /** Returns the first certificate of a PEM file, or undefined if HAProxy could not load the file. */
-export function leafOf(pem: string): X509Certificate | undefined {
+export function parseLeafCertificate(pem: string): X509Certificate | undefined {
   if (pem.length > PEM_BYTES_MAX) return undefined
   try {
-    const [leaf] = chainOf(pem)
+    const [leaf] = parseCertificateChain(pem)
     return leaf?.checkPrivateKey(createPrivateKey(pem)) === true ? leaf : undefined
   } catch {
     return undefined
@@ -60,13 +60,13 @@ export function leafOf(pem: string): X509Certificate | undefined {
 /**
  * Returns true if the certificate has an unbroken chain of signatures to a trusted certificate
  * authority.
- * @param trusted The trusted certificates, as returned by `authoritiesIn`.
+ * @param trusted The trusted certificates, as returned by `parseTrustedCertificates`.
  */
 export function isSignedBy({ pem }: Certificate, trusted: readonly X509Certificate[]): boolean {
   const signs = (issuer: X509Certificate | undefined, certificate: X509Certificate) =>
     issuer?.ca === true && certificate.checkIssued(issuer) && certificate.verify(issuer.publicKey)
   try {
-    const chain = chainOf(pem)
+    const chain = parseCertificateChain(pem)
     for (const [index, certificate] of chain.entries()) {
       if (trusted.some(anchor => signs(anchor, certificate))) return true
       if (!signs(chain[index + 1], certificate)) return false
@@ -81,10 +81,10 @@ export function isSignedBy({ pem }: Certificate, trusted: readonly X509Certifica
  * Parses the certificates in PEM strings, skipping any string that is malformed. Parsing the public
  * root certificates takes 50 ms.
  */
-export function authoritiesIn(pems: readonly string[]): X509Certificate[] {
+export function parseTrustedCertificates(pems: readonly string[]): X509Certificate[] {
   return pems.flatMap(pem => {
     try {
-      return chainOf(pem)
+      return parseCertificateChain(pem)
     } catch {
       return []
     }
@@ -95,7 +95,7 @@ export function authoritiesIn(pems: readonly string[]): X509Certificate[] {
  * Returns a shortened fingerprint of a certificate, so that the fingerprints for all domains fit into
  * one request.
  */
-export function shortIdOf({ fingerprint }: Certificate): string {
+export function toShortFingerprint({ fingerprint }: Certificate): string {
   return fingerprint.replaceAll(':', '').slice(0, 16)
 }
 
@@ -103,7 +103,7 @@ export function shortIdOf({ fingerprint }: Certificate): string {
  * Parses all the certificates in a PEM string.
  * @throws If a certificate is malformed.
  */
-function chainOf(pem: string): X509Certificate[] {
+function parseCertificateChain(pem: string): X509Certificate[] {
   const blocks = pem.match(/-----BEGIN CERTIFICATE-----.*?(?:-----END CERTIFICATE-----|$)/gs) ?? []
   return blocks.map(block => new X509Certificate(block))
 }

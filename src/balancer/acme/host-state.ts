@@ -98,7 +98,7 @@ export class HostState {
    * True if an order is likely to fail: the self-check is failing, the DNS hook failed, or the last
    * challenge failed and there is no sign that the cause was fixed.
    */
-  get isDoubtful(): boolean {
+  get isLikelyToFail(): boolean {
     const { problem, hadFailedSelfCheck } = this.attempt ?? {}
     const isUnrepaired = isFailedChallenge(problem) && hadFailedSelfCheck !== true
     return this.#selfCheckFailsSinceMs !== undefined || isUnrepaired || problem?.code === 'acme-hook'
@@ -139,7 +139,7 @@ export class HostState {
    * Returns the certificate that another load balancer shared if it should replace this load balancer's
    * certificate, or otherwise undefined.
    */
-  newerCertificate({ pem }: SharedHost): Certificate | undefined {
+  findNewerCertificate({ pem }: SharedHost): Certificate | undefined {
     const isOtherPem = pem !== undefined && pem !== this.certificate?.pem
     const other = isOtherPem ? readCertificate(this.host, pem) : undefined
     return other && shouldReplace(other, this.certificate, this.authority) ? other : undefined
@@ -151,7 +151,7 @@ export class HostState {
    *   clock.
    */
   mergeAttempt({ attempt }: SharedHost, clockOffsetMs: number): void {
-    if (!this.#isCurrent(attempt) || progressOf(attempt) <= progressOf(this.attempt)) return
+    if (!this.#isCurrent(attempt) || computeProgress(attempt) <= computeProgress(this.attempt)) return
     this.#attempt = { ...attempt, atMs: attempt.atMs + clockOffsetMs }
     this.#isRetryRequested = false
   }
@@ -223,7 +223,7 @@ export class HostState {
       return sinceMs === undefined ? 0 : sinceMs + Math.min(FIRST_WAIT_MS, pauseMsMax)
     }
     const factor = attempt.by === node ? OWN_PAUSE_FACTOR : 1
-    const pauseMs = Math.min(this.#pauseAfter(attempt), pauseMsMax) * factor
+    const pauseMs = Math.min(this.#computeBackoffMs(attempt), pauseMsMax) * factor
     return attempt.atMs + Math.max(pauseMs, Math.min(attempt.retryAfterMs ?? 0, RETRY_AFTER_MS_MAX))
   }
 
@@ -237,13 +237,13 @@ export class HostState {
     // The self-check's error explains a failed challenge better than the certificate authority's error
     // does.
     const prefersSelfCheck = problem === undefined || isFailedChallenge(problem)
-    const { problem: own, ip } = this.#selfCheck
-    return prefersSelfCheck && own !== undefined
-      ? { ...own, by: node }
+    const { problem: selfCheckProblem, ip } = this.#selfCheck
+    return prefersSelfCheck && selfCheckProblem !== undefined
+      ? { ...selfCheckProblem, by: node }
       : problem && { ...problem, ip, by }
   }
 
-  #pauseAfter({ count, problem, hadFailedSelfCheck }: OrderAttempt): number {
+  #computeBackoffMs({ count, problem, hadFailedSelfCheck }: OrderAttempt): number {
     const pauseMs = PAUSES_MS[Math.min(count, PAUSES_MS.length) - 1] ?? 0
     const isChallenge = isFailedChallenge(problem)
     if (isChallenge && this.#selfCheckFailsSinceMs !== undefined)
@@ -266,9 +266,9 @@ export class HostState {
  * had the fewest attempts.
  */
 export function byUrgency(a: HostState, b: HostState): number {
-  const doubtOf = (state: HostState) => (state.isDoubtful ? 1 + (state.attempt?.count ?? 0) : 0)
+  const failureRank = (state: HostState) => (state.isLikelyToFail ? 1 + (state.attempt?.count ?? 0) : 0)
   const endMsOf = (state: HostState) => state.certificate?.endsAtMs ?? Number.MAX_SAFE_INTEGER
-  return doubtOf(a) - doubtOf(b) || endMsOf(a) - endMsOf(b)
+  return failureRank(a) - failureRank(b) || endMsOf(a) - endMsOf(b)
 }
 
 export function isFailedChallenge(problem: OrderProblem | undefined): boolean {
@@ -279,7 +279,7 @@ export function isFailedChallenge(problem: OrderProblem | undefined): boolean {
  * Returns a number for comparing how far order attempts have progressed. It increases with each
  * attempt, and with each of an attempt's three steps: started, order created, failed.
  */
-function progressOf(attempt: OrderAttempt | undefined): number {
+function computeProgress(attempt: OrderAttempt | undefined): number {
   if (attempt === undefined) return 0
   if (attempt.problem !== undefined) return 3 * attempt.count + 2
   return 3 * attempt.count + (attempt.order === undefined ? 0 : 1)

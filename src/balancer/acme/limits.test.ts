@@ -9,7 +9,7 @@ const applicant = (host: string, more: Partial<Applicant> = {}) => ({
   host,
   domain: host,
   isRenewal: false,
-  isDoubtful: false,
+  isLikelyToFail: false,
   ...more,
 })
 const many = (count: number, more: Partial<Applicant> = {}) =>
@@ -38,8 +38,8 @@ test('the 51st subdomain of a domain waits 202 minutes, but does not delay renew
 
 test('misconfigured domains leave 250 orders available for the other domains', () => {
   const limits = new Limits(LETS_ENCRYPT)
-  for (const wrong of many(100, { isDoubtful: true }))
-    if (limits.waitOf(wrong, NOW) === undefined) limits.spend('orders', wrong, NOW)
+  for (const wrong of many(100, { isLikelyToFail: true }))
+    if (limits.findLongestWait(wrong, NOW) === undefined) limits.spend('orders', wrong, NOW)
   expect(limits.forecast(many(251), NOW).size).toBe(1)
 })
 
@@ -53,7 +53,7 @@ test.for([
     const name = applicant('shop.test', { isRenewal: true })
     for (let count = 0; count < 5; count++) own.spend(limit, name, NOW)
     other.merge(own.toJSON(), HOUR)
-    expect(other.waitOf(name, NOW + HOUR)).toEqual({ limit, untilMs: NOW + HOUR + waitMs })
+    expect(other.findLongestWait(name, NOW + HOUR)).toEqual({ limit, untilMs: NOW + HOUR + waitMs })
   },
 )
 
@@ -68,5 +68,5 @@ test('setting the clock back by a year blocks orders only until one token is ref
   const limits = new Limits(LETS_ENCRYPT)
   limits.spend('orders', applicant('shop.test'), NOW + 365 * 24 * HOUR)
   limits.prune(NOW)
-  expect(limits.waitOf(applicant('other.test'), NOW)?.untilMs).toBe(NOW + 36_000)
+  expect(limits.findLongestWait(applicant('other.test'), NOW)?.untilMs).toBe(NOW + 36_000)
 })

@@ -49,7 +49,7 @@ export interface Applicant {
   readonly domain: string
   readonly isRenewal: boolean
   /** True if the challenge for this host name is likely to fail. */
-  readonly isDoubtful: boolean
+  readonly isLikelyToFail: boolean
 }
 
 export interface LimitWait {
@@ -84,16 +84,16 @@ export class Limits {
    * Returns the rate limit that delays the order for a host name the longest, or undefined if the
    * certificate can be ordered now.
    */
-  waitOf(applicant: Applicant, nowMs: number): LimitWait | undefined {
-    const buckets = bucketsOf(applicant)
+  findLongestWait(applicant: Applicant, nowMs: number): LimitWait | undefined {
+    const buckets = listApplicableBuckets(applicant)
     const pauses = (['all', ...buckets] as const).map(scope => ({
       limit: 'retry-after' as const,
-      untilMs: this.#times.get(`pause ${keyOf(scope, applicant)}`) ?? 0,
+      untilMs: this.#times.get(`pause ${toLimitKey(scope, applicant)}`) ?? 0,
     }))
     const tokens = buckets.map(limit => {
       const { count, periodMs } = BUCKETS[limit]
-      const needed = limit === 'orders' && applicant.isDoubtful ? 1 + ORDERS_RESERVED : 1
-      const fullAtMs = this.#times.get(keyOf(limit, applicant)) ?? -Infinity
+      const needed = limit === 'orders' && applicant.isLikelyToFail ? 1 + ORDERS_RESERVED : 1
+      const fullAtMs = this.#times.get(toLimitKey(limit, applicant)) ?? -Infinity
       return { limit, untilMs: fullAtMs - periodMs + (needed * periodMs) / count }
     })
     const longest = [...pauses, ...tokens].reduce((a, b) => (b.untilMs > a.untilMs ? b : a))
@@ -109,7 +109,7 @@ export class Limits {
     future.merge(this.toJSON(), 0)
     const waits = new Map<string, LimitWait>()
     for (const applicant of queue) {
-      const wait = future.waitOf(applicant, nowMs)
+      const wait = future.findLongestWait(applicant, nowMs)
       if (wait !== undefined) waits.set(applicant.host, wait)
       // An order that waits for the domain limit is days away.
       if (wait?.limit !== 'domain') future.spend('orders', applicant, nowMs)
@@ -120,14 +120,14 @@ export class Limits {
 
   /** Takes a token from a bucket, if the bucket applies to this certificate authority and host name. */
   spend(bucket: Bucket, applicant: Applicant, nowMs: number): void {
-    if (!LETS_ENCRYPT.test(this.directory) || !bucketsOf(applicant).includes(bucket)) return
+    if (!LETS_ENCRYPT.test(this.directory) || !listApplicableBuckets(applicant).includes(bucket)) return
     const { count, periodMs } = BUCKETS[bucket]
-    const key = keyOf(bucket, applicant)
+    const key = toLimitKey(bucket, applicant)
     this.#times.set(key, Math.max(this.#times.get(key) ?? 0, nowMs) + periodMs / count)
   }
 
   pause(scope: PauseScope, applicant: Applicant, untilMs: number): void {
-    this.#times.set(`pause ${keyOf(scope, applicant)}`, untilMs)
+    this.#times.set(`pause ${toLimitKey(scope, applicant)}`, untilMs)
   }
 
   /**
@@ -161,11 +161,11 @@ export class Limits {
   }
 }
 
-function bucketsOf({ isRenewal }: Applicant): readonly Bucket[] {
+function listApplicableBuckets({ isRenewal }: Applicant): readonly Bucket[] {
   return isRenewal ? ['name', 'failures'] : ['orders', 'domain', 'name', 'failures']
 }
 
-function keyOf(scope: Bucket | PauseScope, { host, domain }: Applicant): string {
+function toLimitKey(scope: Bucket | PauseScope, { host, domain }: Applicant): string {
   if (scope === 'all' || scope === 'orders') return scope
   return `${scope} ${scope === 'domain' ? domain : host}`
 }

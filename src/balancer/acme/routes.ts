@@ -2,7 +2,7 @@ import * as z from 'zod'
 import { type InternalRoutes, MIB } from '../../cluster/api/server.ts'
 
 /** The maximum number of certificate IDs that fit into the body of a request. */
-export const KNOWN_MAX = 3_000
+export const KNOWN_CERTIFICATES_MAX = 3_000
 
 export const ACME_ROUTES = {
   /**
@@ -12,7 +12,9 @@ export const ACME_ROUTES = {
   'POST /internal/certificates': {
     rights: ['balancer'],
     isCommand: false,
-    body: z.object({ known: z.array(z.unknown()).max(KNOWN_MAX).pipe(z.array(z.string())) }),
+    body: z.object({
+      known: z.array(z.unknown()).max(KNOWN_CERTIFICATES_MAX).pipe(z.array(z.string())),
+    }),
     response: async () => (await import('./shared-state.ts')).SharedCertificates,
     responseBytesMax: 16 * MIB, // enough for more than 2,000 certificates with their private keys
     showsSecrets: true,

@@ -5,7 +5,7 @@ import {
   ifKnown,
   type NextStep,
   say,
-  sentenceMaker,
+  createSentenceFormatter,
   type Sentences,
   shell,
   type TemporaryStorage,
@@ -118,25 +118,25 @@ export const CERTIFICATE_SENTENCES: Sentences<
     say`HAProxy does not use the certificate ${name}, because no bind line in the template contains acme.crt (see the HTTPS guide in Muster's manual)`,
   'certificate-own': 'replace the file with a renewed certificate, then run muster apply',
   'acme-no-address': ({ name, detail, retryInMs }) =>
-    say`${name} does not resolve to an address (${detail}). Add a DNS record for each load balancer${nextOrder(retryInMs)}`,
+    say`${name} does not resolve to an address (${detail}). Add a DNS record for each load balancer${nextAttemptText(retryInMs)}`,
   'acme-no-response': ({ name, ip, detail, retryInMs }) =>
-    say`${name} resolves to ${ip}, but none of this cluster's load balancers answers there on port 80 (${detail}). Check DNS and the firewall${nextOrder(retryInMs)}`,
+    say`${name} resolves to ${ip}, but none of this cluster's load balancers answers there on port 80 (${detail}). Check DNS and the firewall${nextAttemptText(retryInMs)}`,
   'acme-wrong-response': ({ name, ip, detail, retryInMs }) =>
-    say`${name} resolves to ${ip}, which does not appear to be one of this cluster's load balancers: a test of the ACME challenge returned ${detail}. Correct the DNS record. If that address is a load balancer, add the domain to its tls.hosts, and make sure that a custom template includes acme.lines${nextOrder(retryInMs)}`,
+    say`${name} resolves to ${ip}, which does not appear to be one of this cluster's load balancers: a test of the ACME challenge returned ${detail}. Correct the DNS record. If that address is a load balancer, add the domain to its tls.hosts, and make sure that a custom template includes acme.lines${nextAttemptText(retryInMs)}`,
   'acme-unreachable': ({ by, detail, retryInMs }) =>
-    say`${by} got no response from the certificate authority: ${detail}${nextOrder(retryInMs)}`,
+    say`${by} got no response from the certificate authority: ${detail}${nextAttemptText(retryInMs)}`,
   'acme-refused': ({ detail, retryInMs }) =>
-    say`the certificate authority refused the order: ${detail}${nextOrder(retryInMs)}`,
+    say`the certificate authority refused the order: ${detail}${nextAttemptText(retryInMs)}`,
   'acme-challenge': ({ detail, retryInMs }) =>
-    say`the certificate authority could not validate the domain: ${detail}${nextOrder(retryInMs)}`,
+    say`the certificate authority could not validate the domain: ${detail}${nextAttemptText(retryInMs)}`,
   'acme-blocked': ({ name, ip, detail, retryInMs }) =>
-    say`the certificate authority cannot connect to port 80 of ${ip ?? name}, although this load balancer can. Check the firewall: port 80 must be open to all addresses. The certificate authority reported: ${detail}${nextOrder(retryInMs)}`,
+    say`the certificate authority cannot connect to port 80 of ${ip ?? name}, although this load balancer can. Check the firewall: port 80 must be open to all addresses. The certificate authority reported: ${detail}${nextAttemptText(retryInMs)}`,
   'acme-bad-response': ({ detail, retryInMs }) =>
-    say`the certificate authority sent an unusable response: ${detail}. Check acme.directory${nextOrder(retryInMs)}`,
+    say`the certificate authority sent an unusable response: ${detail}. Check acme.directory${nextAttemptText(retryInMs)}`,
   'acme-ca-file': ({ by, detail, retryInMs }) =>
-    say`${by} cannot read acme.ca: ${detail}${nextOrder(retryInMs)}`,
+    say`${by} cannot read acme.ca: ${detail}${nextAttemptText(retryInMs)}`,
   'acme-hook': ({ by, detail, retryInMs }) =>
-    say`acme.dns_hook failed on ${by}: ${detail}${nextOrder(retryInMs)}`,
+    say`acme.dns_hook failed on ${by}: ${detail}${nextAttemptText(retryInMs)}`,
   'acme-clock': ({ by, detail }) =>
     say`the clock on ${by} is wrong, so no certificate was ordered. According to the certificate authority, the time was ${utc(detail)}. Correct the clock`,
   'acme-limit': ({ name, limit, until }) =>
@@ -146,14 +146,14 @@ export const CERTIFICATE_SENTENCES: Sentences<
     say`HAProxy on ${by} has not loaded the newest certificates: ${detail}`,
 }
 
-const certificateSentence = sentenceMaker<CertificateMessage>({ code: CERTIFICATE_SENTENCES })
+const certificateSentence = createSentenceFormatter<CertificateMessage>({ code: CERTIFICATE_SENTENCES })
 
 /**
  * Creates the definition of an alert about one certificate.
  * @param words The end of the alert's summary, such as "is missing".
  */
 function certificateAlert(code: 'certificate-missing' | 'certificate-expires', words: string) {
-  const isOwn = ({ also }: CertificateMessage) => also?.code === 'certificate-own'
+  const isUserSupplied = ({ also }: CertificateMessage) => also?.code === 'certificate-own'
   return {
     code,
     topic: 'host',
@@ -165,9 +165,9 @@ function certificateAlert(code: 'certificate-missing' | 'certificate-expires', w
     summary: ({ name, others }: CertificateMessage) =>
       say`The certificate ${name.slice(name.lastIndexOf('/') + 1)} ${words}${ifKnown`, and the same applies to ${others} more`}`,
     description: (message: CertificateMessage) =>
-      certificateSentence(isOwn(message) ? { ...message, also: undefined } : message),
+      certificateSentence(isUserSupplied(message) ? { ...message, also: undefined } : message),
     next: (message: CertificateMessage): NextStep =>
-      isOwn(message)
+      isUserSupplied(message)
         ? [
             'Replace the file with a renewed certificate, or remove the file from tls.certificates if Muster already manages a certificate for its domains. Then run',
             'muster apply',
@@ -235,6 +235,6 @@ export const CERTIFICATE_ALERTS: AlertTypes<CertificateAlert> = {
   },
 }
 
-function nextOrder(retryInMs: number | undefined): string {
+function nextAttemptText(retryInMs: number | undefined): string {
   return ifKnown`. The next attempt is in ${age(retryInMs)}`
 }

@@ -8,7 +8,7 @@ import {
   type RequestOf,
 } from '../../cluster/api/index.ts'
 import { messageOf } from '../../base/tools/index.ts'
-import { otherBalancers } from '../../cluster/tags/index.ts'
+import { listOtherBalancers } from '../../cluster/tags/index.ts'
 import type { Peers } from '../../cluster/peers/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import { type MoveRefusal, MoveRefusedError, type SharedAddresses } from '../vip/index.ts'
@@ -27,7 +27,7 @@ const BALANCERS_ASKED_MAX = 4
  */
 export async function askForAddresses(serf: Serf, peers: Peers): Promise<AddressList> {
   const failures: string[] = []
-  const asking = otherBalancers(serf)
+  const requests = listOtherBalancers(serf)
     .slice(0, BALANCERS_ASKED_MAX)
     .map(async node => {
       const list = await peers.ask(node, 'GET /v1/addresses', {}).catch((failure: unknown) => {
@@ -38,7 +38,7 @@ export async function askForAddresses(serf: Serf, peers: Peers): Promise<Address
       if (!list?.addresses.length) throw new NotFoundError(`${node} did not report any virtual IP`)
       return list
     })
-  const first = await Promise.any(asking).catch(() => undefined)
+  const first = await Promise.any(requests).catch(() => undefined)
   if (first !== undefined || failures.length === 0) return first ?? { addresses: [] }
   throw new NotFoundError(`cannot get the list of virtual IPs from the load balancers: ${failures[0]}`)
 }

@@ -11,11 +11,11 @@ import {
   type Timer,
 } from '../../base/tools/index.ts'
 import {
-  appliesTo,
-  drainedAmong,
+  drainAppliesTo,
+  createDrainedServerFinder,
   type DrainRecord,
   isServerName,
-  memberOf,
+  toMemberName,
   type NamedServer,
   type Reason,
   STICKY_SESSION_MS,
@@ -28,7 +28,7 @@ import type { Peers } from '../../cluster/peers/index.ts'
 import type { SharedState } from '../../cluster/state/index.ts'
 import { DrainExpiry } from './drain-expiry.ts'
 import { type DrainChange, Drains, type DrainTarget } from './drains.ts'
-import { type AddressesForDrains, addressUseOf, findMoveRefusal } from './held-addresses.ts'
+import { type AddressesForDrains, countAddressUse, findMoveRefusal } from './held-addresses.ts'
 import { type BalancerForDrains, PoolResponses, type NamedServerStatus } from './pool-responses.ts'
 import {
   LEAVE_CALL,
@@ -38,7 +38,7 @@ import {
   type ServiceDrainRequest,
   TRANSFERS_CALL,
 } from './queries.ts'
-import { remainingReplicas } from './replaced-first.ts'
+import { listRemainingReplicas } from './replaced-first.ts'
 import type { ServerCounts } from './sentences.ts'
 
 interface BalancerDrainsDeps {
@@ -102,10 +102,10 @@ export class BalancerDrains {
       peers.answer(LEAVE_CALL, async server => ({
         poolBelowMinimum: this.#findPoolBelowMinimumWithout({ server }),
       })),
-      peers.answer(POOL_CALL, request => this.#poolResponses.answer(this.#asInHaproxy(request))),
-      peers.answer(SERVICE_CALL, request => this.#answerService(this.#asInHaproxy(request))),
+      peers.answer(POOL_CALL, request => this.#poolResponses.answer(this.#toHaproxyAddress(request))),
+      peers.answer(SERVICE_CALL, request => this.#reportServiceUse(this.#toHaproxyAddress(request))),
       peers.answer(TRANSFERS_CALL, async request => {
-        const address = formatAddress(this.#asInHaproxy(request))
+        const address = formatAddress(this.#toHaproxyAddress(request))
         const requests = await this.#balancer.countRequests([address], 'transfers')
         return { transfers: requests.get(address)?.transfers ?? 0 }
       }),
@@ -120,8 +120,8 @@ export class BalancerDrains {
   /** Returns the API handlers that `OperatorDrains` calls. The calls can come from any node. */
   handlers(): Partial<Handlers> {
     return {
-      'GET /internal/own-drain': target => this.#answerOperator(target),
-      'POST /internal/own-drain': request => this.#admit(request),
+      'GET /internal/own-drain': target => this.#reportDrainProgress(target),
+      'POST /internal/own-drain': request => this.#admitDrain(request),
     }
   }
 
@@ -170,31 +170,33 @@ export class BalancerDrains {
     this.#updateSuspendedDrains()
     if (this.active().length === 0) return servers
     return servers.map(server => {
-      const record = this.#effectiveDrainOf(server)
-      return record === undefined ? server : { ...server, state: 'draining', drain: reasonOf(record) }
+      const record = this.#findEffectiveDrain(server)
+      return record === undefined
+        ? server
+        : { ...server, state: 'draining', drain: toDrainReason(record) }
     })
   }
 
   /** Returns the reason for a server's drain, even if that drain is suspended. */
   reasonFor(server: NamedServer): Reason | undefined {
-    const effectiveDrain = this.#effectiveDrainOf(server)
-    const record = effectiveDrain ?? this.#drains.ofServer(server)[0]
+    const effectiveDrain = this.#findEffectiveDrain(server)
+    const record = effectiveDrain ?? this.#drains.listForServer(server)[0]
     if (record === undefined) return undefined
     const isSuspended = effectiveDrain === undefined
     if (isSuspended && this.#isReplacedFirst(record, server))
       return { code: 'host-drained', by: record.by }
     return {
-      ...reasonOf(record),
+      ...toDrainReason(record),
       since: new Date(record.atMs).toISOString(),
       ...(isSuspended ? { heldBack: server.pool } : { undo: record.server }),
     }
   }
 
   /** Returns the drain that takes this server out of rotation, if any. Suspended drains are ignored. */
-  #effectiveDrainOf(server: NamedServer): DrainRecord | undefined {
+  #findEffectiveDrain(server: NamedServer): DrainRecord | undefined {
     const isSuspended = this.#poolsWithSuspendedDrains.has(server.pool)
     return this.#drains
-      .ofServer(server)
+      .listForServer(server)
       .find(drain => drain.forced || !(isSuspended || this.#isReplacedFirst(drain, server)))
   }
 
@@ -204,19 +206,22 @@ export class BalancerDrains {
    * replacement is running.
    */
   #isReplacedFirst(target: DrainTarget, server: NamedServer): boolean {
-    return this.#replicasBehind(target, server).length > 0
+    return this.#listRemainingReplicas(target, server).length > 0
   }
 
-  #replicasBehind(target: DrainTarget, server: NamedServer) {
-    if (target.server !== memberOf(server)) return []
-    return remainingReplicas({ server: target.server, pool: server.pool }, this.#deps.serf.members())
+  #listRemainingReplicas(target: DrainTarget, server: NamedServer) {
+    if (target.server !== toMemberName(server)) return []
+    return listRemainingReplicas(
+      { server: target.server, pool: server.pool },
+      this.#deps.serf.members(),
+    )
   }
 
   /**
    * Checks `min_servers` and stores the drain in a single step, so that if two drains arrive at the
    * same time, the check for the second one already accounts for the first.
    */
-  async #admit(request: RequestOf<'POST /internal/own-drain'>): Promise<OwnDrain> {
+  async #admitDrain(request: RequestOf<'POST /internal/own-drain'>): Promise<OwnDrain> {
     const { server, pool, by, reason, wait: waitMs, force: forced = false } = request
     if (!isServerName(server) || (pool !== undefined && !isPoolName(pool)))
       throw new NotFoundError('this is not a valid name for a server or pool; nothing was drained')
@@ -229,16 +234,19 @@ export class BalancerDrains {
       const deadlineMs = waitMs === undefined ? undefined : atMs + waitMs
       await this.#drains.set({ ...target, by, atMs, deadlineMs, reason, forced })
     }
-    return { ...(await this.#answerOperator(target)), poolBelowMinimum }
+    return { ...(await this.#reportDrainProgress(target)), poolBelowMinimum }
   }
 
-  async #answerOperator(target: DrainTarget): Promise<OwnDrain> {
-    const servers = this.#poolServers().filter(server => appliesTo(target, server))
+  async #reportDrainProgress(target: DrainTarget): Promise<OwnDrain> {
+    const servers = this.#poolServers().filter(server => drainAppliesTo(target, server))
     const poolBelowMinimum = this.#findPoolBelowMinimumWithout(target)
     const record = this.#drains.find(target)
     const suspendedIn = servers.find(({ pool }) => this.#poolsWithSuspendedDrains.has(pool))?.pool
-    const use = this.#serverUse(servers.map(formatAddress), servers, { phase: 'drain', withAges: true })
-    const { sessions, oldestMs, getsNewClients, hasStickyClients } = await use.catch(unknownUse)
+    const use = this.#readServerUse(servers.map(formatAddress), servers, {
+      phase: 'drain',
+      withAges: true,
+    })
+    const { sessions, oldestMs, getsNewClients, hasStickyClients } = await use.catch(assumeStillInUse)
     return {
       servers: servers.length,
       sessions,
@@ -248,7 +256,7 @@ export class BalancerDrains {
       drainedAtMs: record?.atMs,
       suspendedIn: record?.forced === false ? suspendedIn : undefined, // a forced drain is never suspended
       poolBelowMinimum,
-      ...this.#addressResponse(target, record === undefined),
+      ...this.#reportVirtualIps(target, record === undefined),
     }
   }
 
@@ -260,16 +268,16 @@ export class BalancerDrains {
     return this.#findPoolBelowMinimum(
       server =>
         this.#isAvailable(server) &&
-        appliesTo(target, server) &&
-        !this.#replicasBehind(target, server).some(({ hasOtherPlace }) => hasOtherPlace),
+        drainAppliesTo(target, server) &&
+        !this.#listRemainingReplicas(target, server).some(({ hasOtherPlace }) => hasOtherPlace),
     )
   }
 
-  #addressResponse({ server, pool }: DrainTarget, checksMove: boolean): Partial<OwnDrain> {
+  #reportVirtualIps({ server, pool }: DrainTarget, checksMove: boolean): Partial<OwnDrain> {
     if (this.#addresses === undefined || pool !== undefined) return {}
     const isOwn = server === this.#deps.serf.local().name
     return {
-      addresses: addressUseOf(this.#addresses.status(), server),
+      addresses: countAddressUse(this.#addresses.status(), server),
       moveRefusal: isOwn && checksMove ? findMoveRefusal(this.#addresses, server) : undefined,
     }
   }
@@ -278,7 +286,7 @@ export class BalancerDrains {
    * Reports whether a service that is stopping is still in use.
    * @throws MusterError if HAProxy doesn't respond.
    */
-  async #answerService({
+  async #reportServiceUse({
     phase,
     withTunnels,
     ...address
@@ -288,7 +296,7 @@ export class BalancerDrains {
     // `matches` doesn't check the server's state, because the service may already be draining.
     const inPools = servers.flatMap(({ pool }) => this.#poolServers(pool))
     const poolBelowMinimum = this.#findPoolBelowMinimum(matches, inPools)
-    const { quietMs = STICKY_SESSION_MS, ...use } = await this.#serverUse(
+    const { quietMs = STICKY_SESSION_MS, ...use } = await this.#readServerUse(
       [formatAddress(address)],
       servers,
       { phase, withAges: false, withTunnels: withTunnels === true },
@@ -310,7 +318,7 @@ export class BalancerDrains {
    * Reports whether HAProxy still uses these servers: their open sessions, and whether they get new or
    * sticky clients.
    */
-  async #serverUse(
+  async #readServerUse(
     addresses: readonly string[],
     servers: readonly NamedServerStatus[],
     {
@@ -353,11 +361,11 @@ export class BalancerDrains {
    * Translates a service's address to the address that HAProxy uses for it. A service identifies itself
    * by its host's IP address, but HAProxy may reach a service on its own host through loopback.
    */
-  #asInHaproxy<T extends Address & { readonly pool?: string }>(request: T): T {
+  #toHaproxyAddress<T extends Address & { readonly pool?: string }>(request: T): T {
     const { name, ip } = this.#deps.serf.local()
     if (request.ip !== ip) return request
     const own = this.#poolServers(request.pool).find(
-      server => isLoopback(server.ip) && server.port === request.port && memberOf(server) === name,
+      server => isLoopback(server.ip) && server.port === request.port && toMemberName(server) === name,
     )
     return { ...request, ip: own?.ip ?? ip }
   }
@@ -372,7 +380,7 @@ export class BalancerDrains {
    * drain is stored, so that the next drain cannot leave too few servers.
    */
   #isAvailable(server: NamedServerStatus): boolean {
-    return server.state === 'ready' && this.#effectiveDrainOf(server) === undefined
+    return server.state === 'ready' && this.#findEffectiveDrain(server) === undefined
   }
 
   #findPoolBelowMinimum(
@@ -391,16 +399,17 @@ export class BalancerDrains {
 
   #apply(changes: readonly DrainChange[]): void {
     for (const change of changes) {
-      this.#record(change)
+      this.#logChange(change)
       if (change.after !== undefined || change.writer === undefined) continue
       // `muster drain --undo` also readmits the servers of a failed member, even if they have no drain.
       for (const server of this.#poolServers())
-        if (appliesTo(change.target, server)) this.#balancer.readmit(server.pool, formatAddress(server))
+        if (drainAppliesTo(change.target, server))
+          this.#balancer.readmit(server.pool, formatAddress(server))
     }
     this.#balancer.updateServers()
   }
 
-  #record({ target: { server, pool }, before, after, writer }: DrainChange): void {
+  #logChange({ target: { server, pool }, before, after, writer }: DrainChange): void {
     const { log, eventLog } = this.#deps
     if (before === undefined && after === undefined) return
     const by = after?.by ?? writer ?? 'the size limit of the shared state'
@@ -438,7 +447,7 @@ export class BalancerDrains {
   }
 
   #shouldSuspendDrains(pool: string, servers: readonly NamedServerStatus[]): boolean {
-    const serversOf = drainedAmong(servers)
+    const serversOf = createDrainedServerFinder(servers)
     const drains = this.active().filter(drain =>
       serversOf(drain).some(server => drain.forced || !this.#isReplacedFirst(drain, server)),
     )
@@ -457,13 +466,13 @@ export class BalancerDrains {
   }
 
   #refresh(): void {
-    const serversOf = drainedAmong(this.active().length === 0 ? [] : this.#poolServers())
-    void this.#expiry.check(target => serversOf(target).length > 0)
+    const serversOf = createDrainedServerFinder(this.active().length === 0 ? [] : this.#poolServers())
+    void this.#expiry.removeExpired(target => serversOf(target).length > 0)
     if (this.#updateSuspendedDrains()) this.#balancer.updateServers()
   }
 }
 
-function reasonOf(record: DrainRecord) {
+function toDrainReason(record: DrainRecord) {
   return { code: 'drained', by: record.by, note: record.reason } as const
 }
 
@@ -471,7 +480,7 @@ function reasonOf(record: DrainRecord) {
  * Returns the `ServerUse` to report when HAProxy doesn't respond. To be safe, it assumes that new
  * clients still reach the server.
  */
-function unknownUse(failure: unknown): ServerUse {
+function assumeStillInUse(failure: unknown): ServerUse {
   if (!(failure instanceof MusterError)) throw failure
   return { sessions: 0, getsNewClients: true, hasStickyClients: false }
 }

@@ -45,7 +45,7 @@ export function drainCommands(deps: CommandDeps): Partial<Handlers> {
           )
         else {
           await drains.assertMayLeave(balancer?.status().pools ?? [])
-          assertAddressesMove(deps, request.yes)
+          assertAddressesCanMove(deps, request.yes)
         }
         const replacing = drains.servicesToReplace()
         return {
@@ -88,7 +88,7 @@ export function addressCommands(deps: AddressDeps): Partial<Handlers> {
  * Checks that this load balancer can safely hand over its virtual IPs.
  * @throws RefusedError if it can't.
  */
-function assertAddressesMove({ node, addresses }: CommandDeps, yes: boolean | undefined): void {
+function assertAddressesCanMove({ node, addresses }: CommandDeps, yes: boolean | undefined): void {
   const refusal = addresses && findMoveRefusal(addresses, node)
   const reason = moveRefusalText(refusal, yes)
   if (reason !== undefined) throw new RefusedError(`${node} cannot leave: ${reason}`, refusal)

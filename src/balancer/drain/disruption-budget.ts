@@ -1,7 +1,7 @@
 /** Another server in the same pool, or a member whose server is currently missing from the pool. */
-export interface PoolNeighbour {
+export interface PoolNeighbor {
   readonly member: string
-  readonly isInTraffic: boolean
+  readonly isInRotation: boolean
 }
 
 /**
@@ -24,14 +24,14 @@ export class DisruptionBudget {
   /**
    * Decides whether a server may stop now, and records the permission if it may.
    * @param member The member whose server wants to stop.
-   * @param neighbours The pool's other servers, except those whose member has failed or left.
+   * @param neighbors The pool's other servers, except those whose member has failed or left.
    * @returns The member whose server must return to rotation first, or undefined if the server may stop
    *   now.
    */
-  ask(
+  requestStop(
     pool: string,
     member: string,
-    neighbours: readonly PoolNeighbour[],
+    neighbors: readonly PoolNeighbor[],
     min: number,
     nowMs: number,
   ): string | undefined {
@@ -43,14 +43,14 @@ export class DisruptionBudget {
     )
     const isStopping = (other: string) =>
       other !== member && nowMs - (granted.get(other) ?? Number.NEGATIVE_INFINITY) < GRANT_MS
-    const remaining = neighbours.filter(
-      neighbour => neighbour.isInTraffic && !isStopping(neighbour.member),
+    const remaining = neighbors.filter(
+      neighbor => neighbor.isInRotation && !isStopping(neighbor.member),
     )
     if (remaining.length < min) {
-      const absent = neighbours.find(
-        neighbour => !neighbour.isInTraffic || isStopping(neighbour.member),
+      const absent = neighbors.find(
+        neighbor => !neighbor.isInRotation || isStopping(neighbor.member),
       )?.member
-      const isBack = (name: string) => remaining.some(neighbour => neighbour.member === name)
+      const isBack = (name: string) => remaining.some(neighbor => neighbor.member === name)
       const awaited = absent ?? [...granted.keys()].find(name => name !== member && !isBack(name))
       if (awaited !== undefined) return awaited
     }

@@ -2,7 +2,7 @@ import type { Clock } from '../../base/tools/index.ts'
 import { isBalancer } from '../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../cluster/peers/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
-import { type Drains, type DrainTarget, nameOf } from './drains.ts'
+import { type Drains, type DrainTarget, toDrainKey } from './drains.ts'
 
 /**
  * A drain is removed once its server has been gone for this long. Otherwise it would apply to a new
@@ -35,15 +35,15 @@ export class DrainExpiry {
    * Removes the drains whose server has been gone for longer than `GONE_MS`. Never rejects.
    * @param hasServer Returns true if one of this load balancer's pools has the drain's server.
    */
-  async check(hasServer: (target: DrainTarget) => boolean): Promise<void> {
+  async removeExpired(hasServer: (target: DrainTarget) => boolean): Promise<void> {
     const { clock, serf } = this.#deps
     const nowMs = clock.nowMs()
     const members = new Set(serf.members().map(({ name }) => name))
     const gone = this.#drains.all().filter(drain => !members.has(drain.server) && !hasServer(drain))
-    const sinceMs = (drain: DrainTarget) => this.#goneSinceMs.get(nameOf(drain)) ?? nowMs
+    const sinceMs = (drain: DrainTarget) => this.#goneSinceMs.get(toDrainKey(drain)) ?? nowMs
     const due = gone.filter(drain => nowMs - sinceMs(drain) > GONE_MS)
     this.#goneSinceMs = new Map(
-      gone.map(drain => [nameOf(drain), due.includes(drain) ? nowMs : sinceMs(drain)]),
+      gone.map(drain => [toDrainKey(drain), due.includes(drain) ? nowMs : sinceMs(drain)]),
     )
     for (const drain of due) if (await this.#isGoneEverywhere(drain)) await this.#drains.delete(drain)
   }

@@ -29,7 +29,7 @@ import type { AddressStatus, MoveRefusal } from '../vip/index.ts'
 import { drainCommands } from './commands.ts'
 import { OperatorDrains } from './operator-drains.ts'
 import { Drains } from './drains.ts'
-import { collectReplies, type Peers, peerQueries } from '../../cluster/peers/index.ts'
+import { collectReplies, type Peers, createPeerQueries } from '../../cluster/peers/index.ts'
 import { SavedState, SharedState } from '../../cluster/state/index.ts'
 import { SERVICE_CALL } from './queries.ts'
 import type { BalancerForDrains } from './pool-responses.ts'
@@ -77,7 +77,7 @@ class FakeCluster {
       return await checkResponse(ALL_ROUTES[endpoint], { status: 200, body }, node)
     }
     const peers = {
-      ...peerQueries({ serf, log: silentLog }),
+      ...createPeerQueries({ serf, log: silentLog }),
       canAsk: () => this.hasKey,
       ask,
       askEach: (nodes: string[], endpoint: 'POST /internal/state', request: never) =>
@@ -197,7 +197,7 @@ async function hold(
   const held = new BalancerDrains(balancer, node)
   fakeCluster.handlers.set(name, {
     ...held.handlers(),
-    'POST /internal/state': request => node.state.answer(request),
+    'POST /internal/state': request => node.state.respondToSync(request),
   })
   const stop = held.start()
   const drained = () => {

@@ -1,7 +1,12 @@
 import * as z from 'zod'
 import { formatAddress } from '../../base/tools/index.ts'
 import type { SharedState, Table } from '../../cluster/state/index.ts'
-import { type DrainRecord, isServerName, type NamedServer, recordNamesOf } from '../pool/index.ts'
+import {
+  type DrainRecord,
+  isServerName,
+  type NamedServer,
+  listDrainRecordNames,
+} from '../pool/index.ts'
 import { isPoolName } from '../../cluster/tags/tags.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import type { ServiceStatus } from '../../host/supervisor/index.ts'
@@ -51,23 +56,25 @@ export class Drains {
 
   /** Returns all drains, sorted by server. This includes the drains of servers that no longer exist. */
   all(): DrainRecord[] {
-    return this.#table.entries().flatMap(({ name, value }) => recordOf(targetOf(name), value) ?? [])
+    return this.#table
+      .entries()
+      .flatMap(({ name, value }) => toDrainRecord(parseDrainKey(name), value) ?? [])
   }
 
   find({ server, pool }: DrainTarget): DrainRecord | undefined {
-    return recordOf({ server, pool }, this.#table.get(nameOf({ server, pool }))?.value)
+    return toDrainRecord({ server, pool }, this.#table.get(toDrainKey({ server, pool }))?.value)
   }
 
   /** Returns the drains that apply to a server. */
-  ofServer(server: NamedServer): DrainRecord[] {
-    const names = recordNamesOf(server).filter(isServerName).sort()
+  listForServer(server: NamedServer): DrainRecord[] {
+    const names = listDrainRecordNames(server).filter(isServerName).sort()
     return names.flatMap(name =>
       [undefined, server.pool].flatMap(pool => this.find({ server: name, pool }) ?? []),
     )
   }
 
   writerOf(target: DrainTarget): string | undefined {
-    return this.#table.get(nameOf(target))?.writer
+    return this.#table.get(toDrainKey(target))?.writer
   }
 
   /**
@@ -75,7 +82,7 @@ export class Drains {
    * drain of the host in `pool`.
    * @param pool Undefined for a service without a pool, such as a background worker.
    */
-  ofHost(host: string, pool: string | undefined): DrainRecord | undefined {
+  findForHost(host: string, pool: string | undefined): DrainRecord | undefined {
     return this.all().find(drain => drain.server === host && (drain.pool ?? pool) === pool)
   }
 
@@ -83,7 +90,7 @@ export class Drains {
    * Returns true if an operator drained this particular instance on this host, by `host:port` or
    * `ip:port`.
    */
-  hasInstance({ endpoint, instance }: ServiceStatus): boolean {
+  isInstanceDrained({ endpoint, instance }: ServiceStatus): boolean {
     if (endpoint === undefined) return false
     const { name, ip } = this.#serf.local()
     const names = [
@@ -100,11 +107,11 @@ export class Drains {
    * @throws The errors that `Table.set` throws.
    */
   set({ server, pool, ...drain }: DrainRecord): Promise<void> {
-    return this.#table.set(nameOf({ server, pool }), drain)
+    return this.#table.set(toDrainKey({ server, pool }), drain)
   }
 
   delete(target: DrainTarget): Promise<void> {
-    return this.#table.delete(nameOf(target))
+    return this.#table.delete(toDrainKey(target))
   }
 
   /**
@@ -115,9 +122,14 @@ export class Drains {
     return this.#table.onChange(changes =>
       listener(
         changes.flatMap(({ name, before, after, writer }) => {
-          const target = targetOf(name)
+          const target = parseDrainKey(name)
           if (target === undefined) return []
-          return { target, before: recordOf(target, before), after: recordOf(target, after), writer }
+          return {
+            target,
+            before: toDrainRecord(target, before),
+            after: toDrainRecord(target, after),
+            writer,
+          }
         }),
       ),
     )
@@ -125,17 +137,17 @@ export class Drains {
 }
 
 /** Returns a drain's key in the table: `web-2` for a drain in all pools, `web-2/web` for pool `web`. */
-export function nameOf({ server, pool }: DrainTarget): string {
+export function toDrainKey({ server, pool }: DrainTarget): string {
   return pool === undefined ? server : `${server}/${pool}`
 }
 
-function targetOf(name: string): DrainTarget | undefined {
+function parseDrainKey(name: string): DrainTarget | undefined {
   const [server, pool, ...rest] = name.split('/')
   const isValid = isServerName(server) && (pool === undefined || isPoolName(pool)) && rest.length === 0
   return isValid ? { server, pool } : undefined
 }
 
-function recordOf(
+function toDrainRecord(
   target: DrainTarget | undefined,
   drain: StoredDrain | undefined,
 ): DrainRecord | undefined {

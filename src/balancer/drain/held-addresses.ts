@@ -16,7 +16,7 @@ export type AddressesForDrains = Pick<SharedAddresses, 'status' | 'checkMove'>
  * Counts the virtual IPs that a load balancer holds, and the connections that it is still draining.
  * @returns Undefined if the load balancer isn't configured with any virtual IP.
  */
-export function addressUseOf(
+export function countAddressUse(
   addresses: readonly AddressStatus[],
   balancer: string,
 ): AddressUse | undefined {

@@ -38,11 +38,11 @@ export async function drainLastServer(
   let use = first
   while (use !== undefined && use.open > 0 && !signal.aborted) {
     const lastDrainMs = untilMs - use.gracePeriodMs
-    const waitsInTraffic = use.long > 0 && clock.nowMs() < lastDrainMs
-    let lasting = 0
-    if (waitsInTraffic) {
+    const waitsInRotation = use.long > 0 && clock.nowMs() < lastDrainMs
+    let remainingLong = 0
+    if (waitsInRotation) {
       setDraining(false)
-      lasting = await waitForLong(use, lastDrainMs, deps, signal)
+      remainingLong = await waitForLongRequests(use, lastDrainMs, deps, signal)
       setDraining(true)
     }
     const endMs = Math.min(untilMs, clock.nowMs() + use.gracePeriodMs)
@@ -51,7 +51,7 @@ export async function drainLastServer(
       const pauseMs = backoffMs({ minMs: QUERY_MS, maxMs: PAUSE_MS }, pauses++)
       await pause(clock, Math.min(pauseMs, endMs - clock.nowMs()), signal)
       use = await deps.ask()
-    } while (use !== undefined && use.open > lasting && clock.nowMs() < endMs && !signal.aborted)
+    } while (use !== undefined && use.open > remainingLong && clock.nowMs() < endMs && !signal.aborted)
     if (clock.nowMs() >= lastDrainMs) break
     // Treat every request that is still open as long, because it outlasted the drain. Its reported age
     // may be too low, since HAProxy rounds ages down.
@@ -65,7 +65,7 @@ export async function drainLastServer(
  * @returns The number of long requests that remain, taken as the lowest count in the recent responses.
  *   The drain may finish with that many requests still open.
  */
-async function waitForLong(
+async function waitForLongRequests(
   first: LastServerUse,
   untilMs: number,
   { clock, ask }: LastServerDeps,

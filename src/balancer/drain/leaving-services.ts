@@ -13,14 +13,14 @@ import type { EventLog } from '../../base/event-log/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import {
   type Drainer,
-  gracefulStopOf,
+  computeGracefulStopSettings,
   isBroken,
   type ServiceStatus,
-  stopDelayOf,
+  resolveStopDelayMs,
   type Supervisor,
-  transferLimitOf,
+  resolveTransferTimeoutMs,
 } from '../../host/supervisor/index.ts'
-import { balancersIn, traefikAgentsIn } from '../../cluster/tags/index.ts'
+import { listAliveBalancers, listTraefikAgents } from '../../cluster/tags/index.ts'
 import type { PeerQueries } from '../../cluster/peers/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
 import { drainLastServer } from './last-server.ts'
@@ -96,7 +96,7 @@ interface LeavingDeps {
 }
 
 /** The progress and the result of a service's last drain, for `muster restart`. */
-export interface DrainCourse {
+export interface ServiceDrainProgress {
   /**
    * What the drain is currently waiting for:
    * - `open`: the number of requests that are still open
@@ -127,7 +127,7 @@ export interface DrainCourse {
 export class LeavingServices implements Drainer {
   /** Maps each service's name to the reason why it cannot stop yet. */
   readonly alerts = new Map<string, DrainAlert>()
-  readonly courses = new Map<string, DrainCourse>()
+  readonly progressByService = new Map<string, ServiceDrainProgress>()
   readonly #deps: LeavingDeps
 
   constructor(deps: LeavingDeps) {
@@ -146,7 +146,7 @@ export class LeavingServices implements Drainer {
   ): Promise<void> {
     const { serf, peers, clock, log, eventLog } = this.#deps
     if (endpoint === undefined || instance === undefined) return
-    if (spec.scale !== undefined) await this.#untilSuccessorServes({ name, instance }, signal)
+    if (spec.scale !== undefined) await this.#waitForNewInstance({ name, instance }, signal)
     const { pool, port } = endpoint
     const request = { phase: 'budget', pool, port, ip: instance.ip ?? serf.local().ip } as const
     let unanswered = 0
@@ -155,7 +155,7 @@ export class LeavingServices implements Drainer {
       const responses = await peers
         .askBalancers(POOL_CALL, request)
         .catch(() => new Map<string, PoolResponse>())
-      const deciding = balancersIn(serf)
+      const deciding = listAliveBalancers(serf)
         .sort()
         .filter(name => responses.has(name) || unanswered < BUDGET_TRIES_MAX)
         .find(name => responses.get(name)?.hasPool !== false)
@@ -189,17 +189,17 @@ export class LeavingServices implements Drainer {
     if (endpoint === undefined || instance === undefined) return
     const address = { ip: instance.ip ?? serf.local().ip, port: endpoint.port }
     const place = { ...address, pool: endpoint.pool }
-    const course: DrainCourse = { unfinished: 0, cutTransfers: 0, failedBefore: new Map() }
-    this.courses.set(name, course)
+    const progress: ServiceDrainProgress = { unfinished: 0, cutTransfers: 0, failedBefore: new Map() }
+    this.progressByService.set(name, progress)
     const untilMs = clock.nowMs() + (isBroken(replaceCause) ? replaceCause.drainMs : spec.stop.drain)
     let leavingTraefik: Promise<void> | undefined
     try {
       // A pool's last server is put back in rotation while long requests are open, but a broken server
       // must not be.
-      const wasInTraffic = !tags.isDraining(service) && !isBroken(replaceCause)
+      const wasInRotation = !tags.isDraining(service) && !isBroken(replaceCause)
       tags.drain(name, instance.id)
-      const last = wasInTraffic
-        ? await this.#drainIfLast(service, place, untilMs, course, signal)
+      const last = wasInRotation
+        ? await this.#drainIfLast(service, place, untilMs, progress, signal)
         : undefined
       const isCut = last !== undefined && last.open > 0
       const drainMs = isCut
@@ -218,14 +218,14 @@ export class LeavingServices implements Drainer {
           signal,
         )
         if (open !== 0 && last === undefined)
-          await this.#waitForTransfers(service, address, untilMs, course, signal)
+          await this.#waitForTransfers(service, address, untilMs, progress, signal)
       }
       tags.withdraw(name, instance.id)
       leavingTraefik = this.#leaveTraefik(service, address, untilMs, signal)
-      if (signal.aborted || balancersIn(serf).length === 0) return
+      if (signal.aborted || listAliveBalancers(serf).length === 0) return
       const outMs = isCut || isBroken(replaceCause) ? LAST_OUT_MS : OUT_MS
       const open = await this.#waitUntilUnused(service, { ...address, phase: 'out' }, outMs, signal)
-      course.unfinished = open ?? last?.open ?? 0
+      progress.unfinished = open ?? last?.open ?? 0
       // This fails if gossip has stopped in the meantime, in which case the instance is killed after
       // `stop.timeout`.
       if (isCut) this.#closeRequests(place, instance.id).catch(() => undefined)
@@ -234,7 +234,7 @@ export class LeavingServices implements Drainer {
       log.warn(fields, 'cannot check whether the load balancers still use the service')
     } finally {
       this.alerts.delete(name)
-      course.waitsFor = undefined
+      progress.waitsFor = undefined
       await leavingTraefik
     }
   }
@@ -250,7 +250,7 @@ export class LeavingServices implements Drainer {
     signal: AbortSignal,
   ): Promise<void> {
     const { serf, clock, log } = this.#deps
-    if (signal.aborted || traefikAgentsIn(serf).length === 0) return
+    if (signal.aborted || listTraefikAgents(serf).length === 0) return
     const slow = clock.after(TRAEFIK_LOG_AFTER_MS, () =>
       log.info(
         { service: name },
@@ -264,14 +264,14 @@ export class LeavingServices implements Drainer {
         { service: name, agents },
         'stopping the service even though Traefik may still be using it',
       )
-    await sleep(clock, stopDelayOf(spec), signal).catch(() => undefined)
+    await sleep(clock, resolveStopDelayMs(spec), signal).catch(() => undefined)
   }
 
   /**
    * Waits until the new instance that replaces this replica is in rotation. A load balancer probes a
    * new server before using it, and the old instance is still needed until then.
    */
-  async #untilSuccessorServes(
+  async #waitForNewInstance(
     { name, instance }: Pick<ServiceStatus, 'name' | 'instance'>,
     signal: AbortSignal,
   ): Promise<void> {
@@ -284,7 +284,11 @@ export class LeavingServices implements Drainer {
         .find(
           status => status.name === name && !status.difference && status.instance?.id !== instance?.id,
         )
-      if (next?.endpoint === undefined || next.state !== 'ready' || balancersIn(serf).length === 0)
+      if (
+        next?.endpoint === undefined ||
+        next.state !== 'ready' ||
+        listAliveBalancers(serf).length === 0
+      )
         return
       await sleep(clock, pauseMs, signal).catch(() => undefined)
       const { pool, port } = next.endpoint
@@ -294,7 +298,8 @@ export class LeavingServices implements Drainer {
         .catch(() => new Map<string, PoolResponse>())
       const isKnown = ({ hasPool, isInTraffic, isDrained }: PoolResponse) =>
         !hasPool || isInTraffic || isDrained
-      if (responses.size >= balancersIn(serf).length && [...responses.values()].every(isKnown)) return
+      if (responses.size >= listAliveBalancers(serf).length && [...responses.values()].every(isKnown))
+        return
     }
   }
 
@@ -306,35 +311,39 @@ export class LeavingServices implements Drainer {
     service: ServiceStatus,
     place: Omit<PoolRequest, 'phase'>,
     drainEndMs: number,
-    course: DrainCourse,
+    progress: ServiceDrainProgress,
     signal: AbortSignal,
   ): Promise<LastServerUse | undefined> {
     const { name, instance } = service
     const { serf, peers, clock, log, tags, drainsEndAtMs } = this.#deps
-    if (balancersIn(serf).length === 0) return undefined
+    if (listAliveBalancers(serf).length === 0) return undefined
     const untilMs = Math.min(drainEndMs, drainsEndAtMs() ?? drainEndMs)
-    let known: LastServerUse | undefined
+    let lastUse: LastServerUse | undefined
     let isDraining = true
     let nextLogMs = clock.nowMs() + LOG_AFTER_MS
     const ask = async () => {
       const responses = await peers.askBalancers(POOL_CALL, { ...place, phase: 'last' })
       for (const [balancer, { failed = 0 }] of responses)
-        if (!course.failedBefore.has(balancer)) course.failedBefore.set(balancer, failed)
+        if (!progress.failedBefore.has(balancer)) progress.failedBefore.set(balancer, failed)
       const uses = [...responses].flatMap(([balancer, { last }]) => (last ? { ...last, balancer } : []))
       if (uses.length === 0 && responses.size > 0) return undefined
-      if (uses.length === 0) return known // the responses were lost
+      if (uses.length === 0) return lastUse // the responses were lost
       const gracePeriodMs = Math.min(...uses.map(use => use.gracePeriodMs))
-      known = { gracePeriodMs, open: sumOf(uses, 'open'), long: sumOf(uses, 'long') }
+      lastUse = { gracePeriodMs, open: sumOf(uses, 'open'), long: sumOf(uses, 'long') }
       const remainingMs = Math.max(0, untilMs - clock.nowMs())
-      course.waitsFor = { open: isDraining ? known.open : known.long, remainingMs, isLast: !isDraining }
-      if (known.open > 0 && clock.nowMs() >= nextLogMs) {
+      progress.waitsFor = {
+        open: isDraining ? lastUse.open : lastUse.long,
+        remainingMs,
+        isLast: !isDraining,
+      }
+      if (lastUse.open > 0 && clock.nowMs() >= nextLogMs) {
         nextLogMs = clock.nowMs() + LOG_INTERVAL_MS
         const usedBy = uses
           .filter(({ open }) => open > 0)
           .map(({ balancer, open }) => [balancer, { sessions: open }] as const)
         this.#logProgress(name, { usedBy: new Map(usedBy) }, remainingMs)
       }
-      return known
+      return lastUse
     }
     const setDraining = (wanted: boolean) => {
       isDraining = wanted
@@ -351,7 +360,7 @@ export class LeavingServices implements Drainer {
     // Stop waiting for transfers one grace period early, so that the second drain of the last server
     // also fits within the supervisor's time limit.
     const endMs = drainEndMs - use.gracePeriodMs
-    await this.#waitForTransfers(service, place, endMs, course, signal, () => setDraining(false))
+    await this.#waitForTransfers(service, place, endMs, progress, signal, () => setDraining(false))
     if (isDraining) return use
     setDraining(true)
     return await drainLastServer(await ask(), clock.nowMs() + use.gracePeriodMs, deps, signal)
@@ -365,7 +374,7 @@ export class LeavingServices implements Drainer {
   async countTransfers({ ip, port }: Address): Promise<{ transfers: number; isComplete: boolean }> {
     const { peers, serf } = this.#deps
     const responses = await peers.askBalancers(TRANSFERS_CALL, { ip, port }).catch(() => new Map())
-    const isComplete = balancersIn(serf).every(balancer => responses.has(balancer))
+    const isComplete = listAliveBalancers(serf).every(balancer => responses.has(balancer))
     return { transfers: sumOf([...responses.values()], 'transfers'), isComplete }
   }
 
@@ -378,14 +387,14 @@ export class LeavingServices implements Drainer {
     { name, spec, transferPeriod }: ServiceStatus,
     address: Address,
     drainEndMs: number,
-    course: DrainCourse,
+    progress: ServiceDrainProgress,
     stop: AbortSignal,
     beforeWait?: () => void,
   ): Promise<void> {
     if (transferPeriod === undefined) return
     const { clock, log, eventLog } = this.#deps
     const signal = AbortSignal.any([stop, transferPeriod])
-    const untilMs = drainEndMs - spec.stop.drain + transferLimitOf(spec)
+    const untilMs = drainEndMs - spec.stop.drain + resolveTransferTimeoutMs(spec)
     let open = 0
     let unanswered = 0
     while (!signal.aborted) {
@@ -400,10 +409,10 @@ export class LeavingServices implements Drainer {
         const limit = `at most ${formatAge(remainingMs)} (stop.transfers)`
         log.info({ service: name }, `waiting ${limit} for ${describeTransfers(open)}`)
       }
-      course.waitsFor = { open, remainingMs, isLast: beforeWait !== undefined, areTransfers: true }
+      progress.waitsFor = { open, remainingMs, isLast: beforeWait !== undefined, areTransfers: true }
       await sleep(clock, Math.min(TRANSFERS_POLL_MS, remainingMs), signal).catch(() => undefined)
     }
-    course.cutTransfers = open
+    progress.cutTransfers = open
     if (open === 0) return
     const why = signal.aborted
       ? 'because it has to stop now'
@@ -423,7 +432,7 @@ export class LeavingServices implements Drainer {
       await sleep(clock, CLOSE_AFTER_MS)
       if (!supervisor.services().some(({ instance }) => instance?.id === instanceId)) return
       const responses = await peers.askBalancers(POOL_CALL, { ...place, phase: 'close' })
-      if (balancersIn(serf).every(name => responses.has(name))) return
+      if (listAliveBalancers(serf).every(name => responses.has(name))) return
     }
   }
 
@@ -453,7 +462,7 @@ export class LeavingServices implements Drainer {
       if (gracePeriod.aborted) over.abort()
       else gracePeriod.addEventListener('abort', () => over.abort(), { once: true })
     })
-    const waitMs = gracefulStopOf(service.spec, service.isUnasked === true).drain
+    const waitMs = computeGracefulStopSettings(service.spec, service.isUnasked === true).drain
     await this.#waitUntilUnused(
       service,
       { ...request, withTunnels },
@@ -484,7 +493,7 @@ export class LeavingServices implements Drainer {
       // would never let a busy or distant load balancer respond.
       const timeoutMs = backoffMs({ minMs: QUERY_MS, maxMs: RESPONSE_MS }, misses)
       const responses = await peers.askBalancers({ ...SERVICE_CALL, timeoutMs }, request)
-      const balancers = balancersIn(serf)
+      const balancers = listAliveBalancers(serf)
       if (balancers.some(balancer => !responses.has(balancer))) misses++
       return { responses, balancers }
     }
@@ -500,17 +509,18 @@ export class LeavingServices implements Drainer {
       ifSilent: spec.stop.silent,
       afterQuery: progress => {
         afterQuery?.(progress)
-        this.#updateSilent(name, progress.silent)
+        this.#updateSilentBalancersAlert(name, progress.silent)
         const remainingMs = Math.min(latestStopMs, drainsEndAtMs() ?? latestStopMs) - clock.nowMs()
-        const course = this.courses.get(name)
-        if (course) course.waitsFor = { open: openIn(progress), remainingMs, isLast: false }
+        const drainProgress = this.progressByService.get(name)
+        if (drainProgress)
+          drainProgress.waitsFor = { open: countOpenRequests(progress), remainingMs, isLast: false }
         if (clock.nowMs() < nextLogMs || progress.usedBy.size === 0 || remainingMs <= 0) return
         nextLogMs = clock.nowMs() + Math.max(LOG_INTERVAL_MS, (clock.nowMs() - (untilMs - waitMs)) / 2)
         this.#logProgress(name, progress, remainingMs)
       },
     })
     this.#logResult(name, phase, use)
-    return use.silent.length > 0 && use.usedBy.size === 0 ? undefined : openIn(use)
+    return use.silent.length > 0 && use.usedBy.size === 0 ? undefined : countOpenRequests(use)
   }
 
   #logProgress(service: string, use: OpenRequests, remainingMs: number): void {
@@ -538,7 +548,7 @@ export class LeavingServices implements Drainer {
     eventLog.append({ kind: 'guard', guard: 'min_servers', what, pool: poolBelowMinimum.pool })
   }
 
-  #updateSilent(service: string, silent: readonly string[]): void {
+  #updateSilentBalancersAlert(service: string, silent: readonly string[]): void {
     const known = this.alerts.get(service)
     if (silent.join() === (known?.code === 'stop-waits' ? known.silent.join() : '')) return
     if (silent.length === 0) return void this.alerts.delete(service)
@@ -557,7 +567,7 @@ interface OpenRequests {
   readonly usedBy: ReadonlyMap<string, { readonly sessions: number }>
 }
 
-function openIn({ usedBy }: OpenRequests): number {
+function countOpenRequests({ usedBy }: OpenRequests): number {
   return sumOf([...usedBy.values()], 'sessions')
 }
 

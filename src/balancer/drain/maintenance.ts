@@ -16,7 +16,7 @@ import {
 import { type Handlers, NotFoundError, RefusedError, type RequestOf } from '../../cluster/api/index.ts'
 import type { Peers } from '../../cluster/peers/index.ts'
 import type { SharedState, Table } from '../../cluster/state/index.ts'
-import { applicationOf, isBalancer } from '../../cluster/tags/tags.ts'
+import { getApplicationPrefix, isBalancer } from '../../cluster/tags/tags.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import type { Balancer, MaintenancePages } from '../haproxy/index.ts'
 import type { BalancerAlert } from '../haproxy/sentences.ts'
@@ -35,14 +35,14 @@ interface MaintenanceDeps {
 }
 
 type MaintenanceRequest = RequestOf<'POST /internal/maintenance'>
-type OwnBalancer = Pick<Balancer, 'setMaintenance' | 'httpPools' | 'hasProtectionLines'>
+type LocalBalancer = Pick<Balancer, 'setMaintenance' | 'httpPools' | 'hasProtectionLines'>
 
 /**
  * While a pool is in maintenance mode, a load balancer reapplies the setting at this interval, because
  * HAProxy may have been down or a pool may be new.
  */
 const REPEAT_MS = 5_000
-const ASKING = { timeoutMs: 10_000 }
+const REQUEST_OPTIONS = { timeoutMs: 10_000 }
 
 /**
  * Tracks which pools are in maintenance mode. They are stored in a table of the shared state, so every
@@ -52,7 +52,7 @@ export class Maintenance {
   readonly #deps: MaintenanceDeps
   readonly #table: Table<z.output<typeof StoredMaintenance>>
   readonly #updates = new JobQueue()
-  #balancer: OwnBalancer | undefined
+  #balancer: LocalBalancer | undefined
   #timer: Timer | undefined
 
   constructor(deps: MaintenanceDeps) {
@@ -65,7 +65,7 @@ export class Maintenance {
   }
 
   /** Applies changes of maintenance mode to this node's load balancer, until the scope ends. */
-  follow(balancer: OwnBalancer, scope: Scope): void {
+  follow(balancer: LocalBalancer, scope: Scope): void {
     this.#balancer = balancer
     scope.defer(
       this.#table.onChange(([change]) => void this.#update(change?.after?.by ?? change?.writer)),
@@ -89,9 +89,9 @@ export class Maintenance {
       'POST /internal/maintenance': request => {
         const { isOn, name, user } = request
         const command = shell`maintenance ${[isOn ? 'on' : 'off', ...(name === undefined ? [] : [name])]}`
-        return runAndRecord(this.#deps, command, { user }, () => this.#switch(request))
+        return runAndRecord(this.#deps, command, { user }, () => this.#setMode(request))
       },
-      'GET /internal/own-maintenance': ({ name }) => this.#answer(name),
+      'GET /internal/own-maintenance': ({ name }) => this.#reportLocalState(name),
     }
   }
 
@@ -100,17 +100,22 @@ export class Maintenance {
    * change.
    * @throws NotFoundError, RefusedError, or the errors that `Table.set` throws.
    */
-  async #switch({ isOn = false, name, message, user }: MaintenanceRequest): Promise<MaintenanceResult> {
+  async #setMode({
+    isOn = false,
+    name,
+    message,
+    user,
+  }: MaintenanceRequest): Promise<MaintenanceResult> {
     const { serf, peers, state } = this.#deps
     state.assertCanWrite()
     const balancers = serf.members().filter(({ status, tags }) => status !== 'left' && isBalancer(tags))
     const alive = balancers.filter(({ status }) => status === 'alive').map(member => member.name)
-    const ask = () => peers.askEach(alive, 'GET /internal/own-maintenance', { name }, ASKING)
+    const ask = () => peers.askEach(alive, 'GET /internal/own-maintenance', { name }, REQUEST_OPTIONS)
     const before = [...(await ask()).responses.values()]
     if (before.length === 0) throw new RefusedError('no load balancer answered; nothing was changed')
     const known = before.flatMap(({ pools }) => pools.map(({ pool }) => pool))
     // Include the stored entries, because a pool that no longer exists can still have one.
-    const stored = isOn ? [] : [...this.pages().keys()].filter(pool => isMeant(pool, name))
+    const stored = isOn ? [] : [...this.pages().keys()].filter(pool => isPoolSelected(pool, name))
     const pools = [...new Set([...known, ...stored])].sort()
     if (pools.length === 0)
       throw new NotFoundError(
@@ -127,18 +132,18 @@ export class Maintenance {
     const missing = balancers.flatMap(({ name: balancer }) => {
       const response = responses.get(balancer)
       const reason = response
-        ? reasonIn(response, isOn)
+        ? findNotAppliedReason(response, isOn)
         : (failures.get(balancer)?.message ?? 'the request failed')
       return reason === undefined ? [] : { balancer, reason }
     })
     return { pools, missing }
   }
 
-  async #answer(name: string | undefined): Promise<OwnMaintenance> {
+  async #reportLocalState(name: string | undefined): Promise<OwnMaintenance> {
     const problem = await this.#update()
     const all = this.#balancer?.httpPools() ?? []
     const pools = all
-      .filter(pool => isMeant(pool, name))
+      .filter(pool => isPoolSelected(pool, name))
       .map(pool => ({
         pool,
         isOn: this.#table.get(pool) !== undefined,
@@ -169,15 +174,15 @@ export class Maintenance {
  * Returns true if `name` selects the pool.
  * @param name The name of a pool or an application. Undefined selects all pools.
  */
-function isMeant(pool: string, name: string | undefined): boolean {
-  return [undefined, pool, applicationOf(pool)].includes(name)
+function isPoolSelected(pool: string, name: string | undefined): boolean {
+  return [undefined, pool, getApplicationPrefix(pool)].includes(name)
 }
 
 /**
  * Returns the reason why a load balancer hasn't applied the requested maintenance mode, or undefined if
  * it has.
  */
-function reasonIn({ pools, problem }: OwnMaintenance, isOn: boolean): string | undefined {
+function findNotAppliedReason({ pools, problem }: OwnMaintenance, isOn: boolean): string | undefined {
   if (pools.some(pool => pool.isOn !== isOn)) return 'the change has not reached it yet'
   const lacking = isOn ? pools.find(({ hasLines }) => !hasLines) : undefined
   return lacking

@@ -13,11 +13,11 @@ import { type DrainRecord, isServerName, resolveServer } from '../pool/index.ts'
 import { isPoolName } from '../../cluster/tags/tags.ts'
 import type { Serf, SerfMember } from '../../gossip/serf/index.ts'
 import {
-  balancersIn,
-  namedServers,
-  otherBalancers,
-  poolsIn,
-  localReplicasIn,
+  listAliveBalancers,
+  listAnnouncedServers,
+  listOtherBalancers,
+  listAnnouncedPools,
+  getLocalReplicas,
 } from '../../cluster/tags/index.ts'
 import type { Peers } from '../../cluster/peers/index.ts'
 import type { SharedState } from '../../cluster/state/index.ts'
@@ -25,7 +25,7 @@ import type { MoveRefusal } from '../vip/index.ts'
 import { Drains, type DrainTarget } from './drains.ts'
 import { type AddressUse, moveRefusalText } from './held-addresses.ts'
 import { findPoolBelowMinimum, LEAVE_CALL } from './queries.ts'
-import { remainingReplicas, stoppingReplicas } from './replaced-first.ts'
+import { listRemainingReplicas, countStoppingReplicas } from './replaced-first.ts'
 import { toSentence } from './sentences.ts'
 
 export type DrainRequest = RequestOf<'POST /v1/drain'>
@@ -84,7 +84,7 @@ export class OperatorDrains {
     const { state } = this.#deps
     const target = this.#resolve(request)
     state.assertCanWrite()
-    const before = await this.#ask(await this.#syncWithBalancers(), target)
+    const before = await this.#queryDrainProgress(await this.#syncWithBalancers(), target)
     this.#assertKnown(target, before)
     const current = this.#drains.find(target)
     // Draining a server again changes nothing, unless the new drain is forced and the existing one
@@ -93,13 +93,13 @@ export class OperatorDrains {
       return this.#report(current, before)
     if (!request.force) {
       const refusalText = drainRefusalText(target)
-      this.#refuseIfNoOtherPlace(target, refusalText)
+      this.#assertReplicasCanMove(target, refusalText)
       refuseIfTooFewServers(before, refusalText)
-      refuseIfAddressesStay(target.server, before, request.yes)
+      refuseIfAddressesCannotMove(target.server, before, request.yes)
     }
     const balancers = [...before.keys()].sort()
     const record = await this.#storeOn(balancers[0] ?? '', target, request)
-    return this.#report(record, await this.#ask(await state.syncWith(balancers), target))
+    return this.#report(record, await this.#queryDrainProgress(await state.syncWith(balancers), target))
   }
 
   /**
@@ -111,7 +111,7 @@ export class OperatorDrains {
   async undo(request: Pick<DrainRequest, 'server' | 'pool' | 'user'>): Promise<UndoneDrains> {
     const target = this.#resolve(request)
     const reached = await this.#syncWithBalancers()
-    const matching = this.#drainsOf(target)
+    const matching = this.#listMatchingDrains(target)
     const members = this.#deps.serf.members()
     const hasFailed = members.some(({ name, status }) => name === target.server && status === 'failed')
     if (matching.length === 0 && !hasFailed) {
@@ -127,10 +127,10 @@ export class OperatorDrains {
     const undone = matching.length > 0 ? matching : [target]
     await Promise.all(undone.map(drain => this.#drains.delete(drain)))
     const balancers = await this.#deps.state.syncWith(reached)
-    const act = { by: this.#operatorOf(request), atMs: this.#deps.clock.wallMs(), forced: false }
+    const act = { by: this.#formatOperator(request), atMs: this.#deps.clock.wallMs(), forced: false }
     const drains: DrainReport[] = []
     for (const { server, pool } of undone) {
-      const responses = await this.#ask(balancers, { server, pool })
+      const responses = await this.#queryDrainProgress(balancers, { server, pool })
       drains.push(this.#report({ server, pool, ...act }, responses, { isUndone: true }))
     }
     return { drains, silent: [...new Set(drains.flatMap(drain => drain.silent))] }
@@ -141,13 +141,17 @@ export class OperatorDrains {
     const wanted = target && this.#resolve(target)
     const answered = await this.#syncWithBalancers()
     // Without a cluster key, the other load balancers can't have any drains to report.
-    const expected = this.#deps.peers.canAsk('POST /internal/state') ? balancersIn(this.#deps.serf) : []
+    const expected = this.#deps.peers.canAsk('POST /internal/state')
+      ? listAliveBalancers(this.#deps.serf)
+      : []
     const silent = expected.filter(name => !answered.includes(name))
-    const matching = this.#drainsOf(wanted)
+    const matching = this.#listMatchingDrains(wanted)
     const queue = new JobQueue(LISTED_AT_ONCE_MAX)
     const reports = matching
       .slice(0, LIST_MAX)
-      .map(record => queue.run(async () => this.#report(record, await this.#ask(answered, record))))
+      .map(record =>
+        queue.run(async () => this.#report(record, await this.#queryDrainProgress(answered, record))),
+      )
     const more = matching.length > LIST_MAX ? { more: true as const } : {}
     return { drains: await Promise.all(reports), ...more, answered, silent }
   }
@@ -162,15 +166,15 @@ export class OperatorDrains {
     const server = serf.local().name
     const refusalText = (reason: string) => `${server} cannot leave: ${reason}; ${FORCE_HINT}`
     const pool = pools.find(({ servers }) => servers.length > 0)
-    if (pool !== undefined && otherBalancers(serf).length === 0) {
+    if (pool !== undefined && listOtherBalancers(serf).length === 0) {
       const servers = formatCount(pool.servers.length, 'server')
       const reason = `no other load balancer is alive in the cluster, and pool ${pool.name} has ${servers}`
       throw new RefusedError(refusalText(`${reason}, which would stop receiving requests`))
     }
-    this.#refuseIfNoOtherPlace({ server }, refusalText)
+    this.#assertReplicasCanMove({ server }, refusalText)
     if (!isServerName(server)) return // no load balancer accepts servers from a member with an invalid name
     const answered = new Set<string>()
-    const isOneMissing = () => balancersIn(serf).some(name => !answered.has(name))
+    const isOneMissing = () => listAliveBalancers(serf).some(name => !answered.has(name))
     for (let tries = 0; tries < LEAVE_TRIES && isOneMissing(); tries++) {
       const responses = await this.#deps.peers.askBalancers(LEAVE_CALL, server)
       refuseIfTooFewServers(responses, refusalText)
@@ -184,7 +188,7 @@ export class OperatorDrains {
    */
   servicesToReplace(): string[] {
     const { serf } = this.#deps
-    const remaining = remainingReplicas({ server: serf.local().name }, serf.members())
+    const remaining = listRemainingReplicas({ server: serf.local().name }, serf.members())
     return remaining.filter(({ hasOtherPlace }) => hasOtherPlace).map(({ service }) => service)
   }
 
@@ -192,8 +196,8 @@ export class OperatorDrains {
    * Checks that other hosts can take over the replicas that the drain would remove.
    * @throws RefusedError if a replica is needed and no other host can run it.
    */
-  #refuseIfNoOtherPlace(target: DrainTarget, refusalText: (reason: string) => string): void {
-    const stuck = remainingReplicas(target, this.#deps.serf.members()).find(
+  #assertReplicasCanMove(target: DrainTarget, refusalText: (reason: string) => string): void {
+    const stuck = listRemainingReplicas(target, this.#deps.serf.members()).find(
       ({ hasOtherPlace }) => !hasOtherPlace,
     )
     if (stuck === undefined) return
@@ -207,10 +211,13 @@ export class OperatorDrains {
 
   /** Syncs the shared state with the load balancers, and returns the names of those that responded. */
   #syncWithBalancers(): Promise<string[]> {
-    return this.#deps.state.syncWith(balancersIn(this.#deps.serf))
+    return this.#deps.state.syncWith(listAliveBalancers(this.#deps.serf))
   }
 
-  async #ask(balancers: readonly string[], { server, pool }: DrainTarget): Promise<Responses> {
+  async #queryDrainProgress(
+    balancers: readonly string[],
+    { server, pool }: DrainTarget,
+  ): Promise<Responses> {
     const { peers } = this.#deps
     const options = { timeoutMs: RESPONSE_MS }
     const { responses } = await peers.askEach(
@@ -230,8 +237,8 @@ export class OperatorDrains {
   async #storeOn(balancer: string, target: DrainTarget, request: DrainRequest): Promise<DrainRecord> {
     const { peers, state } = this.#deps
     const { force, reason, wait } = request
-    const order = { ...target, by: this.#operatorOf(request), force, reason, wait }
-    const response = await peers.ask(balancer, 'POST /internal/own-drain', order)
+    const drainRequest = { ...target, by: this.#formatOperator(request), force, reason, wait }
+    const response = await peers.ask(balancer, 'POST /internal/own-drain', drainRequest)
     if (response.drainedAtMs === undefined)
       refuseIfTooFewServers(new Map([[balancer, response]]), drainRefusalText(target))
     await state.syncWith([balancer])
@@ -243,7 +250,7 @@ export class OperatorDrains {
   }
 
   /** Returns `user@node`, or only the node's name if the user is unknown. */
-  #operatorOf(request: Pick<DrainRequest, 'user'>): string {
+  #formatOperator(request: Pick<DrainRequest, 'user'>): string {
     const node = this.#deps.serf.local().name
     const user = request.user?.replaceAll(/\p{C}/gu, '').slice(0, USER_CHARACTERS_MAX)
     if (user === undefined || user === '') return node
@@ -252,7 +259,7 @@ export class OperatorDrains {
   }
 
   /** Returns the drains that match `target`, or all drains if `target` is undefined. */
-  #drainsOf(target: DrainTarget | undefined): DrainRecord[] {
+  #listMatchingDrains(target: DrainTarget | undefined): DrainRecord[] {
     const matches = ({ server, pool }: DrainRecord) =>
       target === undefined || (server === target.server && (target.pool ?? pool) === pool)
     return this.#drains.all().filter(matches)
@@ -263,7 +270,7 @@ export class OperatorDrains {
    * @throws NotFoundError if a name is not valid.
    */
   #resolve(input: DrainTarget): DrainTarget {
-    const servers = namedServers(this.#deps.serf.members())
+    const servers = listAnnouncedServers(this.#deps.serf.members())
     const { server, pool } = { ...input, ...resolveServer(input.server, servers) }
     if (!isServerName(server)) throw new NotFoundError(`${quote(server)} is not a valid server name`)
     if (pool !== undefined && !isPoolName(pool))
@@ -276,7 +283,7 @@ export class OperatorDrains {
    * @throws NotFoundError if no load balancer knows the server or has a drain for it.
    */
   #assertKnown({ server, pool }: DrainTarget, responses: Responses): void {
-    const balancers = balancersIn(this.#deps.serf)
+    const balancers = listAliveBalancers(this.#deps.serf)
     if (balancers.length === 0)
       throw new NotFoundError('no load balancer is alive in the cluster; nothing was drained')
     if (responses.size === 0)
@@ -289,12 +296,12 @@ export class OperatorDrains {
     // Also accept a failed member. Its servers aren't in HAProxy, but the drain takes effect when they
     // return.
     const isInPool = (member: SerfMember) =>
-      poolsIn(member).some(name => pool === undefined || name === pool)
+      listAnnouncedPools(member).some(name => pool === undefined || name === pool)
     const members = this.#deps.serf.members()
     // Also accept a host that runs services with `scale`, which may currently have no replicas or only
     // workers.
     const locals = [
-      ...localReplicasIn(members.find(({ name }) => name === server) ?? { tags: {} }).values(),
+      ...getLocalReplicas(members.find(({ name }) => name === server) ?? { tags: {} }).values(),
     ]
     if (locals.some(local => (pool ?? local.pool) === local.pool)) return
     if (
@@ -312,7 +319,7 @@ export class OperatorDrains {
   }
 
   #report(record: DrainRecord, responses: Responses, { isUndone = false } = {}): DrainReport {
-    const silent = balancersIn(this.#deps.serf).filter(name => !responses.has(name))
+    const silent = listAliveBalancers(this.#deps.serf).filter(name => !responses.has(name))
     const balancers = [...responses].map(([name, response]) => ({
       name,
       sessions: response.sessions,
@@ -325,9 +332,9 @@ export class OperatorDrains {
     const isDone = balancers.every(
       balancer => balancer.sessions === 0 && !balancer.bound && !balancer.open && balancer.confirmed,
     )
-    const replicas = isUndone ? [] : remainingReplicas(record, this.#deps.serf.members())
-    const stopping = isUndone ? 0 : stoppingReplicas(record, this.#deps.serf.members())
-    const addresses = addressUseIn(responses, record.server)
+    const replicas = isUndone ? [] : listRemainingReplicas(record, this.#deps.serf.members())
+    const stopping = isUndone ? 0 : countStoppingReplicas(record, this.#deps.serf.members())
+    const addresses = findAddressUse(responses, record.server)
     const hasHandedOver =
       addresses === undefined || (addresses.held === 0 && addresses.connections === 0)
     return {
@@ -361,7 +368,7 @@ export class OperatorDrains {
  * Returns the virtual IPs and connections that the load balancer named `server` still has. Its own
  * response is preferred, because it has the most accurate count of its connections.
  */
-function addressUseIn(responses: Responses, server: string): AddressUse | undefined {
+function findAddressUse(responses: Responses, server: string): AddressUse | undefined {
   return (responses.get(server) ?? [...responses.values()].find(({ addresses }) => addresses))
     ?.addresses
 }
@@ -370,13 +377,17 @@ function addressUseIn(responses: Responses, server: string): AddressUse | undefi
  * Checks that a load balancer that is being drained can safely hand over its virtual IPs.
  * @throws RefusedError if it can't.
  */
-function refuseIfAddressesStay(server: string, responses: Responses, yes: boolean | undefined): void {
+function refuseIfAddressesCannotMove(
+  server: string,
+  responses: Responses,
+  yes: boolean | undefined,
+): void {
   const own = responses.get(server)
   // The cast is safe because the refusal's fields are only interpolated into a message, which accepts
   // any value.
   const refusal = own?.moveRefusal as MoveRefusal | undefined
   const reason =
-    own === undefined && (addressUseIn(responses, server)?.held ?? 0) > 0
+    own === undefined && (findAddressUse(responses, server)?.held ?? 0) > 0
       ? `it holds a virtual IP, but its agent is not responding; ${FORCE_HINT}`
       : moveRefusalText(refusal, yes)
   if (reason !== undefined) throw new RefusedError(`${server} was not drained: ${reason}`, refusal)

@@ -1,10 +1,10 @@
 import { type Clock, formatAddress } from '../../base/tools/index.ts'
 import type { BalancerStatus, CountRequests, LongSessions, ServerStatus } from '../haproxy/index.ts'
-import { memberOf, type NamedServer } from '../pool/index.ts'
+import { toMemberName, type NamedServer } from '../pool/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
-import { unreadyPoolsIn } from '../../cluster/tags/index.ts'
+import { listUnreadyPools } from '../../cluster/tags/index.ts'
 import type { LastServerUse, PoolResponse, PoolRequest } from './queries.ts'
-import { type PoolNeighbour, DisruptionBudget } from './disruption-budget.ts'
+import { type PoolNeighbor, DisruptionBudget } from './disruption-budget.ts'
 
 /** The functions of this node's load balancer that drains use. */
 export interface BalancerForDrains {
@@ -102,16 +102,16 @@ export class PoolResponses {
     const needsCount = phase === 'last' || (phase === 'in' && server?.state === 'ready')
     return {
       failed: needsCount ? await this.#balancer.countFailed(pool) : undefined,
-      last: isLast ? await this.#lastServerUse(server, found?.holdMs ?? 0) : undefined,
+      last: isLast ? await this.#readLastServerUse(server, found?.holdMs ?? 0) : undefined,
       hasPool: found !== undefined && !this.#isStopping,
       isInTraffic: server?.state === 'ready',
       isDrained,
-      isEjected: server !== undefined && isFoundBroken(server),
+      isEjected: server !== undefined && isConfirmedBroken(server),
       awaits: phase === 'budget' && server !== undefined ? this.#askBudget(server, others) : undefined,
     }
   }
 
-  async #lastServerUse(server: NamedServerStatus, holdMs: number): Promise<LastServerUse> {
+  async #readLastServerUse(server: NamedServerStatus, holdMs: number): Promise<LastServerUse> {
     const [requests] = (await this.#balancer.countRequests([formatAddress(server)], 'ages')).values()
     const gracePeriodMs = Math.max(GRACE_PERIOD_MS_MIN, Math.floor(holdMs / 2))
     const { sessions: open = 0, agesMs = [] } = requests ?? {}
@@ -128,13 +128,22 @@ export class PoolResponses {
     // These members run a service for this pool that is not ready.
     const unready = this.#deps.serf
       .members()
-      .filter(member => member.status === 'alive' && unreadyPoolsIn(member).includes(pool))
-    const neighbours: PoolNeighbour[] = [
-      ...present.map(other => ({ member: memberOf(other), isInTraffic: this.#isAvailable(other) })),
-      ...unready.map(({ name }) => ({ member: name, isInTraffic: false })),
+      .filter(member => member.status === 'alive' && listUnreadyPools(member).includes(pool))
+    const neighbors: PoolNeighbor[] = [
+      ...present.map(other => ({
+        member: toMemberName(other),
+        isInRotation: this.#isAvailable(other),
+      })),
+      ...unready.map(({ name }) => ({ member: name, isInRotation: false })),
     ]
     const min = this.#balancer.minServers(pool)
-    return this.#budget.ask(pool, memberOf(server), neighbours, min, this.#deps.clock.nowMs())
+    return this.#budget.requestStop(
+      pool,
+      toMemberName(server),
+      neighbors,
+      min,
+      this.#deps.clock.nowMs(),
+    )
   }
 }
 
@@ -142,6 +151,6 @@ export class PoolResponses {
  * Returns true if the load balancer ejected the server as broken. A hang only counts once it is
  * confirmed, because a new server often doesn't respond for several seconds while it loads its code.
  */
-function isFoundBroken({ state, reason }: ServerStatus): boolean {
+function isConfirmedBroken({ state, reason }: ServerStatus): boolean {
   return reason.code === 'ejected' && (reason.cause === 'failing' || state === 'maint')
 }

@@ -2,7 +2,7 @@
  * Tracks the drain of a host that runs services with `scale`. Other hosts first start replacements for
  * its replicas, and only then does the host drain those replicas.
  */
-import { localReplicasIn } from '../../cluster/tags/index.ts'
+import { getLocalReplicas } from '../../cluster/tags/index.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 import type { DrainTarget } from './drains.ts'
 import { sumOf } from '../../base/tools/index.ts'
@@ -20,17 +20,17 @@ export interface RemainingReplicas {
  * Lists the replicas that a drained host still runs, by service. The list is empty if the target is a
  * single server, or a host that is not alive.
  */
-export function remainingReplicas(
+export function listRemainingReplicas(
   { server, pool }: DrainTarget,
   members: readonly SerfMember[],
 ): RemainingReplicas[] {
   const alive = members.filter(({ status }) => status === 'alive')
-  const locals = [...localReplicasIn(alive.find(({ name }) => name === server) ?? { tags: {} })]
+  const locals = [...getLocalReplicas(alive.find(({ name }) => name === server) ?? { tags: {} })]
   return locals
     .filter(([, local]) => (pool ?? local.pool) === local.pool && local.serving + local.starting > 0)
     .map(([service, local]) => {
       const others = alive.flatMap(member =>
-        member.name === server ? [] : (localReplicasIn(member).get(service) ?? []),
+        member.name === server ? [] : (getLocalReplicas(member).get(service) ?? []),
       )
       const staying = others.filter(({ isDrained }) => !isDrained)
       const replicas = staying.reduce((sum, { serving, starting }) => sum + serving + starting, 0)
@@ -53,12 +53,12 @@ export function remainingReplicas(
  * Counts the replicas of a drained host that have been replaced, but are still stopping. For example, a
  * worker may be finishing its job.
  */
-export function stoppingReplicas(
+export function countStoppingReplicas(
   { server, pool }: DrainTarget,
   members: readonly SerfMember[],
 ): number {
   const host = members.find(({ name, status }) => name === server && status === 'alive')
-  const locals = [...localReplicasIn(host ?? { tags: {} }).values()]
+  const locals = [...getLocalReplicas(host ?? { tags: {} }).values()]
   return sumOf(
     locals.filter(local => (pool ?? local.pool) === local.pool),
     'stopping',

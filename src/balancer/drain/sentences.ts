@@ -7,12 +7,12 @@ import {
   count,
   ifKnown,
   say,
-  sentenceMaker,
+  createSentenceFormatter,
   type Sentences,
   shell,
-  USUAL_START_MS,
+  NORMAL_START_MS,
 } from '../../base/tools/index.ts'
-import { OF_SERVICE } from '../../host/supervisor/sentences.ts'
+import { SERVICE_ALERT_FIELDS } from '../../host/supervisor/sentences.ts'
 
 /** The server counts of a pool that a drain would leave below `min_servers`. */
 export interface ServerCounts {
@@ -50,9 +50,9 @@ export type DrainAlert =
   | { readonly code: 'budget-waits'; readonly service: string; readonly member: string }
 
 const STOP_WAITS = {
-  ...OF_SERVICE,
+  ...SERVICE_ALERT_FIELDS,
   code: 'stop-waits',
-  forMs: USUAL_START_MS,
+  forMs: NORMAL_START_MS,
   summary: ({ service, node }: { readonly service: string; readonly node: string }) =>
     say`${service} cannot stop yet on ${node}`,
 } as const
@@ -79,7 +79,7 @@ export const DRAIN_SENTENCES: Sentences<PoolBelowMinimum> = {
     say`pool ${pool} has ${count(has, 'server')} in rotation on ${balancer} and must keep at least ${min}, but ${left} would remain`,
 }
 
-export const toSentence = sentenceMaker<DrainAlert | PoolBelowMinimum>({
+export const toSentence = createSentenceFormatter<DrainAlert | PoolBelowMinimum>({
   code: { ...DRAIN_ALERTS, ...DRAIN_SENTENCES },
 })
 

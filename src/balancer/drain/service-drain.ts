@@ -69,13 +69,13 @@ export function withStickySessions(
   clock: Clock,
   isWanted: () => boolean,
 ): QueryBalancers {
-  let lastClickMs = clock.nowMs()
+  let lastRequestMs = clock.nowMs()
   return async () => {
     const { balancers, responses } = await query()
     if (!isWanted()) return { balancers, responses }
     for (const { quietMs = Number.POSITIVE_INFINITY } of responses.values())
-      lastClickMs = Math.max(lastClickMs, clock.nowMs() - quietMs)
-    const mayReturn = clock.nowMs() - lastClickMs < STICKY_SESSION_MS
+      lastRequestMs = Math.max(lastRequestMs, clock.nowMs() - quietMs)
+    const mayReturn = clock.nowMs() - lastRequestMs < STICKY_SESSION_MS
     const withSessions = [...responses].map(
       ([name, response]) =>
         [name, { ...response, hasStickyClients: mayReturn && response.quietMs !== undefined }] as const,
@@ -102,18 +102,18 @@ export async function waitUntilUnused(
     const startedMs = clock.nowMs()
     const { balancers, responses } = await queryBalancers()
     const nowMs = clock.nowMs()
-    const notAnswering = balancers.filter(name => !responses.has(name))
-    for (const name of notAnswering)
+    const notResponding = balancers.filter(name => !responses.has(name))
+    for (const name of notResponding)
       noResponseSinceMs.set(name, noResponseSinceMs.get(name) ?? startedMs)
     for (const [name, response] of responses) {
       lastResponses.set(name, response)
       noResponseSinceMs.delete(name)
     }
     const silent = balancers.filter(name => nowMs - (noResponseSinceMs.get(name) ?? nowMs) >= SILENT_MS)
-    const use = serviceUse(balancers, lastResponses, silent)
+    const use = combineResponses(balancers, lastResponses, silent)
     afterQuery?.(use)
 
-    const isUnused = notAnswering.length === 0 && use.usedBy.size === 0
+    const isUnused = notResponding.length === 0 && use.usedBy.size === 0
     queriesWithoutUse = isUnused ? queriesWithoutUse + 1 : 0
     const queriesNeeded = phase === 'out' && balancers.length > 0 ? QUERIES_WITHOUT_USE_MIN : 1
     if (queriesWithoutUse >= queriesNeeded) return use
@@ -121,7 +121,7 @@ export async function waitUntilUnused(
     const isTimeUp = nowMs >= untilMs && (silentOrUnknown.length === 0 || ifSilent === 'proceed')
     if (signal.aborted || isTimeUp) return { ...use, silent: silentOrUnknown }
 
-    const isResponseLost = notAnswering.some(name => !silent.includes(name))
+    const isResponseLost = notResponding.some(name => !silent.includes(name))
     if (isUnused || isResponseLost) pauses = 0
     const longMs =
       use.usedBy.size === 0 ? 0 : Math.min(LONG_PAUSE.msMax, (nowMs - firstMs) * LONG_PAUSE.share)
@@ -136,7 +136,7 @@ export async function waitUntilUnused(
  * Combines the load balancers' last responses.
  * @param silent The load balancers that stopped responding. Their earlier responses are ignored.
  */
-function serviceUse(
+function combineResponses(
   balancers: readonly string[],
   lastResponses: ReadonlyMap<string, ServiceDrainResponse>,
   silent: readonly string[],

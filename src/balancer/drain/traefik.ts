@@ -1,6 +1,6 @@
 import { type Address, type Clock, sleep } from '../../base/tools/index.ts'
 import type { PeerQueries } from '../../cluster/peers/index.ts'
-import { traefikAgentsIn } from '../../cluster/tags/index.ts'
+import { listTraefikAgents } from '../../cluster/tags/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import { TRAEFIK_CALL } from './queries.ts'
 
@@ -19,7 +19,7 @@ export async function waitForTraefik(
   signal: AbortSignal,
 ): Promise<string[]> {
   const confirmed = new Set<string>()
-  const pending = () => traefikAgentsIn(serf).filter(name => !confirmed.has(name))
+  const pending = () => listTraefikAgents(serf).filter(name => !confirmed.has(name))
   for (;;) {
     const responses = await peers.askNodes(TRAEFIK_CALL, pending(), server)
     for (const [name, { isInUse }] of responses) if (!isInUse) confirmed.add(name)

@@ -35,7 +35,7 @@ test('the access log names the member that served a request, even after the memb
     await until(async () => (await get(port)).body === server.ip)
   }
   await until(() => log.lines().some(line => line.includes(second.server.ip)))
-  const requests = log.lines().map(line => balancer.readAccessLine(line))
+  const requests = log.lines().map(line => balancer.parseAccessLine(line))
   expect(requests[0]).toMatchObject({ client: '127.0.0.1', method: 'GET', path: '/', pool: 'web' })
   const servers = requests.flatMap(request => request?.server ?? [])
   expect([...new Set(servers)]).toEqual(['web-127-0-21-2', 'web-127-0-21-3'])
@@ -49,7 +49,7 @@ test('a request cannot forge a line or field in the access log, and its query st
   balancer.setServers([server])
   await until(async () => (await get(port)).status === 200)
   // HAProxy writes the log line only after it has responded.
-  await until(() => log.lines().some(line => balancer.readAccessLine(line)?.status === 200))
+  await until(() => log.lines().some(line => balancer.parseAccessLine(line)?.status === 200))
   const before = log.lines().length
   const targets = [
     '/a?token=secret',
@@ -70,7 +70,7 @@ test('a request cannot forge a line or field in the access log, and its query st
   const found = log.lines().slice(before)
   expect(found).toHaveLength(targets.length)
   expect(found.join('')).not.toMatch(/[^ -~]|secret|\?/)
-  expect(found.map(line => balancer.readAccessLine(line)?.path)).toEqual([
+  expect(found.map(line => balancer.parseAccessLine(line)?.path)).toEqual([
     '/a',
     '<BADREQ>',
     '<BADREQ>',

@@ -1,14 +1,15 @@
 import { expect, test } from 'vitest'
-import { accessRecordOf } from './access-record.ts'
+import { parseAccessRecord } from './access-record.ts'
 
 const PARTS = {
   decisions: { table: new Map(), endpointsOf: () => undefined },
   layout: { memberInSlot: () => 'web-1', config: { pools: {} } },
-} as unknown as Parameters<typeof accessRecordOf>[1]
+} as unknown as Parameters<typeof parseAccessRecord>[1]
 
 function endingOf(status: number, bodyMs: number, upload = '1') {
   const request = `1800000000000 10.0.0.9 POST ${status} 9000 SD web.unsafe slot1 10.0.0.7:3000 "/"`
-  return accessRecordOf(`${request} host=- id=- body=${bodyMs} upload=${upload} grpc=-`, PARTS)?.ending
+  return parseAccessRecord(`${request} host=- id=- body=${bodyMs} upload=${upload} grpc=-`, PARTS)
+    ?.ending
 }
 
 test('a server may close the connection after responding to an upload, but not before responding or during a stream', () => {

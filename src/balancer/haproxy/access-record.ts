@@ -32,7 +32,7 @@ export interface AccessRecord extends Omit<AccessLine, 'backend' | 'address' | '
  * the same failure. `SH` means that the server closed the connection, and `sH` that the server timed
  * out.
  */
-const WATCH_ENDINGS: Readonly<Record<number, string>> = { 502: 'SH', 504: 'sH' }
+const WATCH_TERMINATION_STATES: Readonly<Record<number, string>> = { 502: 'SH', 504: 'sH' }
 
 /**
  * A response whose body took at least this long is considered a stream, rather than an early response
@@ -44,7 +44,7 @@ const STREAM_MS_MIN = 1_000
  * Parses a line of HAProxy's access log, and resolves its backend and server to a pool and a member.
  * @returns Undefined if the line is not from the access log.
  */
-export function accessRecordOf(
+export function parseAccessRecord(
   line: string,
   { decisions, layout }: Pick<Reconciler, 'decisions' | 'layout'>,
 ): AccessRecord | undefined {
@@ -54,7 +54,7 @@ export function accessRecordOf(
   const pool = poolOf(backend)
   const member =
     decisions.table.get(pool, address)?.wanted.name ??
-    layout.memberInSlot(`${pool}/${server}`, address) ??
+    layout.findMemberInSlot(`${pool}/${server}`, address) ??
     (layout.usesSlots ? address : server)
   const hasServer = server !== '<NOSRV>' && server !== 'muster_queue'
   const isRetried = layout.config.pools[pool]?.retries.attempts !== 0
@@ -62,7 +62,7 @@ export function accessRecordOf(
   // connection or was too slow.
   const isWatched = hasServer && request.ending === 'LH'
   const loggedEnding = isEarlyResponse(found) ? '--' : request.ending
-  const ending = (isWatched ? WATCH_ENDINGS[request.status] : undefined) ?? loggedEnding
+  const ending = (isWatched ? WATCH_TERMINATION_STATES[request.status] : undefined) ?? loggedEnding
   const isSuspect = isWatched && ending === 'SH' && backend === pool && isRetried
   const isWatchedTimeout = isWatched && ending === 'sH'
   return {
@@ -73,7 +73,9 @@ export function accessRecordOf(
     isStalledUpload: isWatchedTimeout && isUpload === true,
     isUncountedTimeout: isWatchedTimeout && isUpload !== true,
     server: hasServer ? member : undefined,
-    address: hasServer ? (decisions.endpointsOf(`${backend}/${server}`)?.[0] ?? address) : undefined,
+    address: hasServer
+      ? (decisions.findAnnouncedEndpoints(`${backend}/${server}`)?.[0] ?? address)
+      : undefined,
   }
 }
 

@@ -9,7 +9,7 @@ import {
   REFUSED_TABLE,
   STREAMS_TABLE,
   TURNS_TABLE,
-  VISITORS_TABLE,
+  CLIENTS_TABLE,
 } from './config/config.ts'
 import type { HaproxyControl } from './drivers/haproxy-control.ts'
 import { bindAddresses } from './file/config-structure.ts'
@@ -19,14 +19,7 @@ import type { Layout } from './plan/layout.ts'
 
 type Loaded = HaproxyControl['loaded']
 
-const TABLES = [
-  VISITORS_TABLE,
-  STREAMS_TABLE,
-  TURNS_TABLE,
-  LIMITED_TABLE,
-  REFUSED_TABLE,
-  AFFINITY_TABLE,
-]
+const TABLES = [CLIENTS_TABLE, STREAMS_TABLE, TURNS_TABLE, LIMITED_TABLE, REFUSED_TABLE, AFFINITY_TABLE]
 
 /**
  * Returns the name under which a backend's requests are counted: the backend's pool if it has one, or
@@ -35,7 +28,11 @@ const TABLES = [
  * - the dashboard, Muster's stick tables, Muster's own requests and `NO_SITE_POOL`
  * - a statistics page, because it responds to a browser's request for `/favicon.ico` with 503
  */
-export function poolOfBackend(backend: string, layout: Layout, loaded: Loaded): string | undefined {
+export function resolveBackendPool(
+  backend: string,
+  layout: Layout,
+  loaded: Loaded,
+): string | undefined {
   const name = poolOf(backend)
   if (name === NO_SITE_POOL || name === OWN_REQUESTS || TABLES.includes(name)) return undefined
   if (name.startsWith(RATE_TABLE)) return undefined
@@ -46,16 +43,16 @@ export function poolOfBackend(backend: string, layout: Layout, loaded: Loaded): 
 }
 
 /** Returns a function that tests whether HAProxy itself listens on an address. */
-export function frontendTest(loaded: Loaded, nodeIp: string): (address: Address) => boolean {
+export function createFrontendMatcher(loaded: Loaded, nodeIp: string): (address: Address) => boolean {
   const binds = new Set(
     bindAddresses(loaded.filter(({ title }) => !title.startsWith('backend '))).map(bind =>
       bind.replace(/^ipv[46]@/, ''),
     ),
   )
   const ports = new Set([...binds].map(bind => Number(bind.slice(bind.lastIndexOf(':') + 1))))
-  const isHere = (ip: string) => ip === nodeIp || /^127\.|^::1$/.test(ip)
+  const isLocalIp = (ip: string) => ip === nodeIp || /^127\.|^::1$/.test(ip)
   return ({ ip, port }) =>
     ports.has(port) &&
     (binds.has(formatAddress({ ip, port })) ||
-      (isHere(ip) && ['', '*', '0.0.0.0', '::', '[::]'].some(any => binds.has(`${any}:${port}`))))
+      (isLocalIp(ip) && ['', '*', '0.0.0.0', '::', '[::]'].some(any => binds.has(`${any}:${port}`))))
 }

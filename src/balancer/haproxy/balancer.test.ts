@@ -7,7 +7,7 @@ import { afterEach, expect, test } from 'vitest'
 import { silentLog, systemClock, systemRandom } from '../../base/tools/index.ts'
 import type { Balancer } from './balancer.ts'
 import { type BalancerConfig, socketPaths } from './config/config.ts'
-import { serverCounters } from './drivers/queries.ts'
+import { readServerCounters } from './drivers/queries.ts'
 import type { FrontendSettings } from './config/schema.ts'
 import { BUILT_IN_TEMPLATES } from './file/built-in-templates.ts'
 import type { WantedServer } from '../pool/index.ts'
@@ -569,7 +569,7 @@ test('when a server dies, GET requests are retried but POST requests are not, an
   expect((await get(port, 'GET')).body).toBe('good')
   expect(seen).toEqual(['GET', 'GET'])
   const retries = () => balancer.status().pools[0]?.retries
-  const { servers } = await serverCounters(socketPaths(config), systemClock, () => undefined)
+  const { servers } = await readServerCounters(socketPaths(config), systemClock, () => undefined)
   const traffic = servers.map(server => ({ ...server, pool: 'web', backends: [] }))
   balancer.addSample({ spanMs: 1_000, servers: traffic, pools: new Map() })
   expect(retries()).toBe(1)

@@ -1,7 +1,7 @@
 import { type Address, type Clock, type Log, sleep } from '../../base/tools/index.ts'
-import { type AccessRecord, accessRecordOf } from './access-record.ts'
+import { type AccessRecord, parseAccessRecord } from './access-record.ts'
 import { PassLoop } from './apply/pass-loop.ts'
-import { frontendTest, poolOfBackend } from './backends.ts'
+import { createFrontendMatcher, resolveBackendPool } from './backends.ts'
 import {
   assertRunDir,
   type BalancerConfig,
@@ -10,15 +10,15 @@ import {
   socketPaths,
 } from './config/config.ts'
 import type { AttachedFiles } from './apply/attached-files.ts'
-import { type RequestQueue, queuedPools } from './drivers/request-queue.ts'
+import { type RequestQueue, listQueuedPools } from './drivers/request-queue.ts'
 import { writeIfChanged } from './drivers/files.ts'
 import type { HaproxyControl } from './drivers/haproxy-control.ts'
-import { type HaproxyProblem, problemOf, RuntimeSocketError } from './config/errors.ts'
+import { type HaproxyProblem, toHaproxyProblem, RuntimeSocketError } from './config/errors.ts'
 import { BASIC_LOG_FORMAT } from './file/access-log.ts'
 import { serverLines } from './file/config-structure.ts'
 import { hasSharedTables } from './file/peers.ts'
 import { hasProtectionLines, type MaintenancePages, maintenanceMap } from './file/protections.ts'
-import { logsToStdout, missingSettings } from './file/retries.ts'
+import { logsToStdout, findMissingSettings } from './file/retries.ts'
 import {
   type DetectionChange,
   type MemberStates,
@@ -31,7 +31,7 @@ import {
 import { isNotRunning } from './apply/file-repair.ts'
 import type { ConnectionSample } from './apply/connection-limits.ts'
 import type { CheckChange } from './apply/decisions.ts'
-import type { AcmeTexts, Order, Preview, Reconciler } from './apply/reconciler.ts'
+import type { AcmeTexts, ActivationRequest, Preview, Reconciler } from './apply/reconciler.ts'
 import type { Author, PassCause, Receipt } from './apply/receipts.ts'
 import type { BackendTotals } from './drivers/running-totals.ts'
 import type { HaproxyProcess } from './drivers/supervised-process.ts'
@@ -40,7 +40,7 @@ import { loadTemplate } from './load-template.ts'
 import type { CompiledConfig, FileLimit } from './plan/layout.ts'
 import { unusedSettingsText } from './sentences.ts'
 import { ServerFilter } from './server-filter.ts'
-import { type BalancerStatus, hasMember, poolStatuses } from './status.ts'
+import { type BalancerStatus, belongsToMember, buildPoolStatuses } from './status.ts'
 
 interface ServerListOptions {
   /** When this node first joined the cluster, in milliseconds on the monotonic clock. */
@@ -114,8 +114,8 @@ export class Balancer implements AsyncDisposable {
     reconciler.decisions.table.lists = options.lists ?? new Map()
     reconciler.limits.concurrencies = options.concurrencies ?? new Map()
     reconciler.decisions.deployingPools = options.deployingPools ?? new Set()
-    const valid = this.#filter.valid(servers)
-    this.#parts.requestQueue.setStoppedPools(stoppedPoolsOf(valid))
+    const valid = this.#filter.filterValid(servers)
+    this.#parts.requestQueue.setStoppedPools(findDrainedPools(valid))
     reconciler.setServers(valid, options.members, options.causes)
     this.wake()
   }
@@ -195,9 +195,13 @@ export class Balancer implements AsyncDisposable {
   async plan(config?: BalancerConfig): Promise<Preview> {
     const compiled = await this.#compile(config)
     const preview = await this.#passes.betweenPasses(() =>
-      this.#parts.reconciler.preview(compiled, this.#passes.isHaproxyDown).catch(throwClearly),
+      this.#parts.reconciler
+        .preview(compiled, this.#passes.isHaproxyDown)
+        .catch(rethrowWithClearMessage),
     )
-    const warnings = [preview.warning, unusedWarningOf(compiled)].filter(text => text !== undefined)
+    const warnings = [preview.warning, describeUnusedSettings(compiled)].filter(
+      text => text !== undefined,
+    )
     return { ...preview, warning: warnings.length === 0 ? undefined : warnings.join('; ') }
   }
 
@@ -210,7 +214,10 @@ export class Balancer implements AsyncDisposable {
    * @throws BalancerConfigError, TemplateError, ConfigRefusedError, BindError, ReloadFailedError,
    *   PlanStaleError, RuntimeSocketError
    */
-  async apply(config: BalancerConfig | undefined, order: Order): Promise<Receipt | undefined> {
+  async apply(
+    config: BalancerConfig | undefined,
+    order: ActivationRequest,
+  ): Promise<Receipt | undefined> {
     const compiled = await this.#compile(config)
     const { clock, reconciler } = this.#parts
     // Wait for the reload interval here rather than inside `betweenPasses`, which blocks all other
@@ -240,18 +247,23 @@ export class Balancer implements AsyncDisposable {
    * Changes the configuration. During the change, the request queue accepts requests for both the old
    * and the new pools.
    */
-  async #changeConfig(compiled: CompiledConfig, order: Order): Promise<Receipt | undefined> {
+  async #changeConfig(
+    compiled: CompiledConfig,
+    order: ActivationRequest,
+  ): Promise<Receipt | undefined> {
     const { requestQueue, reconciler } = this.#parts
-    const newPools = queuedPools(compiled.config)
+    const newPools = listQueuedPools(compiled.config)
     const newPaths = new Set(newPools.map(({ path }) => path))
-    const removedPools = queuedPools(reconciler.layout.config).filter(({ path }) => !newPaths.has(path))
+    const removedPools = listQueuedPools(reconciler.layout.config).filter(
+      ({ path }) => !newPaths.has(path),
+    )
     await requestQueue.setPools([...removedPools, ...newPools])
     try {
       return await reconciler
         .change(compiled, order, this.#passes.isHaproxyDown, this.#passes.signal)
-        .catch(throwClearly)
+        .catch(rethrowWithClearMessage)
     } finally {
-      await requestQueue.setPools(queuedPools(reconciler.layout.config))
+      await requestQueue.setPools(listQueuedPools(reconciler.layout.config))
     }
   }
 
@@ -260,7 +272,7 @@ export class Balancer implements AsyncDisposable {
    * applied again whenever container labels change.
    */
   #logUnusedSettings(): void {
-    const warning = unusedWarningOf(this.#parts.reconciler.layout)
+    const warning = describeUnusedSettings(this.#parts.reconciler.layout)
     if (warning !== undefined && warning !== this.#unusedWarning) this.#parts.log.warn({}, warning)
     this.#unusedWarning = warning
   }
@@ -295,7 +307,9 @@ export class Balancer implements AsyncDisposable {
   async setCertificates(texts: AcmeTexts, author: Author): Promise<boolean> {
     const { reconciler } = this.#parts
     while (true) {
-      const step = await this.#passes.betweenPasses(() => reconciler.setSomeCertificates(texts, author))
+      const step = await this.#passes.betweenPasses(() =>
+        reconciler.sendCertificateBatch(texts, author),
+      )
       if (step !== 'partly') return step === 'done'
     }
   }
@@ -362,12 +376,12 @@ export class Balancer implements AsyncDisposable {
   /** Adds the member's name after each slot in a line of HAProxy's log: `web/slot1 (web-1)`. */
   addMemberNames(line: string): string {
     return line.replaceAll(/[\w.-]{1,55}\/slot\d{1,5}\b/g, server => {
-      const member = this.#parts.reconciler.layout.memberInSlot(server)
+      const member = this.#parts.reconciler.layout.findMemberInSlot(server)
       return member === undefined ? server : `${server} (${member})`
     })
   }
 
-  /** Returns true if HAProxy writes an access log that `readAccessLine` can parse. */
+  /** Returns true if HAProxy writes an access log that `parseAccessLine` can parse. */
   writesAccessLog(): boolean {
     const { loaded } = this.#parts.control
     const hasFormat = loaded.some(({ lines }) => lines.some(line => line.includes(BASIC_LOG_FORMAT)))
@@ -394,8 +408,8 @@ export class Balancer implements AsyncDisposable {
    * Parses a line of HAProxy's output as an access log entry. Returns undefined if the line is
    * something else.
    */
-  readAccessLine(line: string): AccessRecord | undefined {
-    return accessRecordOf(line, this.#parts.reconciler)
+  parseAccessLine(line: string): AccessRecord | undefined {
+    return parseAccessRecord(line, this.#parts.reconciler)
   }
 
   /** Returns the certificates that HAProxy has loaded, or undefined right after startup. */
@@ -406,9 +420,9 @@ export class Balancer implements AsyncDisposable {
   /**
    * Returns the name under which a backend's requests are counted, or undefined if they aren't counted.
    */
-  poolOfBackend(backend: string): string | undefined {
+  resolveBackendPool(backend: string): string | undefined {
     const { control, reconciler } = this.#parts
-    return poolOfBackend(backend, reconciler.layout, control.loaded)
+    return resolveBackendPool(backend, reconciler.layout, control.loaded)
   }
 
   /**
@@ -416,8 +430,8 @@ export class Balancer implements AsyncDisposable {
    * changed or omitted the port so that HAProxy's address for the server is different. Otherwise,
    * returns undefined.
    */
-  endpointsOf(server: string): readonly string[] | undefined {
-    return this.#parts.reconciler.decisions.endpointsOf(server)
+  findAnnouncedEndpoints(server: string): readonly string[] | undefined {
+    return this.#parts.reconciler.decisions.findAnnouncedEndpoints(server)
   }
 
   /**
@@ -429,23 +443,23 @@ export class Balancer implements AsyncDisposable {
   }
 
   /** Returns a function that tests whether HAProxy itself listens on an address. */
-  frontendTest(): (address: Address) => boolean {
+  createFrontendMatcher(): (address: Address) => boolean {
     const { control, reconciler } = this.#parts
-    return frontendTest(control.loaded, reconciler.layout.config.node.ip)
+    return createFrontendMatcher(control.loaded, reconciler.layout.config.node.ip)
   }
 
   /**
    * Reads the counters of all backends. The counters keep their values across reloads.
    * @throws RuntimeSocketError
    */
-  counters(): Promise<BackendTotals[]> {
+  readCounters(): Promise<BackendTotals[]> {
     const { totals, oldWorkers } = this.#parts.control
     return totals.read(oldWorkers.map(({ pid }) => pid))
   }
 
   /**
    * Returns how many connections were refused because HAProxy was nearly full, as of the last call to
-   * `counters`.
+   * `readCounters`.
    */
   countRefused(): number {
     return this.#parts.control.totals.refused
@@ -456,7 +470,7 @@ export class Balancer implements AsyncDisposable {
    * otherwise.
    */
   fileLimit(): FileLimit | undefined {
-    return this.#parts.reconciler.layout.fileLimit()
+    return this.#parts.reconciler.layout.findRestrictingFileLimit()
   }
 
   /**
@@ -474,7 +488,7 @@ export class Balancer implements AsyncDisposable {
   status(onlyPool?: string): BalancerStatus {
     const { control, reconciler, haproxyProcess } = this.#parts
     const { lastFailure } = this.#passes
-    const passProblem = lastFailure === undefined ? undefined : problemOf(lastFailure)
+    const passProblem = lastFailure === undefined ? undefined : toHaproxyProblem(lastFailure)
     const isUnreachable = lastFailure instanceof RuntimeSocketError
     const parts = this.#parts
     return {
@@ -485,7 +499,7 @@ export class Balancer implements AsyncDisposable {
         adopted: this.#parts.wasHaproxyRunning,
         oldWorkers: control.oldWorkers,
       },
-      pools: poolStatuses(this.#parts, onlyPool),
+      pools: buildPoolStatuses(this.#parts, onlyPool),
       reloads: reconciler.reloadCount,
       runtimeCommands: reconciler.commandCount,
       refused: this.#filter.refusedCount,
@@ -494,7 +508,9 @@ export class Balancer implements AsyncDisposable {
       // result.
       get missingSettings() {
         const { config, render } = reconciler.layout
-        const missing = missingSettings(control.loaded, config, server => hasMember(server, parts))
+        const missing = findMissingSettings(control.loaded, config, server =>
+          belongsToMember(server, parts),
+        )
         const paths = render.unusedSettings ?? []
         return paths.length === 0 ? missing : [{ setting: 'unused', paths } as const, ...missing]
       },
@@ -522,12 +538,14 @@ export class Balancer implements AsyncDisposable {
   }
 }
 
-function unusedWarningOf({ render: { unusedSettings = [] } }: CompiledConfig): string | undefined {
+function describeUnusedSettings({
+  render: { unusedSettings = [] },
+}: CompiledConfig): string | undefined {
   return unusedSettings.length === 0 ? undefined : unusedSettingsText(unusedSettings)
 }
 
 /** Finds the pools in which an operator has drained every server. */
-function stoppedPoolsOf(servers: readonly WantedServer[]): Set<string> {
+function findDrainedPools(servers: readonly WantedServer[]): Set<string> {
   const pools = new Set(servers.map(({ pool }) => pool))
   for (const { pool, drain } of servers)
     if (drain === undefined || drain.code === 'list-drains') pools.delete(pool)
@@ -535,7 +553,7 @@ function stoppedPoolsOf(servers: readonly WantedServer[]): Set<string> {
 }
 
 /** Rethrows the error, with a clearer message if HAProxy isn't running. */
-function throwClearly(failure: unknown): never {
+function rethrowWithClearMessage(failure: unknown): never {
   if (!isNotRunning(failure)) throw failure
   throw new RuntimeSocketError('HAProxy is still starting; try again in a moment', {
     cause: failure,

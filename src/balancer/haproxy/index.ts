@@ -13,24 +13,24 @@ export {
   dashboardPath,
   socketPaths,
 } from './config/config.ts'
-export { hostNamesOf } from './config/domains.ts'
+export { listPublicDomains } from './config/domains.ts'
 export { SECTIONS } from './config/sections.ts'
 export type { BalancerSettings, FrontendSettings, PoolSettings } from './config/schema.ts'
 export {
   type CountRequests,
-  longSessions,
-  serverCounters,
-  type NotableVisitors,
-  notableVisitors,
-  serverStatistics,
-  requestAges,
-  requestCounter,
+  readLongSessions,
+  readServerCounters,
+  type NotableClients,
+  readNotableClients,
+  readServerStatistics,
+  readOldWorkerClientAges,
+  createRequestCounter,
 } from './drivers/queries.ts'
 export {
   BindError,
   HaproxyMissingError,
   type HaproxyProblem,
-  problemOf,
+  toHaproxyProblem,
   PlanStaleError,
   RuntimeSocketError,
 } from './config/errors.ts'
@@ -42,7 +42,7 @@ export type {
   ServerCounters,
   ServerStatistics,
 } from './runtime/statistics.ts'
-export type { Order, Preview } from './apply/reconciler.ts'
+export type { ActivationRequest, Preview } from './apply/reconciler.ts'
 export type { PassCause, Receipt } from './apply/receipts.ts'
 export { BUILT_IN_TEMPLATES } from './file/built-in-templates.ts'
 export { linkTables, type TableLink } from './drivers/table-link.ts'
@@ -52,14 +52,14 @@ export { LIMITED_MINUTES } from './file/turns.ts'
 export { LINKS_MAX } from './file/peers.ts'
 export { exampleData } from './file/template.ts'
 export {
-  bindStatus,
+  classifyBinds,
   parseStructure,
-  spansOf,
-  unquoted,
+  splitRawWords,
+  unquote,
 } from './file/config-structure.ts'
 export type { MissingSetting } from './file/retries.ts'
 export { checkConfig, checkFile, findHaproxy, findWorkerUser } from './drivers/haproxy-process.ts'
-export { assertStartable, filesOf, haproxySpec, startBalancer } from './start.ts'
+export { assertStartable, renderPreviewFiles, buildHaproxySpec, startBalancer } from './start.ts'
 export type { RemainingRequests } from './runtime/remaining-requests.ts'
 export type { HaproxySpec, HaproxyProcess } from './drivers/supervised-process.ts'
 export { readTemplate } from './drivers/files.ts'

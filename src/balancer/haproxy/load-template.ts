@@ -1,6 +1,6 @@
 import type { BalancerConfig } from './config/config.ts'
 import { TemplateError } from './config/errors.ts'
-import { protectionsOf } from './config/protections.ts'
+import { listProtections } from './config/protections.ts'
 import { parseStructure } from './file/config-structure.ts'
 import { hasProtectionLines } from './file/protections.ts'
 import { BUILT_IN_TEMPLATES } from './file/built-in-templates.ts'
@@ -26,7 +26,7 @@ async function compile(config: BalancerConfig): Promise<Render> {
   const source = template.source ?? (await readTemplate(template.path))
   const render = await compileTemplate(source, template.path, config)
   assertProtections(render, config, template.path)
-  const unusedSettings = await unusedSettingsOf(source, config, render)
+  const unusedSettings = await findUnusedSettingsCached(source, config, render)
   return Object.assign(requireBindLine(render, template.path), { unusedSettings })
 }
 
@@ -36,7 +36,7 @@ async function compile(config: BalancerConfig): Promise<Render> {
  */
 let lastSearch: { readonly key: string; readonly unused: readonly string[] } | undefined
 
-async function unusedSettingsOf(source: string, config: BalancerConfig, render: Render) {
+async function findUnusedSettingsCached(source: string, config: BalancerConfig, render: Render) {
   const key = JSON.stringify([source, { ...config, template: undefined }])
   if (lastSearch?.key !== key) lastSearch = { key, unused: await findUnusedSettings(config, render) }
   return lastSearch.unused
@@ -48,11 +48,11 @@ async function unusedSettingsOf(source: string, config: BalancerConfig, render: 
  * @throws TemplateError
  */
 function assertProtections(render: Render, config: BalancerConfig, path: string): void {
-  const pools = Object.entries(config.pools).filter(([, pool]) => protectionsOf(pool).length > 0)
+  const pools = Object.entries(config.pools).filter(([, pool]) => listProtections(pool).length > 0)
   const structure = pools.length === 0 ? [] : parseStructure(render(exampleData(config)))
   for (const [name, pool] of pools)
     if (!hasProtectionLines(structure, name))
       throw new TemplateError(
-        `${path}: ${protectionsOf(pool).join(', ')} of pool ${name} would have no effect. Begin each backend of the pool with protectionLines, as in the output of muster template`,
+        `${path}: ${listProtections(pool).join(', ')} of pool ${name} would have no effect. Begin each backend of the pool with protectionLines, as in the output of muster template`,
       )
 }

@@ -10,7 +10,7 @@ import { until } from '../../../test/harness/wait.ts'
 import { settingsOf } from '../../../test/support/balancer-settings.ts'
 import { endAll, endings, freshPort, rig, web } from '../../../test/support/drivers/haproxy-rig.ts'
 import { curl, SITE_IP, STATUS } from '../../../test/support/drivers/site.ts'
-import { surplusWorkers } from './drivers/haproxy-process.ts'
+import { chooseSurplusWorkers } from './drivers/haproxy-process.ts'
 import { loadTemplate } from './load-template.ts'
 import { Layout } from './plan/layout.ts'
 
@@ -106,7 +106,7 @@ test('workers that were just replaced do not cause a long-running old worker to 
   })
   const recent = [worker(1, 10, 50), worker(2, 9_000, 60)]
   const settled = [worker(3, 20_000, 2), worker(4, 30_000, 1), worker(5, 40_000, 3)]
-  expect(surplusWorkers([...recent, ...settled], 5_000, 2).map(({ pid }) => pid)).toEqual([4])
+  expect(chooseSurplusWorkers([...recent, ...settled], 5_000, 2).map(({ pid }) => pid)).toEqual([4])
 })
 
 test('a change to one server re-renders and re-parses only its pool, and gives the same file as a full render', async () => {

@@ -29,7 +29,9 @@ test("Muster's own request bypasses the pool's rules to reach its server, and is
   expect(seen).toMatchObject([{ host: 'shop.test', 'x-forwarded-proto': 'https' }])
   await until(() => requests().length > 0)
   expect(requests().map(({ status }) => status)).toEqual([200])
-  const counted = (await balancer.counters()).filter(({ backend }) => balancer.poolOfBackend(backend))
+  const counted = (await balancer.readCounters()).filter(({ backend }) =>
+    balancer.resolveBackendPool(backend),
+  )
   expect(sumOf(counted, 'errors')).toBe(0)
   expect(balancer.status()).toMatchObject({ drifts: [], missingSettings: [] })
 })

@@ -68,7 +68,7 @@ test('an access log line without a host or request ID is still parsed as a reque
   const { balancer } = await siteWith([])
   const line = '1798279200000 10.0.0.9 GET 200 4 -- web slot1 10.0.0.7:3000 "/cart"'
   for (const text of [line, `${line} host=- id=-`])
-    expect(balancer.readAccessLine(text)).toMatchObject({
+    expect(balancer.parseAccessLine(text)).toMatchObject({
       path: '/cart',
       host: undefined,
       id: undefined,

@@ -5,7 +5,7 @@
 import {
   type AlertTypes,
   say,
-  OF_POOL,
+  POOL_ALERT,
   type Sentences,
   shell,
   UNWRITABLE_DISK,
@@ -83,7 +83,7 @@ export const BALANCER_ALERTS: AlertTypes<BalancerAlert> = {
       say`HAProxy keeps running, but this node cannot write files: ${message}`,
   },
   maintenance: {
-    ...OF_POOL,
+    ...POOL_ALERT,
     severity: 'info',
     summary: ({ pool }) => say`${pool} is in maintenance mode`,
     description: ({ pool, by }) =>
@@ -117,7 +117,7 @@ export const BALANCER_ALERTS: AlertTypes<BalancerAlert> = {
 }
 
 /** The messages that explain the consequences of each setting that a template can be missing. */
-export const SETTINGS: Sentences<MissingSetting, 'setting'> = {
+export const MISSING_SETTING_SENTENCES: Sentences<MissingSetting, 'setting'> = {
   'option redispatch 1': ({ setting }) =>
     say`${setting} is missing: requests to a dead server are retried on the same server, so about a third of them fail or are delayed by several seconds until the health checks detect the failure`,
   'retry-on conn-failure empty-response': ({ setting }) =>
@@ -126,8 +126,8 @@ export const SETTINGS: Sentences<MissingSetting, 'setting'> = {
     say`${setting} is missing for ${servers}: a dead server keeps getting requests until the cluster marks its host as failed and this agent can no longer connect to the server`,
   'option idle-close-on-response': ({ setting }) =>
     say`${setting} is missing: every reload closes idle keep-alive connections, and requests that clients send on them at that moment fail`,
-  'chroot {{settings.chroot}}': socketOutOfReach,
-  'user haproxy': socketOutOfReach,
+  'chroot {{settings.chroot}}': unreachableSocketText,
+  'user haproxy': unreachableSocketText,
   unused: ({ paths }) => unusedSettingsText(Array.isArray(paths) ? paths : []),
 }
 
@@ -146,13 +146,13 @@ export function unusedSettingsText(paths: readonly string[]): string {
 }
 
 /** The messages that explain what Muster did about a change that someone else made to HAProxy. */
-export const DRIFTS: Sentences<DriftReport, 'outcome'> = {
+export const DRIFT_SENTENCES: Sentences<DriftReport, 'outcome'> = {
   restored: 'restored',
   kept: 'kept until someone runs muster apply, because balancer.drift is set to adopt',
   left: 'not restored for now, because someone keeps changing it; to restore it, run muster apply',
 }
 
-const PROBLEMS: Readonly<Record<string, BalancerProblem['code']>> = {
+const PROBLEM_CODE_BY_ERROR: Readonly<Record<string, BalancerProblem['code']>> = {
   BALANCER_TEMPLATE: 'template',
   BALANCER_CONFIG_REFUSED: 'config-refused',
   BALANCER_CONFIG: 'config-invalid',
@@ -166,9 +166,9 @@ const PROBLEMS: Readonly<Record<string, BalancerProblem['code']>> = {
 
 /** Maps an error's code to the corresponding alert code. Unknown errors become `balancer-problem`. */
 export function toBalancerProblem({ code, message }: HaproxyProblem): BalancerProblem {
-  return { code: PROBLEMS[code] ?? 'balancer-problem', message }
+  return { code: PROBLEM_CODE_BY_ERROR[code] ?? 'balancer-problem', message }
 }
 
-function socketOutOfReach({ setting }: MissingSetting): string {
+function unreachableSocketText({ setting }: MissingSetting): string {
   return say`${setting} is missing from the template's global section: requests cannot be queued while all servers are down, because HAProxy cannot open the agent's socket`
 }

@@ -1,5 +1,5 @@
 import { type Log, quote } from '../../base/tools/index.ts'
-import { refusalOf, type WantedServer } from '../pool/index.ts'
+import { findRefusalReason, type WantedServer } from '../pool/index.ts'
 
 const SERVERS_MAX = 20_000
 /** Maximum number of refused endpoints that are logged. */
@@ -20,13 +20,15 @@ export class ServerFilter {
     this.#log = log
   }
 
-  valid(servers: readonly WantedServer[]): WantedServer[] {
+  filterValid(servers: readonly WantedServer[]): WantedServer[] {
     return servers.filter((server, index) => this.#accept(server, index))
   }
 
   #accept(server: WantedServer, index: number): boolean {
     const refusal =
-      index < SERVERS_MAX ? refusalOf(server) : `a load balancer accepts at most ${SERVERS_MAX} servers`
+      index < SERVERS_MAX
+        ? findRefusalReason(server)
+        : `a load balancer accepts at most ${SERVERS_MAX} servers`
     if (refusal === undefined) return true
     const { name } = server
     this.refusedCount++

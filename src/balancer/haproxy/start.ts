@@ -1,18 +1,18 @@
 import { type Clock, type Log, messageOf, Scope, sleep } from '../../base/tools/index.ts'
 import { Balancer, type BalancerDeps } from './balancer.ts'
 import { assertRunDir, type BalancerConfig, maintenancePath, socketPaths } from './config/config.ts'
-import { RequestQueue, queuedPools } from './drivers/request-queue.ts'
-import { servingPoolsQuery } from './drivers/queries.ts'
+import { RequestQueue, listQueuedPools } from './drivers/request-queue.ts'
+import { createServingPoolsQuery } from './drivers/queries.ts'
 import { HaproxyControl } from './drivers/haproxy-control.ts'
 import {
-  descriptorLimit,
+  readDescriptorLimit,
   findHaproxy,
   findMaster,
   findWorkerUser,
-  readIfThere,
+  readIfExists,
 } from './drivers/haproxy-process.ts'
 import { bindAddresses, parseStructure } from './file/config-structure.ts'
-import { findRunning } from './drivers/lost-sockets.ts'
+import { findRunningHaproxy } from './drivers/lost-sockets.ts'
 import { makeDirectories, writeIfChanged } from './drivers/files.ts'
 import { assertBindable, hasIpv6 } from './drivers/test-bind.ts'
 import {
@@ -24,7 +24,7 @@ import {
 import { loadTemplate } from './load-template.ts'
 import { Layout } from './plan/layout.ts'
 import { renderSample } from './plan/static-servers.ts'
-import type { FormerState } from './apply/adoption.ts'
+import type { PreviousAgentState } from './apply/adoption.ts'
 import { Reconciler } from './apply/reconciler.ts'
 import type { HaproxySpec } from './drivers/supervised-process.ts'
 import { maintenanceMap } from './file/protections.ts'
@@ -41,10 +41,10 @@ const START_POLL_MS = 10
  * The additional time that HAProxy gets to stop, because its last requests may still be queued and
  * retried.
  */
-const STOP_SPARE_MS = 10_000
-const OTHER_FILE =
+const STOP_MARGIN_MS = 10_000
+const OTHER_FILE_WARNING =
   'HAProxy was started with a different file from the one in balancer.config, and will not switch files until you stop HAProxy'
-const BROKEN_TEMPLATE =
+const BROKEN_TEMPLATE_MESSAGE =
   'the template is broken; HAProxy is running with the last good configuration. ' +
   'Correct the template, then send SIGHUP'
 
@@ -65,7 +65,7 @@ export async function startBalancer(
   assertRunDir(wantedConfig)
   const { clock, log, haproxyProcess } = deps
   const haproxy = await findHaproxy(wantedConfig.haproxy)
-  const running = await findRunning(socketPaths(wantedConfig).master, clock)
+  const running = await findRunningHaproxy(socketPaths(wantedConfig).master, clock)
   const configPath = running?.configPath ?? wantedConfig.configPath
   const config = {
     ...wantedConfig,
@@ -74,26 +74,26 @@ export async function startBalancer(
     hasIpv6: await hasIpv6(),
   }
   if (config.configPath !== wantedConfig.configPath)
-    log.warn({ reads: config.configPath, configured: wantedConfig.configPath }, OTHER_FILE)
+    log.warn({ reads: config.configPath, configured: wantedConfig.configPath }, OTHER_FILE_WARNING)
   await makeDirectories(config.runDir, config.configPath)
   await writeIfChanged(maintenancePath(config), maintenanceMap(deps.maintenance ?? new Map(), config))
   const paths = { config: config.configPath, ...socketPaths(config) }
   const makeControl = deps.makeControl ?? ((...parts) => new HaproxyControl(...parts))
   const control = makeControl(haproxy, paths, clock, log)
   const { render, startProblem } = await loadTemplateOrLastFile(config, control, log)
-  const layout = new Layout(config, render, await descriptorLimit())
+  const layout = new Layout(config, render, await readDescriptorLimit())
   const reconciler = new Reconciler(layout, { clock, log, control })
   const wasHaproxyRunning = running !== undefined
   const savedServers = layout.hasUserTemplate ? await control.readSavedServers() : undefined
   if (wasHaproxyRunning) await adoptHaproxy(control, reconciler, savedServers)
   else await writeFirstFile(control, reconciler, savedServers, log)
   await using scope = new Scope()
-  const queryServingPools = servingPoolsQuery(socketPaths(config), clock)
+  const queryServingPools = createServingPoolsQuery(socketPaths(config), clock)
   // The request queue provides the sockets on which requests wait while a pool has no server.
   const requestQueue = new RequestQueue({ clock, log, queryServingPools })
   scope.defer(() => requestQueue.stop())
-  await requestQueue.setPools(queuedPools(config))
-  await haproxyProcess.start(haproxySpec(config, haproxy.path), running?.pid)
+  await requestQueue.setPools(listQueuedPools(config))
+  await haproxyProcess.start(buildHaproxySpec(config, haproxy.path), running?.pid)
   if (!wasHaproxyRunning) {
     scope.defer(() => control.removeSockets())
     scope.defer(() => haproxyProcess.stop())
@@ -112,12 +112,12 @@ export async function startBalancer(
  * timeout is based on the longest server timeout of the HTTP pools. TCP pools are ignored, because
  * their connections may never end.
  */
-export function haproxySpec(config: BalancerConfig, haproxyPath: string): HaproxySpec {
+export function buildHaproxySpec(config: BalancerConfig, haproxyPath: string): HaproxySpec {
   const master = `${socketPaths(config).master},mode,600,level,admin`
   const command = [haproxyPath, '-W', '-db', '-S', master, '-f', config.configPath]
   const httpPools = Object.values(config.pools).filter(({ mode }) => mode === 'http')
   const slowestMs = Math.max(0, ...httpPools.map(({ timeouts }) => timeouts.server))
-  const stopTimeoutMs = slowestMs + STOP_SPARE_MS
+  const stopTimeoutMs = slowestMs + STOP_MARGIN_MS
   return { name: 'haproxy', command, stopSignal: 'SIGUSR1', stopTimeoutMs }
 }
 
@@ -131,8 +131,11 @@ async function loadTemplateOrLastFile(
   } catch (failure) {
     const lastFile = await control.adoptFile()
     if (lastFile === undefined || !(failure instanceof TemplateError)) throw failure
-    log.error({ error: failure.message }, BROKEN_TEMPLATE)
-    const startProblem = { code: failure.code, message: `${failure.message}: ${BROKEN_TEMPLATE}` }
+    log.error({ error: failure.message }, BROKEN_TEMPLATE_MESSAGE)
+    const startProblem = {
+      code: failure.code,
+      message: `${failure.message}: ${BROKEN_TEMPLATE_MESSAGE}`,
+    }
     return { render: () => lastFile, startProblem }
   }
 }
@@ -140,7 +143,7 @@ async function loadTemplateOrLastFile(
 async function adoptHaproxy(
   control: HaproxyControl,
   reconciler: Reconciler,
-  savedServers: FormerState['savedServers'],
+  savedServers: PreviousAgentState['savedServers'],
 ): Promise<void> {
   await control.attach()
   const { servers } = await control.observe()
@@ -154,7 +157,7 @@ async function adoptHaproxy(
 async function writeFirstFile(
   control: HaproxyControl,
   reconciler: Reconciler,
-  savedServers: FormerState['savedServers'],
+  savedServers: PreviousAgentState['savedServers'],
   log: Log,
 ): Promise<void> {
   const lastFile = await control.adoptFile()
@@ -217,13 +220,13 @@ export async function assertStartable(
   assertRunDir(config)
   const haproxy = await findHaproxy(config.haproxy)
   const paths = { config: config.configPath, ...socketPaths(config) }
-  const running = await findRunning(paths.master, clock)
-  const lastFile = await readIfThere(running?.configPath ?? config.configPath)
+  const running = await findRunningHaproxy(paths.master, clock)
+  const lastFile = await readIfExists(running?.configPath ?? config.configPath)
   try {
     const render = await loadTemplate(config)
     // A running HAProxy keeps its old configuration if it rejects the new one.
     if (running !== undefined) return
-    const text = await firstFileOf(config, render)
+    const text = await renderFileWithoutServers(config, render)
     await assertBindable(bindAddresses(parseStructure(text)))
     if (lastFile !== undefined) return // HAProxy can fall back on the previous configuration file.
     await makeDirectories(config.runDir, config.configPath)
@@ -234,9 +237,9 @@ export async function assertStartable(
   }
 }
 
-async function firstFileOf(config: BalancerConfig, render: Render): Promise<string> {
+async function renderFileWithoutServers(config: BalancerConfig, render: Render): Promise<string> {
   const settings = { ...config, workerUser: await findWorkerUser(), hasIpv6: await hasIpv6() }
-  return new Layout(settings, render, await descriptorLimit()).renderFile([]).text
+  return new Layout(settings, render, await readDescriptorLimit()).renderFile([]).text
 }
 
 /**
@@ -244,7 +247,12 @@ async function firstFileOf(config: BalancerConfig, render: Render): Promise<stri
  * fictitious member in each pool.
  * @throws TemplateError
  */
-export async function filesOf(config: BalancerConfig): Promise<{ first: string; sample: string }> {
+export async function renderPreviewFiles(
+  config: BalancerConfig,
+): Promise<{ first: string; sample: string }> {
   const render = await loadTemplate(config)
-  return { first: await firstFileOf(config, render), sample: renderSample(render, config).text }
+  return {
+    first: await renderFileWithoutServers(config, render),
+    sample: renderSample(render, config).text,
+  }
 }

@@ -3,7 +3,7 @@
  * configuration. This file does no I/O.
  */
 import { formatAddress, groupBy } from '../../base/tools/index.ts'
-import { poolOfBackend } from './backends.ts'
+import { resolveBackendPool } from './backends.ts'
 import { type BalancerConfig, queuePath } from './config/config.ts'
 import type { DriftReport } from './apply/drift.ts'
 import type { RequestQueue } from './drivers/request-queue.ts'
@@ -11,7 +11,7 @@ import type { OldWorker } from './drivers/haproxy-process.ts'
 import type { HaproxyControl } from './drivers/haproxy-control.ts'
 import type { HaproxyProblem } from './config/errors.ts'
 import { backendOf, serverLines } from './file/config-structure.ts'
-import { expectedResponse, type MissingSetting, usesQueue } from './file/retries.ts'
+import { findExpectedResponse, type MissingSetting, usesQueue } from './file/retries.ts'
 import {
   type Detection,
   type Liveness,
@@ -110,25 +110,25 @@ interface StatusSources {
   readonly requestQueue: Pick<RequestQueue, 'countsByPool' | 'isStarting'>
 }
 
-type PoolInFile = Pick<BalancerStatus['pools'][number], 'holdMs' | 'expects'>
+type PoolDetails = Pick<BalancerStatus['pools'][number], 'holdMs' | 'expects'>
 
-export function poolStatuses(sources: StatusSources, onlyPool?: string): BalancerStatus['pools'] {
+export function buildPoolStatuses(sources: StatusSources, onlyPool?: string): BalancerStatus['pools'] {
   const { control, reconciler, requestQueue } = sources
   const { decisions, layout } = reconciler
   const pools = Object.keys(layout.config.pools).filter(
     name => name !== NO_SITE_POOL && name === (onlyPool ?? name),
   )
-  const serversOf = groupBy(decisions.table.all(), ({ wanted }) => wanted.pool)
+  const serversByPool = groupBy(decisions.table.all(), ({ wanted }) => wanted.pool)
   const waiting = requestQueue.countsByPool()
   return pools.map(name => ({
     name,
-    servers: serverStatuses(serversOf.get(name) ?? [], sources),
+    servers: buildServerStatuses(serversByPool.get(name) ?? [], sources),
     staticServers: staticServers(name, sources),
     isDisabled: layout.staticServers()?.areDisabled(name),
     retries: decisions.retries.get(name) ?? 0,
     waiting: waiting.get(name)?.now ?? 0,
     ...(requestQueue.isStarting(name) && { isStarting: true }),
-    ...poolInFile(name, control, layout.config),
+    ...findPoolDetails(name, control, layout.config),
   }))
 }
 
@@ -136,7 +136,7 @@ export function poolStatuses(sources: StatusSources, onlyPool?: string): Balance
  * Returns true if a server in HAProxy belongs to a member.
  * @param server The server's key, such as `web/app-1`.
  */
-export function hasMember(
+export function belongsToMember(
   server: string,
   { control, reconciler }: StatusSources,
   knownPool?: string,
@@ -144,12 +144,15 @@ export function hasMember(
   const { decisions, layout } = reconciler
   const live = reconciler.observedServer(server)
   if (live === undefined) return false
-  const pool = knownPool ?? poolOfBackend(backendOf(server), layout, control.loaded) ?? ''
-  const [endpoint = formatAddress(live)] = decisions.endpointsOf(server) ?? []
+  const pool = knownPool ?? resolveBackendPool(backendOf(server), layout, control.loaded) ?? ''
+  const [endpoint = formatAddress(live)] = decisions.findAnnouncedEndpoints(server) ?? []
   return decisions.table.get(pool, endpoint) !== undefined
 }
 
-function serverStatuses(servers: readonly Server[], { reconciler }: StatusSources): ServerStatus[] {
+function buildServerStatuses(
+  servers: readonly Server[],
+  { reconciler }: StatusSources,
+): ServerStatus[] {
   const { decisions, layout } = reconciler
   return servers.map(server => {
     const { name, ip, port, weight, isBackup, source } = server.wanted
@@ -158,7 +161,7 @@ function serverStatuses(servers: readonly Server[], { reconciler }: StatusSource
     const reason: Reason =
       isPlain && decisions.backupKeys.has(server.key) ? { code: 'backup-line' } : decided
     const isDown = targetState === 'ready' && server.observed?.isUp !== true
-    const problem = reason.code === 'unproven' ? decisions.probeProblemOf(server.key) : undefined
+    const problem = reason.code === 'unproven' ? decisions.findProbeProblem(server.key) : undefined
     const withProblem = problem === undefined ? reason : { ...reason, problem }
     return {
       name,
@@ -168,7 +171,7 @@ function serverStatuses(servers: readonly Server[], { reconciler }: StatusSource
       isBackup: isBackup || decisions.backupKeys.has(server.key) || undefined,
       slot: layout.slotOf(server),
       state: isDown ? 'down' : targetState,
-      reason: isDown ? { ...withProblem, also: downReasonOf(server) } : withProblem,
+      reason: isDown ? { ...withProblem, also: determineDownReason(server) } : withProblem,
       downs: server.downs,
       liveness: server.liveness,
       source,
@@ -176,16 +179,16 @@ function serverStatuses(servers: readonly Server[], { reconciler }: StatusSource
   })
 }
 
-function downReasonOf({ observed }: Server) {
+function determineDownReason({ observed }: Server) {
   if (observed === undefined) return { code: 'not-placed' } as const
   return { code: observed.admin === 'maint' ? 'maintenance' : 'checks-fail' } as const
 }
 
 function staticServers(pool: string, sources: StatusSources): StaticServerStatus[] {
   const { control, reconciler } = sources
-  return (reconciler.layout.staticServers()?.of(pool) ?? []).flatMap(({ key, name }) => {
+  return (reconciler.layout.staticServers()?.listForPool(pool) ?? []).flatMap(({ key, name }) => {
     const live = reconciler.observedServer(key)
-    if (live === undefined || hasMember(key, sources, pool)) return []
+    if (live === undefined || belongsToMember(key, sources, pool)) return []
     const { ip, port, admin, isUp } = live
     const line = serverLines(control.loaded).get(key)
     if (line === undefined && admin === 'maint') return [] // Skip the unused entries of a `server-template`.
@@ -196,25 +199,26 @@ function staticServers(pool: string, sources: StatusSources): StaticServerStatus
 }
 
 /**
- * Caches each pool's `PoolInFile`, because computing it searches the whole configuration file and the
+ * Caches each pool's `PoolDetails`, because computing it searches the whole configuration file and the
  * status is read several times a second. The values change only when HAProxy reloads.
  */
-const poolsInFile = new WeakMap<
+const poolDetailsCache = new WeakMap<
   BalancerConfig,
-  { readonly workerPid: number | undefined; readonly pools: Map<string, PoolInFile> }
+  { readonly workerPid: number | undefined; readonly pools: Map<string, PoolDetails> }
 >()
 
-function poolInFile(
+function findPoolDetails(
   pool: string,
   { loaded, workerPid }: StatusSources['control'],
   config: BalancerConfig,
-): PoolInFile {
-  const kept = poolsInFile.get(config)
-  const pools = kept && kept.workerPid === workerPid ? kept.pools : new Map<string, PoolInFile>()
-  const known = pools.get(pool)
-  if (known !== undefined) return known
+): PoolDetails {
+  const cacheEntry = poolDetailsCache.get(config)
+  const pools =
+    cacheEntry && cacheEntry.workerPid === workerPid ? cacheEntry.pools : new Map<string, PoolDetails>()
+  const cached = pools.get(pool)
+  if (cached !== undefined) return cached
   const holdMs = usesQueue(loaded, queuePath(config, pool)) ? (config.pools[pool]?.hold.time ?? 0) : 0
-  const found = { holdMs, expects: expectedResponse(loaded, pool) }
-  poolsInFile.set(config, { workerPid, pools: pools.set(pool, found) })
-  return found
+  const details = { holdMs, expects: findExpectedResponse(loaded, pool) }
+  poolDetailsCache.set(config, { workerPid, pools: pools.set(pool, details) })
+  return details
 }

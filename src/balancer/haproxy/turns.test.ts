@@ -13,7 +13,7 @@ import { curl, serversWith, SITE_IP, siteWith, STATUS } from '../../../test/supp
 import { until } from '../../../test/harness/wait.ts'
 import { systemClock } from '../../base/tools/index.ts'
 import { LIMITED_TABLE, socketPaths, TURNS_TABLE } from './config/config.ts'
-import { limitBlockingVisitors } from './drivers/blocking-visitors.ts'
+import { limitBlockingClients } from './drivers/blocking-visitors.ts'
 import { type RuntimeSession, withSession } from './drivers/runtime-socket.ts'
 import { parseSessions } from './runtime/statistics.ts'
 
@@ -35,7 +35,7 @@ async function siteThatHolds(given: Parameters<typeof siteWith>[1] = {}) {
   })
   const site = await siteWith(servers, { pools: { web: PATIENT }, ...given })
   const openCount = async () =>
-    (await site.balancer.counters()).reduce((sum, { open }) => sum + open, 0)
+    (await site.balancer.readCounters()).reduce((sum, { open }) => sum + open, 0)
   /** Waits until HAProxy has at least `count` open requests. */
   const untilOpen = (count: number) => until(async () => (await openCount()) >= count)
   const ask = <T>(use: (haproxy: RuntimeSession) => Promise<T>) =>
@@ -49,7 +49,7 @@ async function siteThatHolds(given: Parameters<typeof siteWith>[1] = {}) {
     const sessions = async () => parseSessions(await command('show sess'))
     await until(async () => (await sessions()).filter(each => each.waitsForClient).length >= slowCount)
     const silent = new Set((await sessions()).map(({ server }) => server))
-    return ask(haproxy => limitBlockingVisitors(haproxy, silent, proxies))
+    return ask(haproxy => limitBlockingClients(haproxy, silent, proxies))
   }
   return { held, openCount, untilOpen, command, limitAt, ...site }
 }

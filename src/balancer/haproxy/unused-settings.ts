@@ -33,20 +33,21 @@ const REPORTED_MAX = 10
  */
 export async function findUnusedSettings(config: BalancerConfig, render: Render): Promise<string[]> {
   const file = render(exampleData(config))
-  const ownReads = readTest(render, config)
-  let builtInReads: ReadTest | undefined
+  const userTemplateUses = createUsageTest(render, config)
+  let builtInTemplateUses: SettingUsageTest | undefined
   const unused: string[] = []
   for (const path of config.writtenSettings ?? []) {
     if (unused.length === REPORTED_MAX) break
     // Render only the setting's own pool first. That decides most cases, and keeps the cost linear in
     // the number of pools.
     const pool = path[0] === 'pools' ? path[1] : undefined
-    if (ownReads(path, pool) || worksThroughAgent(path, config, file)) continue
-    builtInReads ??= readTest(
+    if (userTemplateUses(path, pool) || takesEffectThroughAgent(path, config, file)) continue
+    builtInTemplateUses ??= createUsageTest(
       await compileTemplate(BUILT_IN_TEMPLATES.slots, 'slots', config, true),
       config,
     )
-    if (builtInReads(path, pool) && !ownReads(path)) unused.push(['balancer', ...path].join('.'))
+    if (builtInTemplateUses(path, pool) && !userTemplateUses(path))
+      unused.push(['balancer', ...path].join('.'))
   }
   return unused
 }
@@ -55,17 +56,17 @@ export async function findUnusedSettings(config: BalancerConfig, render: Render)
  * Returns true if changing the value of the setting at `path` changes a template's output.
  * @param onlyPool If given, only this pool is rendered.
  */
-type ReadTest = (path: Path, onlyPool?: string) => boolean
+type SettingUsageTest = (path: Path, onlyPool?: string) => boolean
 
-function readTest(render: Render, whole: BalancerConfig): ReadTest {
+function createUsageTest(render: Render, fullConfig: BalancerConfig): SettingUsageTest {
   const outputs = new Map<string | undefined, string | undefined>()
   return (path, onlyPool) => {
-    const pools = Object.entries(whole.pools).filter(([name]) => name === (onlyPool ?? name))
-    const config = { ...whole, pools: Object.fromEntries(pools) }
-    const before = outputs.get(onlyPool) ?? renderSample(config, render)
+    const pools = Object.entries(fullConfig.pools).filter(([name]) => name === (onlyPool ?? name))
+    const config = { ...fullConfig, pools: Object.fromEntries(pools) }
+    const before = outputs.get(onlyPool) ?? tryRenderExample(config, render)
     outputs.set(onlyPool, before)
-    return variantsOf(config, path).some(
-      variant => (renderSample(variant, render) ?? before) !== before,
+    return createConfigVariants(config, path).some(
+      variant => (tryRenderExample(variant, render) ?? before) !== before,
     )
   }
 }
@@ -74,7 +75,7 @@ function readTest(render: Render, whole: BalancerConfig): ReadTest {
  * Renders the template with example data. Returns undefined if rendering fails, which is expected
  * because the trial values can be invalid.
  */
-function renderSample(config: BalancerConfig, render: Render): string | undefined {
+function tryRenderExample(config: BalancerConfig, render: Render): string | undefined {
   try {
     return render(exampleData(config, pool => pool.slots))
   } catch {
@@ -83,8 +84,8 @@ function renderSample(config: BalancerConfig, render: Render): string | undefine
 }
 
 /** Returns copies of the configuration in which the setting at `path` has different values. */
-function variantsOf(config: BalancerConfig, path: Path): BalancerConfig[] {
-  const variants = otherValuesAt(config, path) as BalancerConfig[]
+function createConfigVariants(config: BalancerConfig, path: Path): BalancerConfig[] {
+  const variants = varyValueAtPath(config, path) as BalancerConfig[]
   if (path[0] !== 'pools' || path[2] !== 'domains') return variants
   // The schema has already expanded `domains` into routes, certificates and a frontend's default pool,
   // so add a variant without those as well.
@@ -96,24 +97,24 @@ function variantsOf(config: BalancerConfig, path: Path): BalancerConfig[] {
   return [...variants, { ...config, frontends: Object.fromEntries(frontends) }]
 }
 
-function otherValuesAt(value: unknown, [key, ...rest]: Path): unknown[] {
-  if (key === undefined) return otherValues(value)
+function varyValueAtPath(value: unknown, [key, ...rest]: Path): unknown[] {
+  if (key === undefined) return listTrialValues(value)
   if (typeof value !== 'object' || value === null) return []
   const inner = (value as Record<string, unknown>)[key]
-  return otherValuesAt(inner, rest).map(other => ({ ...value, [key]: other }))
+  return varyValueAtPath(inner, rest).map(other => ({ ...value, [key]: other }))
 }
 
 /**
  * Returns trial replacements for a setting's value. They include the value that usually means "off",
  * because a template may only test whether the setting is on.
  */
-function otherValues(value: unknown): unknown[] {
+function listTrialValues(value: unknown): unknown[] {
   if (typeof value === 'boolean') return [!value]
   if (typeof value === 'number') return [value + 1, 0]
   if (typeof value === 'string') return [`${value}x`, null]
   if (Array.isArray(value)) return [[]]
   if (typeof value !== 'object' || value === null) return []
-  return [null, ...Object.keys(value).flatMap(key => otherValuesAt(value, [key]))]
+  return [null, ...Object.keys(value).flatMap(key => varyValueAtPath(value, [key]))]
 }
 
 /**
@@ -121,7 +122,7 @@ function otherValues(value: unknown): unknown[] {
  * This applies to the few settings that both the built-in template and the agent use.
  * @param file The output of the user's template.
  */
-function worksThroughAgent(path: Path, config: BalancerConfig, file: string): boolean {
+function takesEffectThroughAgent(path: Path, config: BalancerConfig, file: string): boolean {
   const [section, name = '', ...keys] = path
   const setting = keys.join('.')
   // The agent orders the certificates for these domains.
@@ -134,7 +135,7 @@ function worksThroughAgent(path: Path, config: BalancerConfig, file: string): bo
     const limited = serversToLimit(parseStructure(file), config.pools)
     return pool.mode === 'http' && limited.some(server => poolOf(server) === name)
   }
-  const word = probeWordOf(setting, pool)
+  const word = findEquivalentCheckText(setting, pool)
   const lines = file
     .split('\n')
     .filter(line => /^\s*(?:option|http-check|(?:default-)?server)\s/.test(line))
@@ -147,7 +148,7 @@ function worksThroughAgent(path: Path, config: BalancerConfig, file: string): bo
  * HAProxy's health checks. For example, `muster import` writes `check.http` for this purpose.
  * @returns undefined if the setting doesn't affect the agent's probes.
  */
-function probeWordOf(setting: string, { check }: PoolSettings): string | undefined {
+function findEquivalentCheckText(setting: string, { check }: PoolSettings): string | undefined {
   const words: Readonly<Record<string, string>> = {
     'check.http': `${check.http}`,
     'check.host': `${check.host}`,

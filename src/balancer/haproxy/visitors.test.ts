@@ -212,7 +212,7 @@ test('one IP address can use most of the connections, but some are always left f
   expect(await countOpened(site.port, '127.0.8.2', 6)).toBe(6)
   expect(await countOpened(site.port, '127.0.9.1', 30)).toBe(30)
   // Retries, because a busy HAProxy can respond too late.
-  await until(() => site.balancer.counters().then(Boolean, () => false))
+  await until(() => site.balancer.readCounters().then(Boolean, () => false))
   expect(site.balancer.countRefused()).toBe(60)
 })
 

@@ -9,10 +9,10 @@ import { afterEach, expect, test } from 'vitest'
 import { endAll, endings, get, rig, web } from '../../../test/support/index.ts'
 import { preview } from '../../../test/support/preview.ts'
 import { systemClock } from '../../base/tools/index.ts'
-import { type BalancerConfig, chrootOf, queuePath, socketPaths } from './config/config.ts'
+import { type BalancerConfig, chrootPath, queuePath, socketPaths } from './config/config.ts'
 import { linkSyslog, makeDirectories } from './drivers/files.ts'
 import { findHaproxy, findMaster, findWorkerUser, showProcesses } from './drivers/haproxy-process.ts'
-import { haproxySpec } from './start.ts'
+import { buildHaproxySpec } from './start.ts'
 import { eventually, until } from '../../../test/harness/wait.ts'
 
 afterEach(endAll)
@@ -41,7 +41,7 @@ test("an HAProxy that runs entirely as root is adopted, and its new workers don'
   const { start, config, haproxyProcess, port } = await rig({ max_connections: 100 })
   await makeDirectories(config.runDir, config.configPath)
   await writeFile(config.configPath, await preview(config, []))
-  await haproxyProcess.start(haproxySpec(config, (await findHaproxy()).path))
+  await haproxyProcess.start(buildHaproxySpec(config, (await findHaproxy()).path))
   const master = () => findMaster(socketPaths(config).master, systemClock)
   await until(async () => (await master()) !== undefined)
   expect(await workersOf(config)).toEqual([{ uid: 0, gid: 0, root: '/' }])
@@ -122,7 +122,7 @@ test('HAProxy can log to /dev/log, as most commonly copied configurations do', a
   let logged = ''
   logger.stdout.on('data', (text: Buffer) => (logged += text.toString()))
   await until(() => existsSync(syslog))
-  await linkSyslog(chrootOf(config), syslog)
+  await linkSyslog(chrootPath(config), syslog)
   await until(async () => {
     await get(port)
     return logged.includes('GET / HTTP/1.1')
@@ -130,7 +130,7 @@ test('HAProxy can log to /dev/log, as most commonly copied configurations do', a
 })
 
 async function isolation(config: BalancerConfig) {
-  return { ...(await findWorkerUser()), root: chrootOf(config) }
+  return { ...(await findWorkerUser()), root: chrootPath(config) }
 }
 
 /** Returns the user, group and root directory of each worker, starting with the current worker. */

@@ -19,7 +19,10 @@ function readSecond(hasFailures: boolean) {
     return { lines: lines as never, next: new Map([[ACCESS_LOG, next]]), more: next < end }
   }
   const readAccessLine = () => ({ atMs: parsedLines++ }) as AccessRecord
-  const reader = new AccessLogReader({ readLogs }, { writesAccessLog: () => true, readAccessLine })
+  const reader = new AccessLogReader(
+    { readLogs },
+    { writesAccessLog: () => true, parseAccessLine: readAccessLine },
+  )
   end = 10_000 * LINE_BYTES
   const { all, errors } = reader.read(hasFailures) ?? {}
   const [requests, failed] = [all, errors].map(sample =>

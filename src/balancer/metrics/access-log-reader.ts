@@ -63,13 +63,13 @@ const FAILED_CALL = new RegExp(` grpc=(?:${GRPC_FAULTS.join('|')})$`)
  */
 export class AccessLogReader {
   readonly #supervisor: Pick<Supervisor, 'readLogs'>
-  readonly #balancer: Pick<Balancer, 'writesAccessLog' | 'readAccessLine'>
+  readonly #balancer: Pick<Balancer, 'writesAccessLog' | 'parseAccessLine'>
   #position: number
   #samplesLeft = 0
 
   constructor(
     supervisor: Pick<Supervisor, 'readLogs'>,
-    balancer: Pick<Balancer, 'writesAccessLog' | 'readAccessLine'>,
+    balancer: Pick<Balancer, 'writesAccessLog' | 'parseAccessLine'>,
   ) {
     this.#supervisor = supervisor
     this.#balancer = balancer
@@ -91,7 +91,7 @@ export class AccessLogReader {
     // read every line.
     if (lines.some(text => FAILED_CALL.test(text) || NO_SERVER.test(text)))
       this.#samplesLeft = LATE_SAMPLES + 1
-    return this.#requestsIn(lines, weight, needsAll ? weight : 1)
+    return this.#parseRequests(lines, weight, needsAll ? weight : 1)
   }
 
   /**
@@ -105,7 +105,7 @@ export class AccessLogReader {
     const end = this.#endOfLog()
     const begin = after === undefined ? Math.max(0, end - RECENT_BYTES) : after > end ? 0 : after
     const { lines, position } = this.#readPages(begin, end)
-    const requests = lines.flatMap(text => this.#balancer.readAccessLine(text) ?? [])
+    const requests = lines.flatMap(text => this.#balancer.parseAccessLine(text) ?? [])
     return { requests, position: Math.max(position, end) }
   }
 
@@ -132,20 +132,20 @@ export class AccessLogReader {
     }
   }
 
-  #requestsIn(lines: readonly string[], weight: number, errorWeight: number): LoggedRequests {
+  #parseRequests(lines: readonly string[], weight: number, errorWeight: number): LoggedRequests {
     const parse = (texts: readonly string[]) =>
-      texts.flatMap(text => this.#balancer.readAccessLine(text) ?? [])
-    const sampleOf = (texts: readonly string[], weight: number): LogSample => ({
+      texts.flatMap(text => this.#balancer.parseAccessLine(text) ?? [])
+    const toSample = (texts: readonly string[], weight: number): LogSample => ({
       requests: parse(texts.slice(-SAMPLE_LINES_MAX)),
       weight: weight * Math.max(1, texts.length / SAMPLE_LINES_MAX),
     })
     return {
       earlyEnds: parse(lines.filter(text => !text.includes(COMPLETE) || FAILED_CALL.test(text))),
-      errors: sampleOf(
+      errors: toSample(
         lines.filter(text => ERROR.test(text)),
         errorWeight,
       ),
-      all: sampleOf(lines, weight),
+      all: toSample(lines, weight),
     }
   }
 

@@ -41,8 +41,8 @@ async function twoBalancers() {
       wantsAccessLog: () => true,
       metrics: {
         all: web,
-        ofPool: () => web,
-        ofServer: () => undefined,
+        poolSeries: () => web,
+        serverSeries: () => undefined,
         onMiss: () => () => {},
         onSample: listener => {
           onSample = listener
@@ -69,7 +69,7 @@ async function twoBalancers() {
       b.count(ofB)
       await a.exchange.ask(false)
     }
-    const counts = a.exchange.ofOthers().get('b')
+    const counts = a.exchange.latestFromOthers().get('b')
     if (typeof counts !== 'object') return counts
     return {
       rate: counts.second?.pools.get('web')?.requests,

@@ -9,11 +9,19 @@ import { isBalancer } from '../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../cluster/peers/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import type { Metrics } from './metrics.ts'
-import { ALL, emptyRollup, emptyTally, type Load, type Rollup, rollupOf, type Tally } from './rollup.ts'
+import {
+  ALL_POOLS,
+  emptyRollup,
+  emptyTally,
+  type Load,
+  type Rollup,
+  sampleToRollup,
+  type Tally,
+} from './rollup.ts'
 import type { Sample } from './sample.ts'
 import type { Absence } from './sentences.ts'
 import { NO_TRAFFIC, type Series } from './series.ts'
-import { Counts, countsJson, type MetricQuery, type TrafficStore } from './traffic-store.ts'
+import { Counts, serializeCounts, type MetricQuery, type TrafficStore } from './traffic-store.ts'
 
 interface AskDeps {
   readonly clock: Clock
@@ -22,7 +30,7 @@ interface AskDeps {
 }
 
 interface ExchangeDeps extends AskDeps {
-  readonly metrics: Pick<Metrics, 'all' | 'ofPool' | 'ofServer' | 'onSample' | 'onMiss'>
+  readonly metrics: Pick<Metrics, 'all' | 'poolSeries' | 'serverSeries' | 'onSample' | 'onMiss'>
   readonly store: TrafficStore
   /** Returns the value of the `access_log` setting. */
   readonly wantsAccessLog: () => boolean
@@ -41,7 +49,7 @@ interface NamedServer {
 }
 
 /** The state of the latest request to another load balancer, and the latest response from it. */
-interface Question {
+interface PeerQueryState {
   askedAtMs: number
   pending?: { readonly response: Promise<unknown>; readonly servers: boolean } | undefined
   heard?: { readonly counts: Counts | Absence; readonly untilMs: number }
@@ -53,7 +61,7 @@ interface Question {
  */
 const BALANCERS_MAX = 16
 /** The timeout for a response. It is short because a person is waiting for the result. */
-const RESPONSE_MS_MAX = 3_000
+const RESPONSE_TIMEOUT_MS = 3_000
 /** The longest time that `ask` waits. A response that arrives later is still stored. */
 const WAIT_MS = 500
 /**
@@ -78,7 +86,7 @@ export class CountsExchange {
   loads: ReadonlyMap<string, Load> = new Map()
   readonly #deps: ExchangeDeps
   /** The state of the requests to the other load balancers, keyed by name. */
-  readonly #questions = new Map<string, Question>()
+  readonly #peerQueries = new Map<string, PeerQueryState>()
   /** The latest sample, or undefined while HAProxy isn't responding. */
   #sample: Sample | undefined
   #hasLog = true
@@ -96,19 +104,24 @@ export class CountsExchange {
       metrics.onSample(sample => {
         this.#sample = sample
         this.#hasLog = sample.timed !== undefined
-        store.add(rollupOf(sample))
+        store.add(sampleToRollup(sample))
       }),
     )
   }
 
   /** Handles `GET /internal/counts`. */
   async answer({ range, servers = false, ...query }: Query) {
-    return countsJson(range ? await this.#ownIn({ range, ...query }) : this.#own(servers))
+    return serializeCounts(
+      range ? await this.#readLocalCounts({ range, ...query }) : this.#latestLocalCounts(servers),
+    )
   }
 
   /** Collects the counts of all load balancers for a time range. Never throws. */
-  async inRange(query: MetricQuery): Promise<AllCounts> {
-    const [own, others] = await Promise.all([this.#ownIn(query), askForCounts(this.#deps, query)])
+  async collectForRange(query: MetricQuery): Promise<AllCounts> {
+    const [own, others] = await Promise.all([
+      this.#readLocalCounts(query),
+      askForCounts(this.#deps, query),
+    ])
     return new Map([[this.#deps.serf.local().name, own], ...others])
   }
 
@@ -121,8 +134,8 @@ export class CountsExchange {
    */
   async ask(servers: boolean, purpose?: 'scale'): Promise<void> {
     const { clock } = this.#deps
-    const questions = this.#questions
-    const names = otherBalancersOf(this.#deps).flatMap(({ name, absence }) => (absence ? [] : name))
+    const questions = this.#peerQueries
+    const names = listOtherBalancers(this.#deps).flatMap(({ name, absence }) => (absence ? [] : name))
     for (const name of questions.keys()) if (!names.includes(name)) questions.delete(name)
     const hasTraffic = [...(this.#sample?.pools.values() ?? [])].some(
       ({ requests, responses, open }) => requests + responses + open > 0,
@@ -134,7 +147,7 @@ export class CountsExchange {
       const isDue = !isIdle || clock.nowMs() - question.askedAtMs >= IDLE_PAUSE_MS
       const isAsked = question.pending !== undefined && (question.pending.servers || !servers)
       if (isDue && !isAsked)
-        question.pending = { response: this.#askOne(name, question, servers, purpose), servers }
+        question.pending = { response: this.#refreshPeer(name, question, servers, purpose), servers }
     }
     await Promise.all(
       [...questions.values()].flatMap(({ pending, askedAtMs }) =>
@@ -148,20 +161,28 @@ export class CountsExchange {
    * earlier calls to `ask`.
    */
   newest(servers: boolean): AllCounts {
-    return new Map([[this.#deps.serf.local().name, this.#own(servers)], ...this.ofOthers()])
+    return new Map([
+      [this.#deps.serf.local().name, this.#latestLocalCounts(servers)],
+      ...this.latestFromOthers(),
+    ])
   }
 
-  ofOthers(): AllCounts {
+  latestFromOthers(): AllCounts {
     const nowMs = this.#deps.clock.nowMs()
     return new Map(
-      otherBalancersOf(this.#deps).map(({ name, absence }) => {
-        const heard = this.#questions.get(name)?.heard
+      listOtherBalancers(this.#deps).map(({ name, absence }) => {
+        const heard = this.#peerQueries.get(name)?.heard
         return [name, absence ?? (heard && nowMs < heard.untilMs ? heard.counts : 'silent')]
       }),
     )
   }
 
-  async #askOne(name: string, question: Question, servers: boolean, purpose: 'scale' | undefined) {
+  async #refreshPeer(
+    name: string,
+    question: PeerQueryState,
+    servers: boolean,
+    purpose: 'scale' | undefined,
+  ) {
     const { clock } = this.#deps
     question.askedAtMs = clock.nowMs()
     const counts = await askBalancer(this.#deps, name, { servers }, purpose)
@@ -182,38 +203,42 @@ export class CountsExchange {
     done.abort()
   }
 
-  async #ownIn(query: MetricQuery): Promise<Counts> {
+  async #readLocalCounts(query: MetricQuery): Promise<Counts> {
     const counts = await this.#deps.store.metrics(query)
     if (this.#hasLog) return counts
     const lack = this.#deps.wantsAccessLog() ? 'log-unknown' : 'log-off'
     return { ...counts, lacks: [...counts.lacks, lack] }
   }
 
-  #own(withServers: boolean): Counts {
+  #latestLocalCounts(withServers: boolean): Counts {
     const { clock, metrics, store } = this.#deps
     if (this.#sample === undefined) return store.recent()
     const { pools, wallMs } = this.#sample
     const second = emptyRollup(wallMs)
-    second.pools.set(ALL, ratesOf(metrics.all, clock.nowMs()))
+    second.pools.set(ALL_POOLS, buildRateTally(metrics.all, clock.nowMs()))
     for (const pool of pools.keys())
       second.pools.set(
         pool,
-        ratesOf(metrics.ofPool(pool), clock.nowMs(), { load: this.loads.get(pool) }),
+        buildRateTally(metrics.poolSeries(pool), clock.nowMs(), { load: this.loads.get(pool) }),
       )
-    return { ...store.recent(), second, servers: withServers ? this.#servers(wallMs) : undefined }
+    return {
+      ...store.recent(),
+      second,
+      servers: withServers ? this.#buildServerRollup(wallMs) : undefined,
+    }
   }
 
-  #servers(wallMs: number): Rollup {
+  #buildServerRollup(wallMs: number): Rollup {
     const { clock, metrics } = this.#deps
     const rollup = emptyRollup(wallMs)
     for (const { name: pool, servers } of this.pools)
       for (const { id, address = '', isSlow } of servers) {
-        const series = metrics.ofServer(pool, address)
+        const series = metrics.serverSeries(pool, address)
         // A slow server gets few requests, so use its longer-term mean. Its response time is what the
         // operator wants to see.
         rollup.pools.set(
           id,
-          ratesOf(series, clock.nowMs(), { meanMs: isSlow ? series?.meanMs : undefined }),
+          buildRateTally(series, clock.nowMs(), { meanMs: isSlow ? series?.meanMs : undefined }),
         )
       }
     return rollup
@@ -225,7 +250,7 @@ export class CountsExchange {
  * balancer itself. Never throws.
  */
 export async function askForCounts(deps: AskDeps, query: MetricQuery): Promise<AllCounts> {
-  const asked = otherBalancersOf(deps).map(
+  const asked = listOtherBalancers(deps).map(
     async ({ name, absence }) => [name, absence ?? (await askBalancer(deps, name, query))] as const,
   )
   return new Map(await Promise.all(asked))
@@ -234,7 +259,7 @@ export async function askForCounts(deps: AskDeps, query: MetricQuery): Promise<A
 /**
  * Lists the other load balancers. An entry with an `absence` can't be queried, and `absence` says why.
  */
-function otherBalancersOf({ serf }: AskDeps) {
+function listOtherBalancers({ serf }: AskDeps) {
   const self = serf.local().name
   const others = serf.members().filter(({ name, tags }) => name !== self && isBalancer(tags))
   const listed = others.map(({ name, status }) => ({
@@ -262,7 +287,7 @@ async function askBalancer(
   query: Query,
   purpose?: 'scale',
 ): Promise<Counts | Absence> {
-  const options = { timeoutMs: RESPONSE_MS_MAX, purpose }
+  const options = { timeoutMs: RESPONSE_TIMEOUT_MS, purpose }
   const { responses, failures } = await peers.askEach([name], 'GET /internal/counts', query, options)
   const [response, failure] = [responses.get(name), failures.get(name)]
   if (failure === undefined) return z.validate(Counts, response) ? Counts.parse(response) : 'invalid'
@@ -278,7 +303,7 @@ function isBusy(counts: Counts | Absence | undefined): boolean {
 }
 
 /** Builds a tally from the rates in a series' last sample, and from its recent response times. */
-function ratesOf(
+function buildRateTally(
   series: Series | undefined,
   nowMs: number,
   { load, meanMs }: { load?: Load | undefined; meanMs?: number | undefined } = {},

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { AccessRecord } from '../haproxy/index.ts'
-import { failureOf } from './failures.ts'
+import { toRequestFailure } from './failures.ts'
 
 function failureFor(changes: Partial<AccessRecord>) {
   const request = {
@@ -11,7 +11,7 @@ function failureFor(changes: Partial<AccessRecord>) {
     status: 500,
     durationMs: 2_000,
   }
-  return failureOf({
+  return toRequestFailure({
     ...request,
     ending: '--',
     pool: 'web',

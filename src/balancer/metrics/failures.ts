@@ -36,10 +36,10 @@ export const ANY = '*'
  * word, or an email address.
  */
 const ID_OR_SECRET = /^\d+$|^(?=.*\d).{12,}$|^[^.-]{24,}|@|%40/
-const ODD_CHARACTERS = /[^\w/.%~:,=+*-]/g
+const UNSAFE_CHARACTERS = /[^\w/.%~:,=+*-]/g
 
 /** Maps HAProxy's termination states to failure codes. */
-const CODES: Readonly<Record<string, FailureCode>> = {
+const CODE_BY_TERMINATION_STATE: Readonly<Record<string, FailureCode>> = {
   '--': 'server-error',
   SC: 'no-connection',
   sC: 'no-connection',
@@ -58,13 +58,21 @@ const CODES: Readonly<Record<string, FailureCode>> = {
 export const GRPC_FAULTS = [2, 13, 14, 15]
 
 const SERVER_LENGTH_MAX = 256
-export const whole = z.int().min(0)
-export const shown = z
+export const wholeNumber = z.int().min(0)
+export const sanitizedString = z
   .string()
-  .refine(text => text.length <= PATH_LENGTH_MAX && text.search(ODD_CHARACTERS) < 0)
+  .refine(text => text.length <= PATH_LENGTH_MAX && text.search(UNSAFE_CHARACTERS) < 0)
 
 /** Serializes a failure as an array of its values, which takes a third of the space of an object. */
-export function failureJson({ code, status, method, path, server, count, lastMs }: RequestFailure) {
+export function serializeFailure({
+  code,
+  status,
+  method,
+  path,
+  server,
+  count,
+  lastMs,
+}: RequestFailure) {
   return [
     code,
     status ?? null,
@@ -76,16 +84,16 @@ export function failureJson({ code, status, method, path, server, count, lastMs 
   ]
 }
 
-/** Parses the output of `failureJson`. */
+/** Parses the output of `serializeFailure`. */
 export const FailureJson = z
   .tuple([
     z.enum(FAILURE_CODES),
-    whole.nullable(),
-    shown,
-    shown,
+    wholeNumber.nullable(),
+    sanitizedString,
+    sanitizedString,
     z.string().max(SERVER_LENGTH_MAX).nullable(),
-    whole,
-    whole,
+    wholeNumber,
+    wholeNumber,
   ])
   .transform(
     ([code, status, method, path, server, count, lastMs]): RequestFailure => ({
@@ -143,7 +151,7 @@ export function isDenied({ ending, status }: AccessRecord): boolean {
  * Returns true if a gRPC call failed because of a server fault. HAProxy counts such a call as a
  * success, because its HTTP status is 200.
  */
-export function isFailedCall({ status, grpcStatus }: AccessRecord): boolean {
+export function isFailedGrpcCall({ status, grpcStatus }: AccessRecord): boolean {
   return status === 200 && GRPC_FAULTS.includes(grpcStatus ?? 0)
 }
 
@@ -152,14 +160,14 @@ export function isFailedCall({ status, grpcStatus }: AccessRecord): boolean {
  * @param count The number of real requests that this record stands for.
  * @returns undefined if the request didn't fail.
  */
-export function failureOf(request: AccessRecord, count = 1): RequestFailure | undefined {
-  const code = codeOf(request)
+export function toRequestFailure(request: AccessRecord, count = 1): RequestFailure | undefined {
+  const code = classifyFailure(request)
   if (code === undefined) return undefined
   const { status, server, atMs } = request
   return {
     code,
     status: status < 100 || code === 'given-up' ? undefined : status,
-    ...shownRequest(request),
+    ...redactRequest(request),
     server,
     count,
     lastMs: atMs,
@@ -170,13 +178,13 @@ export function failureOf(request: AccessRecord, count = 1): RequestFailure | un
  * Returns a key that identifies the client at an IP address. IPv6 addresses are grouped by /48, because
  * one client can have a network of that size.
  */
-export function visitorOf(client: string): string {
+export function toClientKey(client: string): string {
   return ipToBytes(unmappedIp(client))?.slice(0, 6).join('.') ?? ''
 }
 
 /** Returns a request's method and path, with the parts that may be secret removed. */
-export function shownRequest({ method, path }: AccessRecord): Pick<RequestFailure, 'method' | 'path'> {
-  return { method: METHODS.includes(method) ? method : ANY, path: shownPath(path) }
+export function redactRequest({ method, path }: AccessRecord): Pick<RequestFailure, 'method' | 'path'> {
+  return { method: METHODS.includes(method) ? method : ANY, path: redactPath(path) }
 }
 
 /**
@@ -185,17 +193,17 @@ export function shownRequest({ method, path }: AccessRecord): Pick<RequestFailur
  * merged again. This way, a flood of different paths can't push a status or a server out of the list.
  */
 export function mergeFailures(failures: readonly RequestFailure[], countMax: number): RequestFailure[] {
-  const merged = addAlike(failures)
+  const merged = mergeSimilar(failures)
   if (merged.length <= countMax) return merged
   const named = merged.filter(({ path }) => path !== ANY).slice(0, Math.floor(countMax * 0.75))
   const isNamed = new Set(named)
   const rare = merged.flatMap(failure =>
     isNamed.has(failure) ? [] : { ...failure, method: ANY, path: ANY },
   )
-  return addAlike([...named, ...addAlike(rare).slice(0, countMax - named.length)])
+  return mergeSimilar([...named, ...mergeSimilar(rare).slice(0, countMax - named.length)])
 }
 
-function addAlike(failures: readonly RequestFailure[]): RequestFailure[] {
+function mergeSimilar(failures: readonly RequestFailure[]): RequestFailure[] {
   const alike = new Map<string, RequestFailure>()
   for (const failure of failures) {
     const key = `${failure.code} ${failure.status} ${failure.method} ${failure.path} ${failure.server}`
@@ -209,15 +217,17 @@ function addAlike(failures: readonly RequestFailure[]): RequestFailure[] {
   return [...alike.values()].sort((a, b) => b.count - a.count)
 }
 
-function codeOf(request: AccessRecord): FailureCode | undefined {
+function classifyFailure(request: AccessRecord): FailureCode | undefined {
   const { status, ending, server } = request
   if (isOverLimit(request)) return 'limited'
-  if (isFailedCall(request)) return 'call-failed'
+  if (isFailedGrpcCall(request)) return 'call-failed'
   if (isAbandoned(request)) return 'given-up'
   const isCutShort = ending === 'SD' ? status !== 101 : status < 0 && /^[SsPRI][QCH]$/.test(ending)
   if ((status < 500 && !isCutShort) || isDenied(request)) return undefined
   if (server === undefined && status === 503 && ending !== 'sQ') return 'no-server'
-  return (server === undefined && ending === '--' ? undefined : CODES[ending]) ?? 'other'
+  return (
+    (server === undefined && ending === '--' ? undefined : CODE_BY_TERMINATION_STATE[ending]) ?? 'other'
+  )
 }
 
 /**
@@ -225,8 +235,8 @@ function codeOf(request: AccessRecord): FailureCode | undefined {
  * secret. This hides tokens, such as those in password reset links, and makes `/orders/17` and
  * `/orders/18` count as the same path.
  */
-function shownPath(path: string): string {
+function redactPath(path: string): string {
   const [withoutParameters = ''] = path.slice(0, 4 * PATH_LENGTH_MAX).split(/[?#;]/)
   const parts = withoutParameters.split('/').map(part => (ID_OR_SECRET.test(part) ? ANY : part))
-  return parts.join('/').replace(ODD_CHARACTERS, '_').slice(0, PATH_LENGTH_MAX) || ANY
+  return parts.join('/').replace(UNSAFE_CHARACTERS, '_').slice(0, PATH_LENGTH_MAX) || ANY
 }

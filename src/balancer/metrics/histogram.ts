@@ -15,11 +15,14 @@ const BUCKETS_PER_DOUBLING = 4
 /** The highest bucket. It ends at about 70 minutes. */
 const BUCKET_MAX = 22 * BUCKETS_PER_DOUBLING
 
-export function bucketOf(ms: number): number {
+export function toBucket(ms: number): number {
   return Math.min(BUCKET_MAX, Math.ceil(BUCKETS_PER_DOUBLING * Math.log2(Math.max(1, ms))))
 }
 
-export function addTo(histogram: Histogram, counts: Iterable<readonly [number, number]>): Histogram {
+export function addToHistogram(
+  histogram: Histogram,
+  counts: Iterable<readonly [number, number]>,
+): Histogram {
   for (const [bucket, count] of counts) histogram.set(bucket, (histogram.get(bucket) ?? 0) + count)
   return histogram
 }
@@ -29,7 +32,7 @@ export function addTo(histogram: Histogram, counts: Iterable<readonly [number, n
  * exact if `msMax` is a power of 2.
  */
 export function countUpTo(histogram: Histogram, msMax = Number.POSITIVE_INFINITY): number {
-  const last = bucketOf(msMax)
+  const last = toBucket(msMax)
   let sum = 0
   for (const [bucket, count] of histogram) if (bucket <= last) sum += count
   return Math.round(sum)
@@ -39,7 +42,9 @@ export function countUpTo(histogram: Histogram, msMax = Number.POSITIVE_INFINITY
  * Estimates the median and the 95th percentile of a histogram. Returns undefined if the histogram is
  * empty.
  */
-export function percentilesOf(histogram: Histogram): { medianMs: number; p95Ms: number } | undefined {
+export function computePercentiles(
+  histogram: Histogram,
+): { medianMs: number; p95Ms: number } | undefined {
   const sorted = [...histogram].sort(([a], [b]) => a - b)
   const all = sorted.reduce((sum, [, count]) => sum + count, 0)
   const msAt = (share: number) => {
@@ -54,7 +59,7 @@ export function percentilesOf(histogram: Histogram): { medianMs: number; p95Ms: 
  * Serializes a histogram as an array: the number of the first bucket, followed by the count of every
  * bucket from the first to the last.
  */
-export function histogramJson(histogram: Histogram): number[] {
+export function serializeHistogram(histogram: Histogram): number[] {
   if (histogram.size === 0) return []
   const [first, last] = [Math.min(...histogram.keys()), Math.max(...histogram.keys())]
   const countAt = (_: unknown, index: number) => Math.round(histogram.get(first + index) ?? 0)
@@ -62,7 +67,7 @@ export function histogramJson(histogram: Histogram): number[] {
 }
 
 /**
- * Parses the output of `histogramJson`. A week of data has millions of counts, so one function
+ * Parses the output of `serializeHistogram`. A week of data has millions of counts, so one function
  * validates the whole array instead of a schema validating each number.
  */
 export const HistogramJson = z

@@ -9,30 +9,30 @@ export { type AllCounts, askForCounts, CountsExchange } from './exchange.ts'
 export {
   type RequestFailure,
   isAbandoned,
-  isFailedCall,
+  isFailedGrpcCall,
   isOverLimit,
   mergeFailures,
-  shownRequest,
-  visitorOf,
+  redactRequest,
+  toClientKey,
 } from './failures.ts'
-export { countUpTo, percentilesOf } from './histogram.ts'
+export { countUpTo, computePercentiles } from './histogram.ts'
 export { Metrics } from './metrics.ts'
 export {
   addTally,
-  ALL,
+  ALL_POOLS,
   emptyTally,
   type Load,
   POOLS_MAX,
   type Rollup,
   startOfStep,
-  sumOfBalancers,
+  sumAcrossBalancers,
   type Tally,
 } from './rollup.ts'
 export {
   type BackupServer,
   NO_REQUESTS,
   type PoolSample,
-  rateOf,
+  computeRequestRate,
   type Sample,
   type ServerSample,
 } from './sample.ts'

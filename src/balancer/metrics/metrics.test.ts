@@ -73,8 +73,8 @@ async function start(responses: Partial<BackendTotals>[] = [{ open: 1 }], log?: 
     balancer: {
       countRefused: () => 0,
       countWaiting: () => new Map(),
-      poolOfBackend: () => 'web',
-      counters: async () => [
+      resolveBackendPool: () => 'web',
+      readCounters: async () => [
         { ...BACKEND, ...(responses.length > 1 ? responses.shift() : responses[0]) },
       ],
       onReceipt: listener => {
@@ -99,7 +99,7 @@ async function start(responses: Partial<BackendTotals>[] = [{ open: 1 }], log?: 
 async function totalsAfter(samples: number, ...responses: Partial<BackendTotals>[]) {
   const { metrics, next } = await start(responses)
   for (let i = 1; i < samples; i++) await next()
-  return metrics.totalsOf('web')
+  return metrics.computePoolTotals('web')
 }
 
 test("a server's counts survive a reload, and neither the request queue nor a free slot counts as a server", async () => {
@@ -112,7 +112,7 @@ test("a server's counts survive a reload, and neither the request queue nor a fr
   haproxy.pid = 2
   expect(await next({ requests: 7, responses: 7 })).toMatchObject([{ requests: 7 }])
   expect(await next({ requests: 9, responses: 9 })).toMatchObject([{ requests: 2 }])
-  expect(metrics.ofServer('web', ADDRESS)?.totals.requests).toBe(14)
+  expect(metrics.serverSeries('web', ADDRESS)?.totals.requests).toBe(14)
 })
 
 test("a replaced server's errors aren't attributed to the next server in its slot or at its address", async () => {
@@ -124,7 +124,7 @@ test("a replaced server's errors aren't attributed to the next server in its slo
   } as unknown as Receipt)
   await next(counts(100, 40))
   await next(counts(150, 41))
-  expect(metrics.ofServer('web', ADDRESS)?.totals).toMatchObject({ requests: 50, errors: 1 })
+  expect(metrics.serverSeries('web', ADDRESS)?.totals).toMatchObject({ requests: 50, errors: 1 })
   expect(await next({ ...counts(160, 50), address: '10.0.0.8:3000' })).toMatchObject([{ errors: 0 }])
 })
 
@@ -163,7 +163,7 @@ test("503s in maintenance mode aren't failures even if the access log lacks them
     const log = earlyEnds && ({ earlyEnds, errors: none, all: none } as LoggedRequests)
     const { metrics, next } = await start([{}, counters], log)
     for (let second = 0; second < (counters.clientErrors ? 1 : 3); second++) await next()
-    return metrics.totalsOf('web')?.failed
+    return metrics.computePoolTotals('web')?.failed
   }
   expect(await failedAfter({ errors: 9, denied: 9 })).toBe(0)
   expect(await failedAfter({ errors: 9, denied: 9 }, [])).toBe(0)

@@ -9,8 +9,14 @@ import {
   sleep,
   sumOf,
 } from '../../base/tools/index.ts'
-import type { Balancer, NotableVisitors, Receipt } from '../haproxy/index.ts'
-import { failedOn, LastHour, poolMetrics, serverMetrics, sumMetrics } from './traffic-metrics.ts'
+import type { Balancer, NotableClients, Receipt } from '../haproxy/index.ts'
+import {
+  countServerFailures,
+  LastHour,
+  computePoolMetrics,
+  computeServerMetrics,
+  sumMetrics,
+} from './traffic-metrics.ts'
 import { countUpTo } from './histogram.ts'
 import { PoolSampler, type PoolSamplerDeps } from './pool-sampler.ts'
 import { type BackupServer, NO_POOL, type Sample } from './sample.ts'
@@ -24,14 +30,14 @@ export interface MetricsDeps extends PoolSamplerDeps, ServerSamplerDeps {
    * Reads the clients that stand out in HAProxy's stick tables.
    * @throws RuntimeSocketError
    */
-  readonly notableVisitors: () => Promise<NotableVisitors>
+  readonly notableVisitors: () => Promise<NotableClients>
 }
 
 /**
  * The shortest pause between two samples. Normally the pause is 1 s minus the time that sampling took.
  */
 const PAUSE_MS_MIN = 500
-const VISITORS_SECONDS = 3
+const CLIENTS_INTERVAL_S = 3
 /**
  * How long a server's series is kept while the server gets no traffic, for example because outlier
  * detection ejected it.
@@ -73,7 +79,7 @@ export class Metrics {
   readonly #replaced = new Set<string>()
   #backups: readonly BackupServer[] = []
   #lastAtMs: number | undefined
-  #count = 0
+  #sampleCount = 0
 
   constructor(deps: MetricsDeps) {
     this.#deps = deps
@@ -86,8 +92,8 @@ export class Metrics {
   /** Reads the baseline counters for the first sample, and starts the sampling loop. Never throws. */
   async start(scope: Scope): Promise<void> {
     scope.defer(this.#deps.balancer.onReceipt(receipt => this.#restartSeries(receipt)))
-    await this.#step()
-    scope.run(signal => this.#everySecond(signal))
+    await this.#takeSample()
+    scope.run(signal => this.#sampleEverySecond(signal))
   }
 
   /**
@@ -111,7 +117,7 @@ export class Metrics {
    * Returns a pool's series, which begins when the agent started or when the pool was added. There is
    * also a series for `NO_POOL`.
    */
-  ofPool(pool: string): Series | undefined {
+  poolSeries(pool: string): Series | undefined {
     return this.#pools.get(pool)
   }
 
@@ -119,7 +125,7 @@ export class Metrics {
    * Returns a server's series, which begins when the agent started or when the server last started.
    * @param address The server's `ip:port`.
    */
-  ofServer(pool: string, address: string): Series | undefined {
+  serverSeries(pool: string, address: string): Series | undefined {
     return this.#servers.get(`${pool} ${address}`)?.series
   }
 
@@ -132,8 +138,8 @@ export class Metrics {
   }
 
   /** Returns the totals of a pool for Prometheus. */
-  totalsOf(pool: string): PoolMetrics | undefined {
-    const series = this.ofPool(pool)
+  computePoolTotals(pool: string): PoolMetrics | undefined {
+    const series = this.poolSeries(pool)
     if (series === undefined) return undefined
     const { totals, metrics, times, failures } = series
     const responses = (times.size === 0 ? [] : BOUNDS_MS).map(msMax => ({
@@ -152,18 +158,18 @@ export class Metrics {
     return this.#poolSampler.countNewFailures(pool)
   }
 
-  async #everySecond(signal: AbortSignal): Promise<void> {
+  async #sampleEverySecond(signal: AbortSignal): Promise<void> {
     const { clock } = this.#deps
     for (let tookMs = 0; ; ) {
       await sleep(clock, Math.max(PAUSE_MS_MIN, 1_000 - tookMs), signal).catch(() => undefined)
       if (signal.aborted) return
       const startMs = clock.nowMs()
-      await this.#step()
+      await this.#takeSample()
       tookMs = clock.nowMs() - startMs
     }
   }
 
-  async #step(): Promise<void> {
+  async #takeSample(): Promise<void> {
     const isFirst = this.#lastAtMs === undefined
     try {
       const sample = await this.#read()
@@ -184,26 +190,26 @@ export class Metrics {
 
   async #read(): Promise<Sample> {
     const { clock, notableVisitors } = this.#deps
-    const isVisitorsDue = this.#count % VISITORS_SECONDS === 1
-    const visitors = isVisitorsDue ? await notableVisitors() : undefined
-    const ofPools = await this.#poolSampler.read()
+    const areClientsDue = this.#sampleCount % CLIENTS_INTERVAL_S === 1
+    const visitors = areClientsDue ? await notableVisitors() : undefined
+    const poolReadings = await this.#poolSampler.read()
     const [atMs, wallMs] = [clock.nowMs(), Math.round(clock.wallMs())]
     const spanMs = Math.round(atMs - (this.#lastAtMs ?? atMs))
     this.#lastAtMs = atMs
-    this.#count++
-    const hasTraffic = [...ofPools.pools.values()].some(pool => pool.requests + pool.open > 0)
-    const ofServers = await this.#serverSampler.read(
+    this.#sampleCount++
+    const hasTraffic = [...poolReadings.pools.values()].some(pool => pool.requests + pool.open > 0)
+    const serverReadings = await this.#serverSampler.read(
       atMs,
       hasTraffic,
-      ofPools.timed && ofPools.earlyEnds,
+      poolReadings.timed && poolReadings.earlyEnds,
     )
-    this.#backups = ofServers.backups
-    const timed = groupBy(ofPools.timed ?? [], ({ pool, address }) => `${pool} ${address}`)
-    const servers = ofServers.servers.map(server => {
+    this.#backups = serverReadings.backups
+    const timed = groupBy(poolReadings.timed ?? [], ({ pool, address }) => `${pool} ${address}`)
+    const servers = serverReadings.servers.map(server => {
       const responses = timed.get(`${server.pool} ${server.address}`)
       return responses ? { ...server, recentMs: sumOf(responses, 'ms') / responses.length } : server
     })
-    return { atMs, wallMs, spanMs, visitors, ...ofPools, ...ofServers, servers }
+    return { atMs, wallMs, spanMs, visitors, ...poolReadings, ...serverReadings, servers }
   }
 
   /** Adds a sample to each pool's series, and drops the series of pools that no longer exist. */
@@ -214,7 +220,7 @@ export class Metrics {
     for (const [name, pool] of [...pools, [NO_POOL, noPool] as const]) {
       const series = before.get(name) ?? new Series()
       this.#pools.set(name, series)
-      series.metrics = poolMetrics(pool, spanMs)
+      series.metrics = computePoolMetrics(pool, spanMs)
       series.addCounts(atMs, pool)
       series.addResponses(atMs, responses.get(name) ?? [])
       series.addFailures(pool.failures)
@@ -233,9 +239,13 @@ export class Metrics {
       series.meanMs = server.meanMs
       // After a reload, the new worker's counters cover only part of the interval, so keep the previous
       // sample's rates.
-      if (!isReloaded) series.metrics = serverMetrics(server, serverSpanMs)
+      if (!isReloaded) series.metrics = computeServerMetrics(server, serverSpanMs)
       if (!this.#replaced.has(key))
-        series.addCounts(atMs, { ...server, requests: server.responses, failed: failedOn(server) })
+        series.addCounts(atMs, {
+          ...server,
+          requests: server.responses,
+          failed: countServerFailures(server),
+        })
     }
     if (serverSpanMs > 0) this.#replaced.clear()
     let timedCount = 0
@@ -260,9 +270,9 @@ export class Metrics {
   #restartSeries({ changes }: Receipt): void {
     for (const { pool, address, before } of changes) {
       const key = `${pool} ${address}`
-      const known = this.#servers.get(key)
-      if (before !== null || known === undefined) continue
-      if (known.series.metrics !== NO_TRAFFIC) this.#replaced.add(key)
+      const entry = this.#servers.get(key)
+      if (before !== null || entry === undefined) continue
+      if (entry.series.metrics !== NO_TRAFFIC) this.#replaced.add(key)
       this.#servers.delete(key)
     }
   }

@@ -4,48 +4,51 @@ import { NO_SITE_POOL } from '../pool/index.ts'
 import { type AccessLogReader, type LoggedRequests, SAMPLE_LINES_MAX } from './access-log-reader.ts'
 import {
   ANY,
-  failureOf,
+  toRequestFailure,
   isAbandoned,
   isBrokenOff,
   isDenied,
-  isFailedCall,
+  isFailedGrpcCall,
   isOverLimit,
   isUnsent400,
   type RequestFailure,
   mergeFailures,
-  shownRequest,
-  visitorOf,
+  redactRequest,
+  toClientKey,
 } from './failures.ts'
-import { bucketOf } from './histogram.ts'
+import { toBucket } from './histogram.ts'
 import { NO_REQUESTS, type PoolSample, type Sample, type TimedResponse } from './sample.ts'
 import { SLOW_MS } from './slow-paths.ts'
 
 export interface PoolSamplerDeps {
   readonly clock: Clock
-  readonly balancer: Pick<Balancer, 'counters' | 'countRefused' | 'countWaiting' | 'poolOfBackend'>
+  readonly balancer: Pick<
+    Balancer,
+    'readCounters' | 'countRefused' | 'countWaiting' | 'resolveBackendPool'
+  >
   readonly accessLog: Pick<AccessLogReader, 'read'>
 }
 
-type Change = ReturnType<typeof changeSince>
-type PoolOf = Balancer['poolOfBackend']
+type Change = ReturnType<typeof computeCounterChange>
+type PoolLookup = Balancer['resolveBackendPool']
 
 const FAILURES_MAX = 32
 
 /** Builds one sample per pool from HAProxy's backend counters and access log. */
 export class PoolSampler {
   readonly #deps: PoolSamplerDeps
-  readonly #poolOf: PoolOf
+  readonly #poolOf: PoolLookup
   /** The totals of each backend at the last sample. */
   #last: ReadonlyMap<string, BackendTotals> | undefined
   #waiting: ReturnType<Balancer['countWaiting']> = new Map()
   #refused = 0
   #hasLog = false
-  /** The remainder that `#corrected` carries over to the next sample, keyed by pool and counter. */
+  /** The remainder that `#correctCount` carries over to the next sample, keyed by pool and counter. */
   readonly #carried = new Map<string, number>()
 
   constructor(deps: PoolSamplerDeps) {
     this.#deps = deps
-    this.#poolOf = backend => deps.balancer.poolOfBackend(backend)
+    this.#poolOf = backend => deps.balancer.resolveBackendPool(backend)
   }
 
   /**
@@ -57,7 +60,7 @@ export class PoolSampler {
     Pick<Sample, 'pools' | 'noPool' | 'refused' | 'earlyEnds' | 'timed' | 'isSampled'>
   > {
     const backends = await this.#readCounters()
-    const changes = this.#changesOf(backends)
+    const changes = this.#computeChanges(backends)
     const [waitingBefore, waiting] = [this.#waiting, this.#deps.balancer.countWaiting()]
     this.#last = new Map(backends.map(row => [row.backend, row]))
     this.#waiting = waiting
@@ -66,8 +69,8 @@ export class PoolSampler {
     const logged = this.#deps.accessLog.read(changes.some(({ hasEarlyEnds }) => hasEarlyEnds))
     this.#hasLog = logged !== undefined
     const earlyEnds = groupBy(logged?.earlyEnds ?? [], ({ pool }) => this.#poolOf(pool))
-    const failuresOf = logged && failuresIn(logged, this.#poolOf)
-    const byVisitor = failedByVisitor(logged, this.#poolOf)
+    const failuresOf = logged && createFailureLookup(logged, this.#poolOf)
+    const failuresByClient = failedByVisitor(logged, this.#poolOf)
     const pools = new Map<string, PoolSample>()
     for (const [pool, rows] of groupBy(changes, ({ backend }) => this.#poolOf(backend) ?? backend)) {
       const { now = 0, ever = 0 } = waiting.get(pool) ?? {}
@@ -75,11 +78,11 @@ export class PoolSampler {
         waiting: now,
         hasWaited: now > 0 || ever > (waitingBefore.get(pool)?.ever ?? 0),
         failures: failuresOf?.(pool) ?? [],
-        failedByVisitor: byVisitor.get(pool) ?? NO_REQUESTS.failedByVisitor,
+        failedByVisitor: failuresByClient.get(pool) ?? NO_REQUESTS.failedByVisitor,
         ...sumOfBackends(rows),
         ...(logged
-          ? this.#outcomesOf(pool, rows, earlyEnds.get(pool) ?? [])
-          : outcomesWithoutLog(rows)),
+          ? this.#countOutcomes(pool, rows, earlyEnds.get(pool) ?? [])
+          : estimateOutcomesWithoutLog(rows)),
       })
     }
     // For a request that reached no backend, the log shows the frontend's name in place of the pool.
@@ -87,10 +90,14 @@ export class PoolSampler {
       ending === 'SC' && (pool === NO_SITE_POOL || (this.#poolOf(pool) === pool && !pools.has(pool)))
     return {
       pools,
-      noPool: noPoolOf(logged?.earlyEnds.filter(isUnrouted) ?? [], refused, this.#deps.clock.wallMs()),
+      noPool: buildUnroutedSample(
+        logged?.earlyEnds.filter(isUnrouted) ?? [],
+        refused,
+        this.#deps.clock.wallMs(),
+      ),
       refused,
       earlyEnds: logged?.earlyEnds ?? [],
-      timed: logged && timedIn(logged, this.#poolOf).filter(({ pool }) => pools.has(pool)),
+      timed: logged && extractResponseTimes(logged, this.#poolOf).filter(({ pool }) => pools.has(pool)),
       isSampled: (logged?.all.weight ?? 1) > 1,
     }
   }
@@ -101,7 +108,7 @@ export class PoolSampler {
    * @throws RuntimeSocketError
    */
   async countNewFailures(pool?: string): Promise<number> {
-    const changes = this.#changesOf(await this.#readCounters())
+    const changes = this.#computeChanges(await this.#readCounters())
     const isCounted = ({ backend }: Change) => pool === undefined || this.#poolOf(backend) === pool
     return sumOf(changes.filter(isCounted), this.#hasLog ? 'failedAtOnce' : 'failed')
   }
@@ -110,22 +117,22 @@ export class PoolSampler {
    * Counts a pool's failed, abandoned and limited requests by correcting HAProxy's counters with the
    * access log. Only the log shows how long a client waited and why a request ended.
    */
-  #outcomesOf(pool: string, rows: readonly Change[], earlyEnds: readonly AccessRecord[]) {
+  #countOutcomes(pool: string, rows: readonly Change[], earlyEnds: readonly AccessRecord[]) {
     const count = (isWanted: (request: AccessRecord) => boolean) => earlyEnds.filter(isWanted).length
     const abandoned = count(isAbandoned)
-    const failedAtOnce = this.#corrected(`${pool} failed`, {
+    const failedAtOnce = this.#correctCount(`${pool} failed`, {
       counted: sumOf(rows, 'failedAtOnce'),
       doubtful: sumOf(rows, 'denied') - count(({ ending, status }) => ending === 'PR' && status < 500),
       // Use the counter as well, because log lines can be late or dropped.
       wrong: Math.max(count(isDenied), sumOf(rows, 'deniedErrors')),
     })
-    const clientErrors = this.#corrected(`${pool} 4xx`, {
+    const clientErrors = this.#correctCount(`${pool} 4xx`, {
       counted: sumOf(rows, 'clientErrors'),
       doubtful: sumOf(rows, 'clientAborts'),
       wrong: count(isUnsent400),
     })
     const limited = count(isOverLimit)
-    const failed = failedAtOnce + limited + abandoned + count(isBrokenOff) + count(isFailedCall)
+    const failed = failedAtOnce + limited + abandoned + count(isBrokenOff) + count(isFailedGrpcCall)
     return { failed, abandoned, limited, clientErrors }
   }
 
@@ -134,17 +141,19 @@ export class PoolSampler {
    * (`wrong`). A log line can arrive one sample before or after its request was counted. Requests that
    * may still turn out to be miscounted (`doubtful`) are therefore carried over to the next sample.
    */
-  #corrected(key: string, counts: Record<'counted' | 'doubtful' | 'wrong', number>): number {
+  #correctCount(key: string, counts: Record<'counted' | 'doubtful' | 'wrong', number>): number {
     const rest = (this.#carried.get(key) ?? 0) + counts.counted - counts.wrong
-    const sure = Math.max(0, rest - Math.max(0, counts.doubtful - counts.wrong))
-    const carried = Math.max(rest - sure, -counts.wrong)
+    const confirmed = Math.max(0, rest - Math.max(0, counts.doubtful - counts.wrong))
+    const carried = Math.max(rest - confirmed, -counts.wrong)
     if (carried === 0) this.#carried.delete(key)
     else this.#carried.set(key, carried)
-    return sure
+    return confirmed
   }
 
-  #changesOf(backends: readonly BackendTotals[]): Change[] {
-    return backends.map(row => changeSince(this.#last ? this.#last.get(row.backend) : row, row))
+  #computeChanges(backends: readonly BackendTotals[]): Change[] {
+    return backends.map(row =>
+      computeCounterChange(this.#last ? this.#last.get(row.backend) : row, row),
+    )
   }
 
   /**
@@ -155,7 +164,7 @@ export class PoolSampler {
   async #readCounters(): Promise<BackendTotals[]> {
     const before = ({ backend }: BackendTotals) => this.#last?.get(backend)?.unanswered ?? 0
     for (let tries = 1; ; tries++) {
-      const all = await this.#deps.balancer.counters()
+      const all = await this.#deps.balancer.readCounters()
       const backends = all.filter(({ backend }) => this.#poolOf(backend) !== undefined)
       if (tries < 3 && backends.some(row => row.unanswered > before(row))) continue
       return backends.map(row => ({ ...row, unanswered: Math.max(row.unanswered, before(row)) }))
@@ -164,7 +173,7 @@ export class PoolSampler {
 }
 
 /** Returns `now`, with its main counters replaced by their increase since `before`. */
-function changeSince(before: BackendTotals | undefined, now: BackendTotals) {
+function computeCounterChange(before: BackendTotals | undefined, now: BackendTotals) {
   const since = (name: Exclude<keyof BackendTotals, 'backend'>) =>
     Math.max(0, now[name] - (before?.[name] ?? 0))
   const brokenOff = Math.min(since('responseErrors'), since('serverAborts'))
@@ -213,7 +222,7 @@ function sumOfBackends(rows: readonly Change[]) {
  * Estimates the outcomes of requests from the counters alone, for when there is no access log. Clients
  * that disconnect count as having given up only if the pool sent no responses at all.
  */
-function outcomesWithoutLog(rows: readonly Change[]) {
+function estimateOutcomesWithoutLog(rows: readonly Change[]) {
   const clientAborts = sumOf(rows, 'clientAborts')
   const abandoned = sumOf(rows, 'responses') > 0 ? 0 : clientAborts
   const clientErrors = Math.max(0, sumOf(rows, 'clientErrors') - clientAborts)
@@ -221,14 +230,18 @@ function outcomesWithoutLog(rows: readonly Change[]) {
   return { failed: failed + abandoned, abandoned, limited: 0, clientErrors }
 }
 
-function noPoolOf(unrouted: readonly AccessRecord[], refused: number, wallMs: number): PoolSample {
+function buildUnroutedSample(
+  unrouted: readonly AccessRecord[],
+  refused: number,
+  wallMs: number,
+): PoolSample {
   // Only requests for a domain that this site is supposed to serve count as failed. Scanners ask every
   // public address for unrelated domains, and those requests count as client errors regardless of their
   // status.
   const failed = unrouted.filter(({ status, pool }) => status >= 500 && pool === NO_SITE_POOL)
   const newest = failed.slice(-SAMPLE_LINES_MAX)
   const failures = newest.flatMap((request): RequestFailure | [] => {
-    const failure = failureOf(request, failed.length / newest.length)
+    const failure = toRequestFailure(request, failed.length / newest.length)
     return failure ? { ...failure, code: 'no-route' } : []
   })
   if (refused > 0)
@@ -249,7 +262,7 @@ function noPoolOf(unrouted: readonly AccessRecord[], refused: number, wallMs: nu
 }
 
 /** Returns a function that looks up a pool's failed requests from the log, merged into groups. */
-function failuresIn({ earlyEnds, errors }: LoggedRequests, poolOf: PoolOf) {
+function createFailureLookup({ earlyEnds, errors }: LoggedRequests, poolOf: PoolLookup) {
   const weighted = [
     ...earlyEnds.map(request => ({ request, weight: 1 })),
     ...errors.requests.map(request => ({ request, weight: errors.weight })),
@@ -257,7 +270,7 @@ function failuresIn({ earlyEnds, errors }: LoggedRequests, poolOf: PoolOf) {
   const byPool = [...groupBy(weighted, ({ request }) => request.pool)].map(([pool, all]) => {
     const newest = all.slice(-SAMPLE_LINES_MAX)
     const failures = newest.flatMap(
-      ({ request, weight }) => failureOf(request, (weight * all.length) / newest.length) ?? [],
+      ({ request, weight }) => toRequestFailure(request, (weight * all.length) / newest.length) ?? [],
     )
     return { pool: poolOf(pool), failures }
   })
@@ -269,13 +282,13 @@ function failuresIn({ earlyEnds, errors }: LoggedRequests, poolOf: PoolOf) {
 }
 
 /** Counts the failed requests in the log per pool and per client. */
-function failedByVisitor(logged: LoggedRequests | undefined, poolOf: PoolOf) {
+function failedByVisitor(logged: LoggedRequests | undefined, poolOf: PoolLookup) {
   const pools = new Map<string | undefined, Map<string, number>>()
   const add = (request: AccessRecord, weight: number) => {
-    if (request.isLimited || failureOf(request) === undefined) return
-    const [pool, visitor] = [poolOf(request.pool), visitorOf(request.client)]
+    if (request.isLimited || toRequestFailure(request) === undefined) return
+    const [pool, clientKey] = [poolOf(request.pool), toClientKey(request.client)]
     const counts = pools.get(pool) ?? new Map<string, number>()
-    pools.set(pool, counts.set(visitor, (counts.get(visitor) ?? 0) + weight))
+    pools.set(pool, counts.set(clientKey, (counts.get(clientKey) ?? 0) + weight))
   }
   for (const request of logged?.earlyEnds ?? []) add(request, 1)
   for (const request of logged?.errors.requests ?? []) add(request, logged?.errors.weight ?? 1)
@@ -286,10 +299,10 @@ function failedByVisitor(logged: LoggedRequests | undefined, poolOf: PoolOf) {
  * Returns the response times of the logged requests. Failed requests are excluded, because otherwise a
  * pool that only responds with 503 would look fast.
  */
-function timedIn({ all }: LoggedRequests, poolOf: PoolOf): TimedResponse[] {
+function extractResponseTimes({ all }: LoggedRequests, poolOf: PoolLookup): TimedResponse[] {
   const answered = all.requests.filter(request => {
     const { status, ending, server, bodyMs } = request
-    const isGood = status >= 100 && status < 500 && !isFailedCall(request)
+    const isGood = status >= 100 && status < 500 && !isFailedGrpcCall(request)
     return isGood && server !== undefined && (ending === '--' || bodyMs !== undefined)
   })
   return [...groupBy(answered, ({ pool }) => pool)].flatMap(([backend, requests]) => {
@@ -298,8 +311,8 @@ function timedIn({ all }: LoggedRequests, poolOf: PoolOf): TimedResponse[] {
     return requests.map(request => {
       const { address, durationMs, bodyMs = 0 } = request
       const ms = Math.max(0, durationMs - bodyMs)
-      const slow = ms >= SLOW_MS ? shownRequest(request) : undefined
-      return { pool, address, ms, slow, bucket: bucketOf(ms), weight: all.weight }
+      const slow = ms >= SLOW_MS ? redactRequest(request) : undefined
+      return { pool, address, ms, slow, bucket: toBucket(ms), weight: all.weight }
     })
   })
 }

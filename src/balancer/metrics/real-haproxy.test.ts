@@ -4,7 +4,12 @@ import { until } from '../../../test/harness/wait.ts'
 import { endAll, endings, get, rig, web } from '../../../test/support/index.ts'
 import { curl, serversWith, siteWith, STATUS } from '../../../test/support/drivers/site.ts'
 import { formatAddress, Scope, silentLog, sumOf, systemClock } from '../../base/tools/index.ts'
-import { longSessions, notableVisitors, serverCounters, socketPaths } from '../haproxy/index.ts'
+import {
+  readLongSessions,
+  readNotableClients,
+  readServerCounters,
+  socketPaths,
+} from '../haproxy/index.ts'
 import { Metrics } from './metrics.ts'
 import type { Sample } from './sample.ts'
 import { ServerSampler } from './server-sampler.ts'
@@ -28,9 +33,9 @@ test('a sample sums both backends of a server, and distinguishes a stream from a
     log: silentLog,
     balancer,
     accessLog: { read: () => undefined },
-    notableVisitors: () => notableVisitors(paths, systemClock),
-    serverCounters: before => serverCounters(paths, systemClock, () => undefined, before),
-    longSessions: () => longSessions(paths, systemClock),
+    notableVisitors: () => readNotableClients(paths, systemClock),
+    serverCounters: before => readServerCounters(paths, systemClock, () => undefined, before),
+    longSessions: () => readLongSessions(paths, systemClock),
   })
   const scope = new Scope()
   endings.push(() => scope[Symbol.asyncDispose]())
@@ -65,8 +70,8 @@ test.for(['GET', 'POST'])('a %s that times out counts once against its server', 
   const paths = socketPaths(site.config)
   const sampler = new ServerSampler({
     balancer: site.balancer,
-    serverCounters: before => serverCounters(paths, systemClock, () => undefined, before),
-    longSessions: () => longSessions(paths, systemClock),
+    serverCounters: before => readServerCounters(paths, systemClock, () => undefined, before),
+    longSessions: () => readLongSessions(paths, systemClock),
   })
   await sampler.read(0, true, [])
 

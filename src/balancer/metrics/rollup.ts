@@ -4,16 +4,16 @@
  */
 import * as z from 'zod'
 import { groupBy } from '../../base/tools/index.ts'
-import { FailureJson, failureJson, mergeFailures, type RequestFailure } from './failures.ts'
-import { addTo, type Histogram, HistogramJson, histogramJson } from './histogram.ts'
+import { FailureJson, serializeFailure, mergeFailures, type RequestFailure } from './failures.ts'
+import { addToHistogram, type Histogram, HistogramJson, serializeHistogram } from './histogram.ts'
 import type { PoolSample, Sample, TimedResponse } from './sample.ts'
-import { mergeSlowPaths, type SlowPath, SlowPathJson, slowPathJson } from './slow-paths.ts'
+import { mergeSlowPaths, type SlowPath, SlowPathJson, serializeSlowPath } from './slow-paths.ts'
 
 /**
  * The numeric fields of a tally, all set to zero, in the order in which they are serialized. Only the
  * first four are stored on disk.
  */
-const NO_NUMBERS = {
+const ZERO_NUMBERS = {
   requests: 0,
   failed: 0,
   clientErrors: 0,
@@ -33,8 +33,8 @@ const NO_NUMBERS = {
   queued: 0,
   tunnels: 0,
 }
-type Numbers = typeof NO_NUMBERS
-const NUMBERS = Object.keys(NO_NUMBERS) as (keyof Numbers)[]
+type Numbers = typeof ZERO_NUMBERS
+const NUMBER_FIELDS = Object.keys(ZERO_NUMBERS) as (keyof Numbers)[]
 
 export type Load = Pick<Numbers, 'good' | 'lost' | 'inFlight' | 'excess' | 'queued' | 'tunnels'>
 
@@ -56,14 +56,14 @@ export interface Rollup {
   /** True if some of the response times or failures were estimated from a sample of the access log. */
   isSampled: boolean
   /**
-   * The tally of each pool that had requests. The entry `ALL` holds the sum of all pools, but its
+   * The tally of each pool that had requests. The entry `ALL_POOLS` holds the sum of all pools, but its
    * `failures` are only those that belong to no pool.
    */
   readonly pools: Map<string, Tally>
 }
 
 /** The name that stands for all pools combined. It is not a valid pool name. */
-export const ALL = ''
+export const ALL_POOLS = ''
 export const POOLS_MAX = 2_000
 export const SERVERS_MAX = 20_000
 const SLOW_PATHS_MAX = 32
@@ -76,25 +76,25 @@ const FAILURES_MAX = 64
  * divided by the number of pools with failures or slow paths, clamped between `min` and `max`. Half as
  * many slow paths are kept.
  */
-const WRITTEN_FAILURES = { min: 4, max: 24, together: 96 }
+const SERIALIZED_FAILURE_LIMITS = { min: 4, max: 24, together: 96 }
 
 export const count = z.int().min(0)
 
 const TallyJson = z
   .tuple([
     z.string(),
-    z.array(z.number().min(0).max(1e12)).max(NUMBERS.length),
+    z.array(z.number().min(0).max(1e12)).max(NUMBER_FIELDS.length),
     HistogramJson,
     z.array(FailureJson).max(FAILURES_MAX),
     z.array(SlowPathJson).max(FAILURES_MAX),
   ])
   .transform(([pool, numbers, times, failures, slow]): [string, Tally] => {
-    const tally = { ...NO_NUMBERS, times, failures, slow }
-    for (const [index, name] of NUMBERS.entries()) tally[name] = numbers[index] ?? 0
+    const tally = { ...ZERO_NUMBERS, times, failures, slow }
+    for (const [index, name] of NUMBER_FIELDS.entries()) tally[name] = numbers[index] ?? 0
     return [pool, tally]
   })
 
-/** Returns a schema that parses the output of `rollupJson`, and accepts at most `sizeMax` tallies. */
+/** Returns a schema that parses the output of `serializeRollup`, and accepts at most `sizeMax` tallies. */
 export const rollupSchema = (sizeMax: number) =>
   z.tuple([count, count, z.boolean(), z.array(TallyJson).max(sizeMax)]).transform(
     ([atMs, measuredMs, isSampled, pools]): Rollup => ({
@@ -111,34 +111,41 @@ export const RollupJson = rollupSchema(POOLS_MAX)
  * Serializes a rollup as nested arrays. With field names, a week of rollups wouldn't fit into the
  * files.
  */
-export function rollupJson(
+export function serializeRollup(
   { atMs, measuredMs, isSampled, pools }: Rollup,
   sizeMax = POOLS_MAX,
 ): unknown[] {
-  const { min, max, together } = WRITTEN_FAILURES
+  const { min, max, together } = SERIALIZED_FAILURE_LIMITS
   const failing = [...pools.values()].filter(
     ({ failures, slow }) => failures.length + slow.length > 0,
   ).length
   const share = Math.min(max, Math.max(min, Math.floor(together / failing)))
   const tallies = [...pools].slice(0, sizeMax).map(([pool, tally]) => {
-    const numbers = NUMBERS.map(name => Math.round(tally[name] * 100) / 100)
+    const numbers = NUMBER_FIELDS.map(name => Math.round(tally[name] * 100) / 100)
     return [
       pool,
       numbers.slice(0, numbers.findLastIndex(number => number > 0) + 1),
-      histogramJson(tally.times),
-      mergeFailures(tally.failures, share).map(failureJson),
-      tally.slow.slice(0, share / 2).map(slowPathJson),
+      serializeHistogram(tally.times),
+      mergeFailures(tally.failures, share).map(serializeFailure),
+      tally.slow.slice(0, share / 2).map(serializeSlowPath),
     ]
   })
   return [atMs, Math.floor(measuredMs), isSampled, tallies]
 }
 
-export function rollupOf({ wallMs, spanMs, isSampled, pools, noPool, timed = [] }: Sample): Rollup {
-  const responsesOf = groupBy(timed, ({ pool }) => pool)
-  const all = tallyOf(noPool, []) ?? emptyTally()
-  const tallies = new Map([[ALL, all]])
+export function sampleToRollup({
+  wallMs,
+  spanMs,
+  isSampled,
+  pools,
+  noPool,
+  timed = [],
+}: Sample): Rollup {
+  const responsesByPool = groupBy(timed, ({ pool }) => pool)
+  const all = sampleToTally(noPool, []) ?? emptyTally()
+  const tallies = new Map([[ALL_POOLS, all]])
   for (const [pool, sample] of pools) {
-    const tally = tallyOf(sample, responsesOf.get(pool) ?? [])
+    const tally = sampleToTally(sample, responsesByPool.get(pool) ?? [])
     if (tally === undefined) continue
     tallies.set(pool, tally)
     addTally(all, withoutPaths(tally))
@@ -148,12 +155,12 @@ export function rollupOf({ wallMs, spanMs, isSampled, pools, noPool, timed = [] 
 }
 
 /** Converts a pool's sample to a tally. Returns undefined if the pool was idle. */
-function tallyOf(sample: PoolSample, responses: readonly TimedResponse[]): Tally | undefined {
+function sampleToTally(sample: PoolSample, responses: readonly TimedResponse[]): Tally | undefined {
   const { requests, failed, clientErrors, failures } = sample
   const waiting = sample.waiting + sample.queued
   if (requests + failed + clientErrors + waiting + failures.length + responses.length === 0)
     return undefined
-  const times = addTo(
+  const times = addToHistogram(
     new Map(),
     responses.map(({ bucket, weight }) => [bucket, weight] as const),
   )
@@ -163,7 +170,7 @@ function tallyOf(sample: PoolSample, responses: readonly TimedResponse[]): Tally
     ),
     SLOW_PATHS_MAX,
   )
-  return { ...NO_NUMBERS, requests, failed, clientErrors, waiting, times, failures, slow }
+  return { ...ZERO_NUMBERS, requests, failed, clientErrors, waiting, times, failures, slow }
 }
 
 export function withoutPaths(tally: Tally): Tally {
@@ -175,22 +182,22 @@ export function emptyRollup(atMs: number): Rollup {
 }
 
 export function emptyTally(): Tally {
-  return { ...NO_NUMBERS, times: new Map(), failures: [], slow: [] }
+  return { ...ZERO_NUMBERS, times: new Map(), failures: [], slow: [] }
 }
 
 /**
  * Adds a later rollup to `sum` in place.
- * @param partOf Selects the part of each pool's tally to add. It returns undefined to skip the pool.
+ * @param selectPart Selects the part of each pool's tally to add. It returns undefined to skip the pool.
  */
 export function addRollup(
   sum: Rollup,
   rollup: Rollup,
-  partOf: (tally: Tally, pool: string) => Tally | undefined = tally => tally,
+  selectPart: (tally: Tally, pool: string) => Tally | undefined = tally => tally,
 ): void {
   sum.measuredMs += rollup.measuredMs
   sum.isSampled ||= rollup.isSampled
   for (const [pool, whole] of rollup.pools) {
-    const part = partOf(whole, pool)
+    const part = selectPart(whole, pool)
     if (part === undefined || (!sum.pools.has(pool) && sum.pools.size >= POOLS_MAX)) continue
     const before = sum.pools.get(pool) ?? emptyTally()
     const waiting = Math.max(before.waiting, part.waiting)
@@ -199,7 +206,7 @@ export function addRollup(
 }
 
 /** Adds up the rollups that several load balancers recorded for the same period. */
-export function sumOfBalancers(rollups: readonly (Rollup | undefined)[]): Map<string, Tally> {
+export function sumAcrossBalancers(rollups: readonly (Rollup | undefined)[]): Map<string, Tally> {
   const sums = new Map<string, Tally>()
   for (const rollup of rollups)
     for (const [name, tally] of rollup?.pools ?? [])
@@ -210,9 +217,9 @@ export function sumOfBalancers(rollups: readonly (Rollup | undefined)[]): Map<st
 /** Adds `tally` to `sum` in place, and returns `sum`. Both tallies must cover the same period. */
 export function addTally(sum: Tally, tally: Tally): Tally {
   const windowMs = Math.max(sum.windowMs, tally.windowMs)
-  for (const name of NUMBERS) sum[name] += tally[name]
+  for (const name of NUMBER_FIELDS) sum[name] += tally[name]
   sum.windowMs = windowMs
-  addTo(sum.times, tally.times)
+  addToHistogram(sum.times, tally.times)
   if (tally.failures.length > 0)
     sum.failures = mergeFailures([...sum.failures, ...tally.failures], FAILURES_MAX)
   if (tally.slow.length > 0) sum.slow = mergeSlowPaths([...sum.slow, ...tally.slow], FAILURES_MAX)

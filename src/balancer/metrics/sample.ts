@@ -1,5 +1,5 @@
 import { sumOf } from '../../base/tools/index.ts'
-import type { AccessRecord, NotableVisitors } from '../haproxy/index.ts'
+import type { AccessRecord, NotableClients } from '../haproxy/index.ts'
 import type { RequestFailure } from './failures.ts'
 
 /**
@@ -47,7 +47,7 @@ export interface Sample {
   /** True if `timed` and the pools' `failures` are based on only part of the access log. */
   readonly isSampled: boolean
   /** The clients that an operator should know about. This is set only in every third sample. */
-  readonly visitors?: NotableVisitors | undefined
+  readonly visitors?: NotableClients | undefined
 }
 
 /**
@@ -234,7 +234,7 @@ export interface TimedResponse {
 }
 
 /** Returns the requests per second of all pools combined. */
-export function rateOf({ pools, spanMs }: Pick<Sample, 'pools' | 'spanMs'>): number {
+export function computeRequestRate({ pools, spanMs }: Pick<Sample, 'pools' | 'spanMs'>): number {
   return perSecond(sumOf([...pools.values()], 'requests'), spanMs)
 }
 

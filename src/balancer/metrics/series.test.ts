@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { bucketOf, countUpTo, percentilesOf } from './histogram.ts'
+import { toBucket, countUpTo, computePercentiles } from './histogram.ts'
 import { Series } from './series.ts'
 
 /** @param responsesAt Returns the response times in the given second, in milliseconds. */
@@ -8,7 +8,7 @@ function timesAfter(seconds: number, responsesAt: (second: number) => number[]) 
   for (let second = 1; second <= seconds; second++) {
     const responses = responsesAt(second).map(ms => ({
       ms,
-      bucket: bucketOf(ms),
+      bucket: toBucket(ms),
       weight: 1,
     }))
     series.addResponses(second * 1_000, responses)
@@ -16,7 +16,7 @@ function timesAfter(seconds: number, responsesAt: (second: number) => number[]) 
   const window = series.recentTimes(seconds * 1_000)
   return (
     window && {
-      ...percentilesOf(window.times),
+      ...computePercentiles(window.times),
       responses: countUpTo(window.times),
       windowMs: window.windowMs,
     }

@@ -1,7 +1,7 @@
 import type { TrafficMetrics } from '../../cluster/api/index.ts'
 import { sumOf } from '../../base/tools/index.ts'
 import type { RequestFailure } from './failures.ts'
-import { addTo, type Histogram } from './histogram.ts'
+import { addToHistogram, type Histogram } from './histogram.ts'
 import type { TimedResponse } from './sample.ts'
 
 /** The minimum number of requests from which a failure rate is computed. */
@@ -73,7 +73,7 @@ export class Series {
     ] as const)
       this.totals[name] += counts[name] ?? 0
     if (requests === 0) return
-    this.#counts = recentOf(
+    this.#counts = selectRecent(
       [...this.#counts, { atMs, count: requests, failed }],
       RECENT_REQUESTS_MIN,
       atMs,
@@ -86,19 +86,19 @@ export class Series {
   ): void {
     if (responses.length === 0) return
     for (const { bucket, ms, weight } of responses) {
-      addTo(this.times, [[bucket, weight]])
+      addToHistogram(this.times, [[bucket, weight]])
       this.totals.timesSumMs += ms * weight
     }
     const added = responses.map(({ bucket, weight }) => ({ atMs, count: 1 as const, bucket, weight }))
-    this.#responses = recentOf([...this.#responses, ...added], RECENT_RESPONSES_MIN, atMs)
+    this.#responses = selectRecent([...this.#responses, ...added], RECENT_RESPONSES_MIN, atMs)
   }
 
   addFailures(failures: readonly RequestFailure[]): void {
     for (const { status, code, count } of failures) {
       const key = `${status} ${code}`
-      const known = this.failures.get(key)
-      if (known !== undefined || this.failures.size < FAILURE_KINDS_MAX)
-        this.failures.set(key, { status, code, count: count + (known?.count ?? 0) })
+      const existing = this.failures.get(key)
+      if (existing !== undefined || this.failures.size < FAILURE_KINDS_MAX)
+        this.failures.set(key, { status, code, count: count + (existing?.count ?? 0) })
     }
   }
 
@@ -107,7 +107,7 @@ export class Series {
    * hour ago are included.
    */
   recentRequests(nowMs: number): { requests: number; failed: number } {
-    const counts = recentOf(this.#counts, RECENT_REQUESTS_MIN, nowMs)
+    const counts = selectRecent(this.#counts, RECENT_REQUESTS_MIN, nowMs)
     return { requests: sumOf(counts, 'count'), failed: sumOf(counts, 'failed') }
   }
 
@@ -117,11 +117,11 @@ export class Series {
    * @returns undefined if there was no response in the last hour.
    */
   recentTimes(nowMs: number): { times: Histogram; windowMs: number } | undefined {
-    const responses = recentOf(this.#responses, RECENT_RESPONSES_MIN, nowMs)
+    const responses = selectRecent(this.#responses, RECENT_RESPONSES_MIN, nowMs)
     if (responses[0] === undefined) return undefined
     const counts = responses.map(({ bucket, weight }) => [bucket, weight] as const)
     const windowMs = Math.max(RECENT_MS.min, Math.round(nowMs - responses[0].atMs))
-    return { times: addTo(new Map(), counts), windowMs }
+    return { times: addToHistogram(new Map(), counts), windowMs }
   }
 }
 
@@ -129,15 +129,15 @@ export class Series {
  * Returns the entries of the last 10 s. If their counts add up to less than `countMin`, adds older
  * entries from the last hour until `countMin` is reached.
  */
-function recentOf<T extends { readonly atMs: number; readonly count: number }>(
+function selectRecent<T extends { readonly atMs: number; readonly count: number }>(
   entries: readonly T[],
   countMin: number,
   nowMs: number,
 ): T[] {
-  let newer = 0
+  let newerCount = 0
   const lastOld = entries.findLastIndex(({ atMs, count }) => {
-    const isOld = nowMs - atMs >= (newer < countMin ? RECENT_MS.max : RECENT_MS.min)
-    newer += count
+    const isOld = nowMs - atMs >= (newerCount < countMin ? RECENT_MS.max : RECENT_MS.min)
+    newerCount += count
     return isOld
   })
   return entries.slice(lastOld + 1)

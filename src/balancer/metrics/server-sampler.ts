@@ -11,7 +11,7 @@ interface WorkerCounters {
 
 /** The functions that query HAProxy. Each can throw a `RuntimeSocketError`. */
 export interface ServerSamplerDeps {
-  readonly balancer: Pick<Balancer, 'poolOfBackend'>
+  readonly balancer: Pick<Balancer, 'resolveBackendPool'>
   /** Returns the server counters. It may omit free slots that haven't changed since `before`. */
   readonly serverCounters: (before: WorkerCounters | undefined) => Promise<{
     readonly pid: number | undefined
@@ -55,9 +55,9 @@ const IDLE_SLOTS_PER_SECOND = 50
  */
 const SESSIONS_PER_SECOND = 500
 /** The name of the placeholder server at which requests wait while a pool has no real server. */
-const QUEUE = 'muster_queue'
+const QUEUE_SERVER = 'muster_queue'
 
-type OfServers = Pick<Sample, 'servers' | 'serverSpanMs' | 'isReloaded' | 'backups'>
+type ServerReadings = Pick<Sample, 'servers' | 'serverSpanMs' | 'isReloaded' | 'backups'>
 type Change = ServerCounters & { readonly pool: string }
 
 /** Builds one sample for each address in each pool from HAProxy's server counters. */
@@ -68,14 +68,14 @@ export class ServerSampler {
   #serverCount = 0
   #backups: readonly BackupServer[] = []
   /** The time up to which earlier samples have reported the servers' traffic. */
-  #toldUntilMs: number | undefined
-  #hasUntoldTraffic = false
+  #reportedUntilMs: number | undefined
+  #hasUnreportedTraffic = false
   /**
    * Counts the responses that were cut off since the last read, plus the timeouts that appear only in
    * the access log. Keyed by `pool address`. Undefined if there is no access log.
    */
   #brokenInLog: Map<string, number> | undefined
-  #long: ReadonlyMap<string, LongSessions> = new Map()
+  #longSessions: ReadonlyMap<string, LongSessions> = new Map()
   #listedAtMs = Number.NEGATIVE_INFINITY
   /**
    * True if the last session list is out of date, because a session has since started, received a
@@ -97,61 +97,61 @@ export class ServerSampler {
     nowMs: number,
     hasTraffic: boolean,
     earlyEnds?: readonly AccessRecord[],
-  ): Promise<OfServers> {
+  ): Promise<ServerReadings> {
     this.#brokenInLog = earlyEnds && (this.#brokenInLog ?? new Map())
     const broken = earlyEnds?.filter(request => isBrokenOff(request) || request.isUncountedTimeout)
     for (const { pool, address } of broken ?? []) {
-      const key = `${this.#deps.balancer.poolOfBackend(pool)} ${address}`
+      const key = `${this.#deps.balancer.resolveBackendPool(pool)} ${address}`
       this.#brokenInLog?.set(key, (this.#brokenInLog.get(key) ?? 0) + 1)
     }
-    this.#hasUntoldTraffic ||= hasTraffic || Boolean(this.#brokenInLog?.size)
+    this.#hasUnreportedTraffic ||= hasTraffic || Boolean(this.#brokenInLog?.size)
     const secondsMin = Math.max(
       this.#serverCount / SERVERS_PER_SECOND,
-      this.#hasUntoldTraffic
+      this.#hasUnreportedTraffic
         ? 0
         : Math.max(IDLE_SECONDS, (this.#last?.rows.size ?? 0) / IDLE_SLOTS_PER_SECOND),
     )
     const isDue = Math.round((nowMs - this.#readAtMs) / 1_000) >= secondsMin
-    const found = isDue ? await this.#ask(nowMs).catch(ignoreHaproxyError) : undefined
+    const readings = isDue ? await this.#queryHaproxy(nowMs).catch(ignoreHaproxyError) : undefined
     const unread = { servers: [], isReloaded: false, backups: this.#backups }
-    if (found === undefined && this.#hasUntoldTraffic) return { ...unread, serverSpanMs: 0 }
-    const serverSpanMs = Math.round(nowMs - (this.#toldUntilMs ?? nowMs))
-    this.#toldUntilMs = nowMs
-    this.#hasUntoldTraffic = found?.servers.some(({ open }) => open > 0) ?? false
-    return { ...(found ?? unread), serverSpanMs }
+    if (readings === undefined && this.#hasUnreportedTraffic) return { ...unread, serverSpanMs: 0 }
+    const serverSpanMs = Math.round(nowMs - (this.#reportedUntilMs ?? nowMs))
+    this.#reportedUntilMs = nowMs
+    this.#hasUnreportedTraffic = readings?.servers.some(({ open }) => open > 0) ?? false
+    return { ...(readings ?? unread), serverSpanMs }
   }
 
-  async #ask(nowMs: number): Promise<Omit<OfServers, 'serverSpanMs'>> {
+  async #queryHaproxy(nowMs: number): Promise<Omit<ServerReadings, 'serverSpanMs'>> {
     const { pid, servers: all } = await this.#deps.serverCounters(this.#last)
-    const before = this.#last ?? { pid, rows: new Map(all.map(row => [nameOf(row), row])) }
+    const before = this.#last ?? { pid, rows: new Map(all.map(row => [toRowKey(row), row])) }
     const isReloaded = before.pid !== pid
     const rows = isReloaded ? new Map<string, ServerCounters>() : before.rows
     this.#last = { pid, rows }
     const changes = all.flatMap(row => {
-      const pool = this.#deps.balancer.poolOfBackend(row.backend)
-      const earlier = rows.get(nameOf(row))
+      const pool = this.#deps.balancer.resolveBackendPool(row.backend)
+      const earlier = rows.get(toRowKey(row))
       // Clone the row of a free slot, because it is kept for a long time and its substrings would
       // otherwise keep HAProxy's whole response in memory.
-      rows.set(nameOf(row), isInMaintenance(row) ? structuredClone(row) : row)
-      const change = changeSince(earlier, row)
+      rows.set(toRowKey(row), isInMaintenance(row) ? structuredClone(row) : row)
+      const change = computeCounterChange(earlier, row)
       this.#isListOutdated ||= change.requests + change.responses > 0 || row.open !== earlier?.open
-      return pool === undefined || row.server === QUEUE ? [] : { pool, ...change }
+      return pool === undefined || row.server === QUEUE_SERVER ? [] : { pool, ...change }
     })
     await this.#listSessions(changes, nowMs, isReloaded)
     const used = changes.filter(change => !isFree(change))
     const groups = groupBy(used, ({ pool, address }) => `${pool} ${address}`)
-    const backups = backupsIn(changes)
+    const backups = listBackupServers(changes)
     this.#backups = backups.map(backup => ({ ...backup, requests: 0 }))
     this.#readAtMs = nowMs
     this.#serverCount = groups.size
-    const servers = [...groups.values()].map(group => this.#sampleOf(group))
+    const servers = [...groups.values()].map(group => this.#buildSample(group))
     this.#brokenInLog?.clear()
     return { servers, isReloaded, backups }
   }
 
   async #listSessions(rows: readonly ServerCounters[], nowMs: number, isReloaded: boolean) {
     const isAnyOpen = rows.some(({ isHttp, open }) => isHttp && open > 0)
-    if (!isAnyOpen || isReloaded) this.#long = new Map()
+    if (!isAnyOpen || isReloaded) this.#longSessions = new Map()
     const seconds = Math.round((nowMs - this.#listedAtMs) / 1_000)
     const isDue = isReloaded || seconds * SESSIONS_PER_SECOND >= sumOf(rows, 'open')
     if (!isAnyOpen || !isDue || !this.#isListOutdated) return
@@ -159,19 +159,19 @@ export class ServerSampler {
     // Listing fails if there are too many sessions. Ignore the error, because that is when the counters
     // are needed most.
     const long = await this.#deps.longSessions().catch(ignoreHaproxyError)
-    this.#long = long ?? this.#long
+    this.#longSessions = long ?? this.#longSessions
     this.#isListOutdated = long === undefined
   }
 
-  #sampleOf(rows: readonly Change[]): ServerSample {
+  #buildSample(rows: readonly Change[]): ServerSample {
     const { pool, address } = rows[0] as Change
     const sessions = rows.map(row => {
-      const { tunnels = 0, streams = 0 } = this.#long.get(nameOf(row)) ?? {}
+      const { tunnels = 0, streams = 0 } = this.#longSessions.get(toRowKey(row)) ?? {}
       return row.isHttp
         ? { tunnels: Math.min(row.open, tunnels), long: Math.min(row.open, tunnels + streams) }
         : { tunnels: 0, long: row.open }
     })
-    const { serverAborts, ...counters } = countersOf(name => sumOf(rows, name))
+    const { serverAborts, ...counters } = buildCounters(name => sumOf(rows, name))
     // HAProxy's counters mistake an early response to an upload for a response that was cut off. If
     // there is an access log, use its count of cut-off responses instead.
     const counted = Math.min(counters.broken, serverAborts)
@@ -185,14 +185,14 @@ export class ServerSampler {
       long: sumOf(sessions, 'long'),
       tunnels: sumOf(sessions, 'tunnels'),
       queued: sumOf(rows, 'queued'),
-      meanMs: meanMsOf(rows),
+      meanMs: computeMeanMs(rows),
       backends: rows.map(({ backend, server, requests, open, maxconn, isCheckLate }, i) => ({
         backend,
         server,
         requests,
         open,
         long: sessions[i]?.long ?? 0,
-        uploads: this.#long.get(`${backend}/${server}`)?.uploads ?? 0,
+        uploads: this.#longSessions.get(`${backend}/${server}`)?.uploads ?? 0,
         maxconn,
         ...(isCheckLate && { isCheckLate }),
       })),
@@ -204,16 +204,19 @@ export class ServerSampler {
  * Returns `row`, with each counter replaced by its increase since `earlier`.
  * @param earlier undefined for a server that is new in this HAProxy worker
  */
-function changeSince(earlier: ServerCounters | undefined, row: ServerCounters): ServerCounters {
+function computeCounterChange(
+  earlier: ServerCounters | undefined,
+  row: ServerCounters,
+): ServerCounters {
   const isNew = earlier === undefined || earlier.requests > row.requests
   if (isNew) return row
   // A slot keeps its counters when it gets a new address. Discard this interval's counts in that case,
   // so that the new server isn't blamed for the old server's last errors.
   const isMixed = earlier.address !== row.address && !(isInMaintenance(earlier) && earlier.open === 0)
-  return { ...row, ...countersOf(name => (isMixed ? 0 : Math.max(0, row[name] - earlier[name]))) }
+  return { ...row, ...buildCounters(name => (isMixed ? 0 : Math.max(0, row[name] - earlier[name]))) }
 }
 
-function backupsIn(changes: readonly Change[]): BackupServer[] {
+function listBackupServers(changes: readonly Change[]): BackupServer[] {
   const rows = changes.filter(({ isBackup }) => isBackup)
   return [...groupBy(rows, ({ pool, server }) => `${pool} ${server}`).values()].map(same => {
     const { pool, server: name, address, status } = same[0] as Change
@@ -238,18 +241,18 @@ function isInMaintenance({ status }: ServerCounters): boolean {
  * Returns a server's mean response time over its backends, weighted by their numbers of responses. If there
  * were no responses, returns the highest mean.
  */
-function meanMsOf(rows: readonly ServerCounters[]): number {
+function computeMeanMs(rows: readonly ServerCounters[]): number {
   const responses = sumOf(rows, 'responses')
   if (responses === 0) return Math.max(...rows.map(({ meanMs }) => meanMs))
   return Math.round(rows.reduce((sum, row) => sum + row.meanMs * row.responses, 0) / responses)
 }
 
-function countersOf(valueOf: (name: (typeof COUNTERS)[number]) => number) {
+function buildCounters(valueOf: (name: (typeof COUNTERS)[number]) => number) {
   const entries = COUNTERS.map(name => [name, valueOf(name)])
   return Object.fromEntries(entries) as Record<(typeof COUNTERS)[number], number>
 }
 
-function nameOf({ backend, server }: ServerCounters): string {
+function toRowKey({ backend, server }: ServerCounters): string {
   return `${backend}/${server}`
 }
 

@@ -4,7 +4,7 @@
  */
 import { groupBy, sumOf } from '../../base/tools/index.ts'
 import * as z from 'zod'
-import { shown, whole } from './failures.ts'
+import { sanitizedString, wholeNumber } from './failures.ts'
 
 /** The slow responses to one method and path. */
 export interface SlowPath {
@@ -23,13 +23,13 @@ export interface SlowPath {
 export const SLOW_MS = 250
 
 /** Serializes a slow path as an array of its values. */
-export function slowPathJson({ method, path, count, totalMs, maxMs }: SlowPath) {
+export function serializeSlowPath({ method, path, count, totalMs, maxMs }: SlowPath) {
   return [method, path, ...[count, totalMs, maxMs].map(Math.floor)]
 }
 
-/** Parses the output of `slowPathJson`. */
+/** Parses the output of `serializeSlowPath`. */
 export const SlowPathJson = z
-  .tuple([shown, shown, whole, whole, whole])
+  .tuple([sanitizedString, sanitizedString, wholeNumber, wholeNumber, wholeNumber])
   .transform(
     ([method, path, count, totalMs, maxMs]): SlowPath => ({ method, path, count, totalMs, maxMs }),
   )

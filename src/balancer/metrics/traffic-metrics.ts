@@ -10,9 +10,9 @@ import { type PoolSample, perSecond, type ServerSample } from './sample.ts'
 const RESPONSE_RATE_MIN = 10
 const SECONDS_KEPT = 600
 /** The number of ten-second steps that are kept: one hour. */
-const TENS_KEPT = 360
+const TEN_SECOND_STEPS_KEPT = 360
 
-export function poolMetrics(pool: PoolSample, spanMs: number): TrafficMetrics {
+export function computePoolMetrics(pool: PoolSample, spanMs: number): TrafficMetrics {
   const { requests, failed, waiting, queued, responses, meanMs } = pool
   // Omit the response time while requests are hanging or waiting for the first server, because
   // HAProxy's mean is then out of date.
@@ -20,12 +20,16 @@ export function poolMetrics(pool: PoolSample, spanMs: number): TrafficMetrics {
   return sumMetrics([{ requests, failed, responseMs }], spanMs, waiting + queued)
 }
 
-export function serverMetrics(server: ServerSample, spanMs: number): TrafficMetrics {
-  const counts = { requests: server.responses, failed: failedOn(server), responseMs: server.meanMs }
+export function computeServerMetrics(server: ServerSample, spanMs: number): TrafficMetrics {
+  const counts = {
+    requests: server.responses,
+    failed: countServerFailures(server),
+    responseMs: server.meanMs,
+  }
   return sumMetrics([counts], spanMs, server.queued)
 }
 
-export function failedOn({ errors, connectErrors, broken }: ServerSample): number {
+export function countServerFailures({ errors, connectErrors, broken }: ServerSample): number {
   return errors + connectErrors + broken
 }
 
@@ -64,6 +68,6 @@ export class LastHour {
     if (++this.#count % 10 !== 0) return
     const ten = seconds.slice(-10)
     const metrics = sumMetrics(ten, 10_000, Math.max(...ten.map(({ waiting }) => waiting)))
-    if (hour.push({ atMs, ...metrics }) > TENS_KEPT) hour.shift()
+    if (hour.push({ atMs, ...metrics }) > TEN_SECOND_STEPS_KEPT) hour.shift()
   }
 }

@@ -9,12 +9,12 @@ import { type Clock, type Log, messageOf } from '../../base/tools/index.ts'
 import { LineFiles } from './drivers/line-files.ts'
 import {
   addRollup,
-  ALL,
+  ALL_POOLS,
   count,
   emptyRollup,
   type Rollup,
   RollupJson,
-  rollupJson,
+  serializeRollup,
   rollupSchema,
   SERVERS_MAX,
   startOfStep,
@@ -74,13 +74,13 @@ export const Counts = z.object({
 export type Counts = z.output<typeof Counts>
 
 /** Serializes counts into the form that the `Counts` schema parses. */
-export function countsJson({ steps, whole, second, servers, ...rest }: Counts) {
+export function serializeCounts({ steps, whole, second, servers, ...rest }: Counts) {
   return {
     ...rest,
-    steps: steps.map(step => rollupJson(step)),
-    whole: rollupJson(whole),
-    second: second && rollupJson(second),
-    servers: servers && rollupJson(servers, SERVERS_MAX),
+    steps: steps.map(step => serializeRollup(step)),
+    whole: serializeRollup(whole),
+    second: second && serializeRollup(second),
+    servers: servers && serializeRollup(servers, SERVERS_MAX),
   }
 }
 
@@ -136,13 +136,13 @@ export class TrafficStore implements AsyncDisposable {
     // Allow for extra lines, because each stop of the agent writes one.
     const linesMax = STEPS['7d'].stepMs / finest.stepMs + 100
     await this.#read(finest, line => lastLines.push(line) > linesMax && lastLines.shift())
-    const rollups = lastLines.flatMap(line => rollupIn(line) ?? [])
+    const rollups = lastLines.flatMap(line => parseRollupLine(line) ?? [])
     for (const rollup of rollups) this.#addRecent(rollup)
     for (const tier of longer) {
       const stepOf = (atMs: number) => startOfStep(atMs, tier.stepMs)
       const lastStep = stepOf(rollups.at(-1)?.atMs ?? 0)
       let isWritten = false
-      await this.#read(tier, line => (isWritten = stepOf(timeIn(line)) === lastStep))
+      await this.#read(tier, line => (isWritten = stepOf(parseLineTime(line)) === lastStep))
       if (isWritten) continue
       for (const rollup of rollups) if (stepOf(rollup.atMs) === lastStep) this.#addTo(tier, rollup)
     }
@@ -161,29 +161,29 @@ export class TrafficStore implements AsyncDisposable {
   }
 
   /** Returns the stored metrics for a query. Never throws: unreadable data appears as a gap. */
-  async metrics({ range, pool = ALL }: MetricQuery): Promise<Counts> {
+  async metrics({ range, pool = ALL_POOLS }: MetricQuery): Promise<Counts> {
     const { rangeMs, stepMs } = STEPS[range]
     const tier = this.#tiers.find(kept => kept.stepMs === stepMs) as Tier
     const untilMs = Math.round(this.#deps.clock.wallMs())
     const fromMs = startOfStep(untilMs - rangeMs, stepMs) + stepMs
     const steps = new Map<number, Rollup>()
     const whole = emptyRollup(fromMs)
-    const isAsked = (name: string) => pool === ALL || name === pool
+    const isQueried = (name: string) => pool === ALL_POOLS || name === pool
     let sinceMs: number | undefined
-    const take = (line: string) => {
-      const atMs = timeIn(line)
+    const addLine = (line: string) => {
+      const atMs = parseLineTime(line)
       if (atMs <= untilMs) sinceMs = Math.min(sinceMs ?? atMs, atMs)
-      const rollup = atMs >= fromMs && atMs <= untilMs ? rollupIn(line) : undefined
+      const rollup = atMs >= fromMs && atMs <= untilMs ? parseRollupLine(line) : undefined
       if (rollup === undefined) return
-      addRollup(whole, rollup, (tally, name) => (isAsked(name) ? tally : undefined))
-      addRollup(rollupFor(steps, atMs, stepMs), rollup, (tally, name) =>
+      addRollup(whole, rollup, (tally, name) => (isQueried(name) ? tally : undefined))
+      addRollup(getOrCreateStepRollup(steps, atMs, stepMs), rollup, (tally, name) =>
         name === pool ? withoutPaths(tally) : undefined,
       )
     }
     // Serialize the open step now, because it may be written to disk while the files are being read.
-    const open = tier.open && lineOf(tier.open)
-    await this.#read(tier, take)
-    if (open !== undefined) take(open)
+    const open = tier.open && toStoredLine(tier.open)
+    await this.#read(tier, addLine)
+    if (open !== undefined) addLine(open)
     return {
       untilMs,
       sinceMs,
@@ -201,7 +201,11 @@ export class TrafficStore implements AsyncDisposable {
     const sum = this.#recentSum()
     if (rollup.atMs < sum.atMs || rollup.atMs >= sum.atMs + RECENT_MS) return
     addRollup(sum, rollup, withoutPaths)
-    addRollup(rollupFor(this.#recentSteps, rollup.atMs, STEPS['1h'].stepMs), rollup, withoutPaths)
+    addRollup(
+      getOrCreateStepRollup(this.#recentSteps, rollup.atMs, STEPS['1h'].stepMs),
+      rollup,
+      withoutPaths,
+    )
   }
 
   #recentSum(): Rollup {
@@ -227,7 +231,7 @@ export class TrafficStore implements AsyncDisposable {
     tier.open = undefined
     if (open === undefined) return
     try {
-      await tier.files.append(lineOf(open))
+      await tier.files.append(toStoredLine(open))
       this.#isUnsaved = false
     } catch (failure) {
       if (!this.#isUnsaved) this.#warn('save', failure)
@@ -245,15 +249,15 @@ export class TrafficStore implements AsyncDisposable {
   }
 }
 
-function rollupFor(rollups: Map<number, Rollup>, atMs: number, stepMs: number): Rollup {
+function getOrCreateStepRollup(rollups: Map<number, Rollup>, atMs: number, stepMs: number): Rollup {
   const startMs = startOfStep(atMs, stepMs)
   const rollup = rollups.get(startMs) ?? emptyRollup(startMs)
   rollups.set(startMs, rollup)
   return rollup
 }
 
-function lineOf(rollup: Rollup): string {
-  return JSON.stringify(rollupJson(rollup))
+function toStoredLine(rollup: Rollup): string {
+  return JSON.stringify(serializeRollup(rollup))
 }
 
 /**
@@ -261,12 +265,12 @@ function lineOf(rollup: Rollup): string {
  * without parsing their JSON.
  * @returns NaN if the line is corrupt.
  */
-function timeIn(line: string): number {
+function parseLineTime(line: string): number {
   return Number(/^\[(\d{1,15}),/.exec(line)?.[1])
 }
 
 /** Parses a stored line. Returns undefined if the line is corrupt. */
-function rollupIn(line: string): Rollup | undefined {
+function parseRollupLine(line: string): Rollup | undefined {
   try {
     return RollupJson.parse(JSON.parse(line))
   } catch {

@@ -3,7 +3,7 @@
  * are stored by `drain/drains.ts`.
  */
 import { groupBy } from '../../base/tools/index.ts'
-import { isRecordName, type NamedServer, recordNamesOf } from './names.ts'
+import { matchesDrainRecordName, type NamedServer, listDrainRecordNames } from './names.ts'
 
 /** The record that an operator drained a server. */
 export interface DrainRecord {
@@ -31,20 +31,25 @@ export function isServerName(text: unknown): text is string {
 }
 
 /** Returns true if a drain applies to the server. A drain without a pool applies in all pools. */
-export function appliesTo(drain: Pick<DrainRecord, 'server' | 'pool'>, server: NamedServer): boolean {
+export function drainAppliesTo(
+  drain: Pick<DrainRecord, 'server' | 'pool'>,
+  server: NamedServer,
+): boolean {
   const isInPool = drain.pool === undefined || drain.pool === server.pool
-  return isInPool && isRecordName(drain.server, server)
+  return isInPool && matchesDrainRecordName(drain.server, server)
 }
 
 /**
  * Indexes `servers` by name, and returns a function that finds the servers to which a drain applies.
- * With many drains, calling `appliesTo` for every server would be too slow.
+ * With many drains, calling `drainAppliesTo` for every server would be too slow.
  */
-export function drainedAmong<T extends NamedServer>(
+export function createDrainedServerFinder<T extends NamedServer>(
   servers: readonly T[],
 ): (drain: Pick<DrainRecord, 'server' | 'pool'>) => T[] {
-  const pairs = servers.flatMap(server => recordNamesOf(server).map(name => ({ name, server })))
+  const pairs = servers.flatMap(server => listDrainRecordNames(server).map(name => ({ name, server })))
   const byName = groupBy(pairs, ({ name }) => name)
   return drain =>
-    (byName.get(drain.server) ?? []).flatMap(({ server }) => (appliesTo(drain, server) ? [server] : []))
+    (byName.get(drain.server) ?? []).flatMap(({ server }) =>
+      drainAppliesTo(drain, server) ? [server] : [],
+    )
 }

@@ -2,19 +2,24 @@
  * Decides which servers should be in rotation, and why. The decisions depend on the servers that the
  * providers report, on their state in HAProxy, and on the time. This module does no I/O.
  */
-export { appliesTo, drainedAmong, type DrainRecord, isServerName } from './drain-records.ts'
+export {
+  drainAppliesTo,
+  createDrainedServerFinder,
+  type DrainRecord,
+  isServerName,
+} from './drain-records.ts'
 export {
   type DetectionChange,
-  detectionChanges,
+  diffDetections,
   type DetectionSettings,
   type Detection,
 } from './outlier-detection.ts'
 export { failsMoreOften, isBusy, type Outlier, OUTLIER_CAUSES, type Traffic } from './outliers.ts'
 export {
   matchesName,
-  memberOf,
+  toMemberName,
   type NamedServer,
-  recordNamesOf,
+  listDrainRecordNames,
   resolveServer,
   toNamedServer,
 } from './names.ts'
@@ -22,8 +27,8 @@ export type { TargetState } from './server.ts'
 export type { Reason } from './reason.ts'
 export { type Decided, type MemberStates, type PoolLists, ServerTable } from './server-table.ts'
 export {
-  type Admin,
-  allowedIn,
+  type AdminState,
+  createAllowedServerTest,
   isListed,
   isServing,
   type Liveness,
@@ -32,7 +37,7 @@ export {
   type ObservedServer,
   poolOf,
   type TemplateServer,
-  refusalOf,
+  findRefusalReason,
   type Server,
   SERVER_NAME,
   serverKey,

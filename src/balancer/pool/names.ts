@@ -18,13 +18,13 @@ export function toNamedServer(pool: string, name: string, address: string): Name
  * Returns true if the `name` in a drain record refers to the server. Agents of all versions must agree
  * on the result.
  */
-export function isRecordName(name: string, server: NamedServer): boolean {
-  return recordNamesOf(server).includes(name)
+export function matchesDrainRecordName(name: string, server: NamedServer): boolean {
+  return listDrainRecordNames(server).includes(name)
 }
 
 /** Returns the names by which a drain record can refer to a server. */
-export function recordNamesOf(server: NamedServer): string[] {
-  return [...new Set([server.name, memberOf(server), formatAddress(server)])]
+export function listDrainRecordNames(server: NamedServer): string[] {
+  return [...new Set([server.name, toMemberName(server), formatAddress(server)])]
 }
 
 /**
@@ -33,7 +33,10 @@ export function recordNamesOf(server: NamedServer): string[] {
  */
 export function matchesName(typed: string, server: NamedServer): boolean {
   const name = typed.startsWith(`${server.pool}/`) ? typed.slice(server.pool.length + 1) : typed
-  return isRecordName(name, server) || [`${memberOf(server)}:${server.port}`, server.ip].includes(name)
+  return (
+    matchesDrainRecordName(name, server) ||
+    [`${toMemberName(server)}:${server.port}`, server.ip].includes(name)
+  )
 }
 
 /**
@@ -50,8 +53,8 @@ export function resolveServer(
   const [, pool, name = typed] = /^([\w-]{1,48})\/(.+)$/.exec(typed) ?? []
   const inPool = servers.filter(server => pool === undefined || server.pool === pool)
   const matches = inPool.filter(server => matchesName(name, server))
-  const members = new Set(matches.map(memberOf))
-  const isOfMember = (server: NamedServer) => members.has(memberOf(server))
+  const members = new Set(matches.map(toMemberName))
+  const isOfMember = (server: NamedServer) => members.has(toMemberName(server))
   // Use the member's name if all of its servers match, and the server's address otherwise.
   const isWholeMember = members.size === 1 && inPool.filter(isOfMember).length === matches.length
   const candidates = isWholeMember ? members : new Set(matches.map(formatAddress))
@@ -59,7 +62,9 @@ export function resolveServer(
   const needsPool =
     matches.length === 0 || servers.some(server => isOfMember(server) && server.pool !== pool)
   return {
-    server: matches.some(server => isRecordName(name, server)) ? name : (onlyCandidate ?? name),
+    server: matches.some(server => matchesDrainRecordName(name, server))
+      ? name
+      : (onlyCandidate ?? name),
     ...(pool !== undefined && needsPool ? { pool } : {}),
   }
 }
@@ -68,6 +73,6 @@ export function resolveServer(
  * Returns the name of a server's member. For example, both `web-2` and `web-2:3001` belong to the
  * member `web-2`.
  */
-export function memberOf({ name, port }: Pick<NamedServer, 'name' | 'port'>): string {
+export function toMemberName({ name, port }: Pick<NamedServer, 'name' | 'port'>): string {
   return name.endsWith(`:${port}`) ? name.slice(0, -`:${port}`.length) : name
 }

@@ -56,5 +56,5 @@ test.each([
     for (const key of answering)
       outlierDetection.outliersOf('web')?.recordProbe(key, false, second * 1_000)
   }
-  expect(outlierDetection.reports(servers).map(({ detector }) => detector)).toEqual(expected)
+  expect(outlierDetection.listDetections(servers).map(({ detector }) => detector)).toEqual(expected)
 })

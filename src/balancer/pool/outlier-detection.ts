@@ -10,7 +10,7 @@ import {
   type Traffic,
 } from './outliers.ts'
 import { isListed, isServing, type Server } from './server.ts'
-import { scaledWeights, SlowServers } from './slow-servers.ts'
+import { computeScaledWeights, SlowServers } from './slow-servers.ts'
 
 /**
  * A problem that outlier detection currently sees. A faulty server gets less traffic or is ejected,
@@ -157,8 +157,8 @@ export class OutlierDetection {
   ): void {
     this.#traffic = traffic
     const trafficOf = (key: string) => traffic.get(key) ?? NO_TRAFFIC
-    const judged = servers.filter(({ wanted }) => settingsOf(wanted.pool) !== undefined)
-    const speeds = judged.filter(isServing).map(({ key, wanted: { pool } }) => {
+    const monitored = servers.filter(({ wanted }) => settingsOf(wanted.pool) !== undefined)
+    const speeds = monitored.filter(isServing).map(({ key, wanted: { pool } }) => {
       const { meanMs: responseMs, recentMs, requests } = trafficOf(key)
       return { key, pool, responseMs, recentMs, requests }
     })
@@ -168,26 +168,34 @@ export class OutlierDetection {
     const silentBefore = this.#silentSinceMs
     this.#silentSinceMs = new Map()
     this.#silentPools = []
-    for (const [pool, ofPool] of groupBy(judged.filter(isJudged), ({ wanted }) => wanted.pool)) {
+    for (const [pool, poolServers] of groupBy(
+      monitored.filter(shouldEvaluate),
+      ({ wanted }) => wanted.pool,
+    )) {
       const settings = settingsOf(pool)?.outliers
       if (settings === undefined) continue
       const outliers = before.get(pool) ?? new Outliers()
       this.#outliers.set(pool, outliers)
-      const sampled = ofPool.map(({ key }) => ({
+      const sampled = poolServers.map(({ key }) => ({
         key,
         traffic: trafficOf(key),
         isChecking: checking.has(key),
       }))
       // The probes of these servers have been pending since the previous sample. A server that is
       // merely holding long polls would have responded to its probe by now.
-      const late = new Set(outliers.probed())
+      const late = new Set(outliers.listServersToProbe())
       outliers.sample(sampled, settings, nowMs)
       if (sampled.every(({ key, traffic }) => late.has(key) && traffic.responses === 0))
-        this.#noteSilence(pool, sampled, silentBefore.get(pool) ?? nowMs, nowMs)
+        this.#recordSilence(pool, sampled, silentBefore.get(pool) ?? nowMs, nowMs)
     }
   }
 
-  #noteSilence(pool: string, servers: readonly SampledServer[], sinceMs: number, nowMs: number): void {
+  #recordSilence(
+    pool: string,
+    servers: readonly SampledServer[],
+    sinceMs: number,
+    nowMs: number,
+  ): void {
     this.#silentSinceMs.set(pool, sinceMs)
     const verdicts = servers.map(({ key }) => this.outliersOf(pool)?.verdictOf(key))
     if (nowMs - sinceMs < SILENT.msMin || verdicts.some(verdict => verdict?.isEjected)) return
@@ -208,8 +216,8 @@ export class OutlierDetection {
   }
 
   /** Returns the keys of the servers that outlier detection needs to have probed. */
-  probed(): string[] {
-    return [...this.#outliers.values()].flatMap(outliers => outliers.probed())
+  listServersToProbe(): string[] {
+    return [...this.#outliers.values()].flatMap(outliers => outliers.listServersToProbe())
   }
 
   /**
@@ -222,11 +230,12 @@ export class OutlierDetection {
         weight,
         share: this.#slowServers.shareOf(key),
       }))
-      for (const [i, weight] of scaledWeights(shares).entries()) (pool[i] as Server).weight = weight
+      for (const [i, weight] of computeScaledWeights(shares).entries())
+        (pool[i] as Server).weight = weight
     }
   }
 
-  reports(servers: readonly Readonly<Server>[]): Detection[] {
+  listDetections(servers: readonly Readonly<Server>[]): Detection[] {
     const reports: Detection[] = []
     for (const { key, wanted, decision } of servers) {
       const { pool, name: server } = wanted
@@ -238,7 +247,7 @@ export class OutlierDetection {
       const share = this.#slowServers.shareOf(key)
       if (share < 1) reports.push({ detector: 'slow server', pool, server, share })
     }
-    return [...reports, ...this.#silentPools, ...massDisappearances(servers)]
+    return [...reports, ...this.#silentPools, ...findMassDisappearances(servers)]
   }
 }
 
@@ -247,7 +256,7 @@ export class OutlierDetection {
  * is skipped, because it is already out of rotation. An ejected server is still evaluated while it is
  * in maintenance, because HAProxy doesn't run health checks in that state.
  */
-function isJudged(server: Readonly<Server>): boolean {
+function shouldEvaluate(server: Readonly<Server>): boolean {
   const { targetState, reason } = server.decision
   if (reason.code === 'ejected') return server.downSinceMs === undefined
   // Go by the decided state, because HAProxy may not have been updated yet if an ejection has just
@@ -259,7 +268,7 @@ function isJudged(server: Readonly<Server>): boolean {
  * Finds the pools in which at least half of the servers are still in rotation although their members
  * have failed. The likely cause is a problem with the network between the members.
  */
-function massDisappearances(servers: readonly Readonly<Server>[]): Detection[] {
+function findMassDisappearances(servers: readonly Readonly<Server>[]): Detection[] {
   return [...groupBy(servers, ({ wanted }) => wanted.pool)].flatMap(([pool, all]) => {
     const hasFailed = (server: Server) =>
       server.liveness === 'failed' &&
@@ -275,17 +284,19 @@ function massDisappearances(servers: readonly Readonly<Server>[]): Detection[] {
  * Compares two lists of detections, and returns the detections that started or ended. An outlier whose
  * verdict changed is reported as having started again.
  */
-export function detectionChanges(
+export function diffDetections(
   before: readonly Detection[],
   now: readonly Detection[],
 ): DetectionChange[] {
   const difference = (reports: readonly Detection[], others: readonly Detection[]) =>
-    reports.filter(report => !others.some(other => keyOf(other) === keyOf(report)))
+    reports.filter(report => !others.some(other => toDetectionKey(other) === toDetectionKey(report)))
   const begun = difference(now, before).map(report => ({ ...report, isActing: true }))
   const changed = now.filter(
     report =>
       report.detector === 'outlier' &&
-      before.some(other => keyOf(other) === keyOf(report) && !isDeepStrictEqual(other, report)),
+      before.some(
+        other => toDetectionKey(other) === toDetectionKey(report) && !isDeepStrictEqual(other, report),
+      ),
   )
   return [
     ...begun,
@@ -294,6 +305,6 @@ export function detectionChanges(
   ]
 }
 
-function keyOf({ detector, pool, server = '' }: Detection): string {
+function toDetectionKey({ detector, pool, server = '' }: Detection): string {
   return `${detector}\0${pool}\0${server}`
 }

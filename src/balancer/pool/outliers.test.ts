@@ -138,7 +138,7 @@ test('a server that passes its probe while all of its few requests time out is c
     const well = { ...NO_TRAFFIC, requests: 7, responses: 7 }
     const servers = Object.entries({ stalled, well }).map(([key, traffic]) => ({ key, traffic }))
     outliers.sample(servers, TIMEOUTS, second * 1_000)
-    for (const key of outliers.probed()) outliers.recordProbe(key, false, second * 1_000)
+    for (const key of outliers.listServersToProbe()) outliers.recordProbe(key, false, second * 1_000)
   }
   expect(outliers.verdictOf('stalled')).toEqual({ cause: 'hung', isEjected: true, isConfirmed: true })
 })
@@ -296,7 +296,7 @@ function simulate(site: Site, { rate, balancers: balancerCount, balance, seed }:
     const { outliers, traffic, probing, ejectedSinceMs } = balancer
     outliers.sample(
       traffic.map((own, id) => ({ key: `${id}`, traffic: { ...own } })),
-      { ...TIMEOUTS, canVisitorsChoose: aimed > 0 },
+      { ...TIMEOUTS, canClientsChoose: aimed > 0 },
       nowMs,
     )
     for (const own of traffic) Object.assign(own, { requests: 0, responses: 0, errors: 0, broken: 0 })
@@ -315,7 +315,7 @@ function simulate(site: Site, { rate, balancers: balancerCount, balance, seed }:
       }
     }
     result.ejectedMax = Math.max(result.ejectedMax, ejectedSinceMs.size)
-    for (const id of outliers.probed().map(Number)) {
+    for (const id of outliers.listServersToProbe().map(Number)) {
       if (probing.has(id)) continue
       probing.add(id)
       const { ms, isError = false } = ask(id, undefined)

@@ -58,7 +58,7 @@ export interface OutlierSettings {
    * True if clients can choose their server through a cookie or a hash. A client could then cause
    * errors on one server on purpose, and make it look worse than its peers.
    */
-  readonly canVisitorsChoose?: boolean
+  readonly canClientsChoose?: boolean
 }
 
 export const OUTLIER_CAUSES = ['hung', 'failing'] as const
@@ -96,12 +96,12 @@ const CONFIRM_MS_MIN = 10_000
  * before it is confirmed as hung. The delay rules out a shared fault, such as a database outage or an
  * overload, because all servers recover within this time once such a fault ends.
  */
-const WITNESS_MS = 7_000
+const CONFIRM_AFTER_PEER_PROBE_MS = 7_000
 /**
  * The number of healthy servers that are probed along with an outlier, to find out whether the probe
  * fails on all servers.
  */
-const WITNESSES = 2
+const PROBED_PEER_COUNT = 2
 /**
  * How long a server counts as responding after a good response. This is shorter than `CONFIRM_MS_MIN`.
  */
@@ -158,10 +158,10 @@ interface Silence extends Comparison {
  */
 interface Suspicion {
   readonly sinceMs: number
-  witnessedAtMs?: number
+  peerRespondedAtMs?: number
 }
 
-interface History {
+interface ServerHistory {
   meanMs: number
   /**
    * The number of requests that are waiting for a response. When the server responds to a probe, this
@@ -169,7 +169,7 @@ interface History {
    * another probe.
    */
   unanswered: number
-  excused: number
+  presumedLongPolls: number
   silence: Silence | undefined
   /**
    * Set while a probe is waiting for the server's response. It is cleared by any response, whether to
@@ -195,22 +195,22 @@ interface History {
 
 /**
  * Finds the outliers in one pool. The class does no I/O: the caller passes in a sample every second,
- * and probes the servers that `probed` returns.
+ * and probes the servers that `listServersToProbe` returns.
  *
  * It never ejects the last server, or more than half of the servers. A server that has only ever
  * returned errors doesn't count toward that half, because the pool loses nothing by ejecting it.
  */
 export class Outliers {
-  readonly #histories = new Map<string, History>()
-  #witnesses: readonly History[] = []
+  readonly #histories = new Map<string, ServerHistory>()
+  #probedPeers: readonly ServerHistory[] = []
 
   /**
    * Returns the keys of the servers that should be probed now. A probe is a request that waits for its
    * response without a timeout.
    */
-  probed(): string[] {
-    const isProbed = (history: History) =>
-      (history.probing ?? history.ejection) !== undefined || this.#witnesses.includes(history)
+  listServersToProbe(): string[] {
+    const isProbed = (history: ServerHistory) =>
+      (history.probing ?? history.ejection) !== undefined || this.#probedPeers.includes(history)
     return [...this.#histories].flatMap(([key, history]) => (isProbed(history) ? key : []))
   }
 
@@ -244,26 +244,26 @@ export class Outliers {
     const keys = new Set(servers.map(({ key }) => key))
     for (const key of this.#histories.keys()) if (!keys.has(key)) this.#histories.delete(key)
     for (const key of keys) if (!this.#histories.has(key)) this.#histories.set(key, newHistory())
-    const limits = limitsOf([...this.#histories.values()], settings)
+    const limits = computeLimits([...this.#histories.values()], settings)
     const all = servers.map(server => ({
-      history: this.#histories.get(server.key) as History,
+      history: this.#histories.get(server.key) as ServerHistory,
       ...server,
     }))
-    const total = countsOf(
+    const total = sumCounts(
       all.filter(({ history }) => !isEjected(history)).map(({ traffic }) => traffic),
     )
     for (const { history, traffic, isChecking = false } of all) {
-      const peers = isEjected(history) ? total : without(total, countsOf([traffic]))
+      const peers = isEjected(history) ? total : subtractCounts(total, sumCounts([traffic]))
       if (traffic.responses > traffic.errors) history.lastGoodMs = nowMs
       countErrors(history, traffic, peers)
-      if (limits.canVisitorsChoose && history.lastGoodMs === nowMs) acquit(history, nowMs)
+      if (limits.canClientsChoose && history.lastGoodMs === nowMs) clearErrors(history, nowMs)
       countSilence(history, traffic, peers, nowMs)
       const isOverdue =
-        history.unanswered > history.excused &&
+        history.unanswered > history.presumedLongPolls &&
         nowMs - (history.silence?.sinceMs ?? nowMs) >= limits.probeAfterMs
       if (traffic.responses === 0 && (isOverdue || isChecking)) history.probing ??= { sinceMs: nowMs }
     }
-    this.#judge(limits, nowMs)
+    this.#updateVerdicts(limits, nowMs)
   }
 
   /**
@@ -274,53 +274,55 @@ export class Outliers {
     const history = this.#histories.get(key)
     if (history === undefined) return
     history.probing = undefined
-    history.excused = history.unanswered
+    history.presumedLongPolls = history.unanswered
     history.didProbeFail = isError
     if (history.verdict !== undefined) return
     for (const { probing, ejection } of this.#histories.values()) {
-      if (probing !== undefined) probing.witnessedAtMs ??= nowMs
-      if (ejection !== undefined && !isError) ejection.witnessedAtMs ??= nowMs
+      if (probing !== undefined) probing.peerRespondedAtMs ??= nowMs
+      if (ejection !== undefined && !isError) ejection.peerRespondedAtMs ??= nowMs
     }
   }
 
-  #judge(limits: Limits, nowMs: number): void {
+  #updateVerdicts(limits: Limits, nowMs: number): void {
     const all = [...this.#histories.values()]
-    const isWell = (history: History) =>
+    const isHealthy = (history: ServerHistory) =>
       history.ejection === undefined &&
       history.errorsInARow < ERRORS_MIN &&
-      silentMsOf(history, nowMs) < limits.probeMs
-    const wellCount = all.filter(isWell).length
-    const hasGoodServer = all.some(history => isWell(history) && hasAnsweredWell(history))
+      computeProbeWaitMs(history, nowMs) < limits.probeMs
+    const healthyCount = all.filter(isHealthy).length
+    const hasGoodServer = all.some(history => isHealthy(history) && hasHadGoodResponse(history))
     const peerCount = all.filter(history => !isEjected(history)).length - 1
     let ejectionsLeft = Math.floor(all.length / 2)
     // Process the servers that are already ejected first, so that other servers don't use up the
     // ejection limit in their place.
     for (const history of all.toSorted((a, b) => Number(isEjected(b)) - Number(isEjected(a)))) {
-      const isFree = hasGoodServer && hasOnlyFailed(history, limits)
-      const mayEject = (isFree || ejectionsLeft > 0) && wellCount > (isWell(history) ? 1 : 0)
-      if (history.ejection !== undefined && (!mayEject || hasServedItsTime(history, nowMs)))
+      const isExemptFromLimit = hasGoodServer && hasOnlyFailed(history, limits)
+      const mayEject =
+        (isExemptFromLimit || ejectionsLeft > 0) && healthyCount > (isHealthy(history) ? 1 : 0)
+      if (history.ejection !== undefined && (!mayEject || isEjectionOver(history, nowMs)))
         endEjection(history, nowMs)
-      else if (mayEject) history.ejection ??= ejectionOf(history, peerCount, limits, nowMs)
-      history.verdict = hangOf(history, mayEject, limits, nowMs) ?? timedVerdictOf(history, nowMs)
-      if (isEjected(history) && !isFree) ejectionsLeft--
+      else if (mayEject) history.ejection ??= startEjectionIfWorse(history, peerCount, limits, nowMs)
+      history.verdict =
+        evaluateHang(history, mayEject, limits, nowMs) ?? evaluateTimedEjection(history, nowMs)
+      if (isEjected(history) && !isExemptFromLimit) ejectionsLeft--
     }
-    const needsWitness = all.some(
+    const needsPeerProbe = all.some(
       ({ verdict, probing, ejection }) =>
-        verdict !== undefined && (ejection ?? probing)?.witnessedAtMs === undefined,
+        verdict !== undefined && (ejection ?? probing)?.peerRespondedAtMs === undefined,
     )
-    this.#witnesses = needsWitness ? all.filter(isWell).slice(0, WITNESSES) : []
+    this.#probedPeers = needsPeerProbe ? all.filter(isHealthy).slice(0, PROBED_PEER_COUNT) : []
   }
 }
 
-type Limits = ReturnType<typeof limitsOf>
+type Limits = ReturnType<typeof computeLimits>
 
 /**
  * Computes the time limits for evaluating a pool's servers. The limits grow with the pool's mean
  * response time.
  */
-function limitsOf(
-  all: readonly History[],
-  { checkMs, serverMs, canVisitorsChoose = false }: OutlierSettings,
+function computeLimits(
+  all: readonly ServerHistory[],
+  { checkMs, serverMs, canClientsChoose = false }: OutlierSettings,
 ) {
   const measured = all.filter(({ meanMs }) => meanMs > 0)
   const meanMs = sumOf(measured, 'meanMs') / Math.max(1, measured.length)
@@ -330,7 +332,7 @@ function limitsOf(
     stallMs: Math.max(PROBE_AFTER_MS_MAX, 3 * meanMs),
     confirmMs: Math.max(CONFIRM_MS_MIN, checkMs, Math.min(serverMs, 3 * meanMs)),
     serverMs,
-    canVisitorsChoose,
+    canClientsChoose,
   }
 }
 
@@ -338,25 +340,27 @@ function limitsOf(
  * Returns the `hung` verdict for a server that hasn't responded to its probe in time, and undefined
  * otherwise. The resulting ejection ends as soon as the server responds.
  */
-function hangOf(
-  history: History,
+function evaluateHang(
+  history: ServerHistory,
   mayEject: boolean,
   limits: Limits,
   nowMs: number,
 ): Outlier | undefined {
-  const silentMs = silentMsOf(history, nowMs)
+  const silentMs = computeProbeWaitMs(history, nowMs)
   if (silentMs < limits.probeMs) return undefined
   if (silentMs < limits.confirmMs)
     return mayEject ? { cause: 'hung', isEjected: true, isConfirmed: false } : undefined
   // Keep the server ejected only if a peer responded to a probe. Otherwise the probe may be waiting for
   // something shared, such as a database, and would hang on every server.
-  const witnessedAtMs = history.probing?.witnessedAtMs
+  const witnessedAtMs = history.probing?.peerRespondedAtMs
   const isEjected = mayEject && witnessedAtMs !== undefined
-  const isConfirmed = isEjected ? nowMs - witnessedAtMs >= WITNESS_MS : silentMs >= limits.serverMs
+  const isConfirmed = isEjected
+    ? nowMs - witnessedAtMs >= CONFIRM_AFTER_PEER_PROBE_MS
+    : silentMs >= limits.serverMs
   return { cause: 'hung', isEjected, isConfirmed }
 }
 
-function timedVerdictOf(history: History, nowMs: number): Outlier | undefined {
+function evaluateTimedEjection(history: ServerHistory, nowMs: number): Outlier | undefined {
   const { ejection, ejectionsWithoutGood } = history
   if (ejection === undefined) return undefined
   const hasLasted = nowMs - ejection.sinceMs >= CONFIRM_MS_MIN && failsAlone(history)
@@ -368,13 +372,13 @@ function timedVerdictOf(history: History, nowMs: number): Outlier | undefined {
  * Starts and returns an ejection if the server has too many errors or unanswered requests compared with
  * its peers. Returns undefined otherwise.
  */
-function ejectionOf(
-  history: History,
+function startEjectionIfWorse(
+  history: ServerHistory,
   peerCount: number,
-  { stallMs, serverMs, canVisitorsChoose }: Limits,
+  { stallMs, serverMs, canClientsChoose }: Limits,
   nowMs: number,
-): History['ejection'] {
-  const { errors, silence, excused } = history
+): ServerHistory['ejection'] {
+  const { errors, silence, presumedLongPolls: excused } = history
   const isFailing = errors !== undefined && isWorse(errors, peerCount)
   // A stalled server responds to its probe but not to clients, for example because all of its database
   // connections are stuck.
@@ -389,21 +393,21 @@ function ejectionOf(
   history.ejections++
   // If clients can choose their server, a stall doesn't count toward confirming the fault. A client
   // could make its server look stalled by disconnecting before each response.
-  if (isFailing || !canVisitorsChoose) history.ejectionsWithoutGood++
+  if (isFailing || !canClientsChoose) history.ejectionsWithoutGood++
   // Confirm a stall immediately once requests time out. `leastconn` sends so few requests to a stalled
   // server that each further ejection would take a minute.
   const hasTimedOut = isStalled && history.errorsInARow > 1 && nowMs - silence.sinceMs >= serverMs
-  if (hasTimedOut && !canVisitorsChoose) history.ejectionsWithoutGood = EJECTIONS_TO_CONFIRM
+  if (hasTimedOut && !canClientsChoose) history.ejectionsWithoutGood = EJECTIONS_TO_CONFIRM
   history.didProbeFail = false
   return { cause: isFailing ? 'failing' : 'hung', sinceMs: nowMs, untilMs: nowMs + forMs }
 }
 
-function hasServedItsTime(history: History, nowMs: number): boolean {
+function isEjectionOver(history: ServerHistory, nowMs: number): boolean {
   const { sinceMs = 0, untilMs = 0 } = history.ejection ?? {}
   return nowMs >= (failsAlone(history) ? sinceMs + RETRY_MS : untilMs)
 }
 
-function hasAnsweredWell({ lastGoodMs }: History): boolean {
+function hasHadGoodResponse({ lastGoodMs }: ServerHistory): boolean {
   return Number.isFinite(lastGoodMs)
 }
 
@@ -411,14 +415,14 @@ function hasAnsweredWell({ lastGoodMs }: History): boolean {
  * Returns true if the server has returned errors and never a good response. If clients can choose their
  * server, it must also fail a probe that a peer passes.
  */
-function hasOnlyFailed(history: History, { canVisitorsChoose }: Limits): boolean {
-  if (hasAnsweredWell(history) || history.errorsInARow < ERRORS_MIN) return false
-  return !canVisitorsChoose || failsAlone(history)
+function hasOnlyFailed(history: ServerHistory, { canClientsChoose }: Limits): boolean {
+  if (hasHadGoodResponse(history) || history.errorsInARow < ERRORS_MIN) return false
+  return !canClientsChoose || failsAlone(history)
 }
 
 /** Returns true if the server responded to its probe with an error, while a peer passed its probe. */
-function failsAlone({ didProbeFail, ejection }: History): boolean {
-  return didProbeFail && ejection?.witnessedAtMs !== undefined
+function failsAlone({ didProbeFail, ejection }: ServerHistory): boolean {
+  return didProbeFail && ejection?.peerRespondedAtMs !== undefined
 }
 
 /**
@@ -426,7 +430,7 @@ function failsAlone({ didProbeFail, ejection }: History): boolean {
  * clients can choose their server, because a client may have caused the errors on purpose. The ejection
  * continues if the server fails Muster's probe while another server passes it.
  */
-function acquit(history: History, nowMs: number): void {
+function clearErrors(history: ServerHistory, nowMs: number): void {
   history.errors = undefined
   if (history.ejection !== undefined && !failsAlone(history)) endEjection(history, nowMs)
 }
@@ -435,7 +439,7 @@ function acquit(history: History, nowMs: number): void {
  * Ends an ejection and resets the counts of errors and unanswered requests, so that the next ejection
  * requires new evidence.
  */
-function endEjection(history: History, nowMs: number): void {
+function endEjection(history: ServerHistory, nowMs: number): void {
   history.ejection = history.errors = history.silence = undefined
   history.errorsInARow = 0
   history.lastEjectedMs = nowMs
@@ -458,36 +462,39 @@ function isWorse(comparison: Comparison, peerCount: number): boolean {
 export function failsMoreOften({ bad, good, peersBad: signed, peersGood }: Comparison): boolean {
   // The count can be negative, because the peers may have responded to requests from before the period.
   const peersBad = Math.max(0, signed)
-  const [own, peers] = [bad + good, peersBad + peersGood]
-  const difference = bad / own - peersBad / peers
-  const pooled = (bad + peersBad) / (own + peers)
-  const variance = pooled * (1 - pooled) * (1 / own + 1 / peers)
+  const [serverTotal, peers] = [bad + good, peersBad + peersGood]
+  const difference = bad / serverTotal - peersBad / peers
+  const pooled = (bad + peersBad) / (serverTotal + peers)
+  const variance = pooled * (1 - pooled) * (1 / serverTotal + 1 / peers)
   return difference > 0 && difference ** 2 >= Z_SQUARED_MIN * variance
 }
 
-function countErrors(history: History, traffic: Traffic, peers: Counts): void {
-  const { bad, good } = countsOf([traffic])
+function countErrors(history: ServerHistory, traffic: Traffic, peers: Counts): void {
+  const { bad, good } = sumCounts([traffic])
   if (good > 0) history.ejectionsWithoutGood = 0
   if (bad > good) history.errorsInARow += bad
   else if (good > 0) history.errorsInARow = 0
   if (bad > 0) history.errors ??= { bad: 0, good: 0, peersBad: 0, peersGood: 0 }
   const { errors } = history
   if (errors === undefined) return
-  const kept = errors.bad > ERRORS_MAX ? 0.5 : 1
-  errors.bad = kept * errors.bad + bad
-  errors.good = kept * errors.good + good
-  errors.peersBad = kept * errors.peersBad + peers.bad
-  errors.peersGood = kept * errors.peersGood + peers.good
+  const decayFactor = errors.bad > ERRORS_MAX ? 0.5 : 1
+  errors.bad = decayFactor * errors.bad + bad
+  errors.good = decayFactor * errors.good + good
+  errors.peersBad = decayFactor * errors.peersBad + peers.bad
+  errors.peersGood = decayFactor * errors.peersGood + peers.good
   if (2 * errors.bad < errors.good) history.errors = undefined
 }
 
-function countSilence(history: History, traffic: Traffic, peers: Counts, nowMs: number): void {
+function countSilence(history: ServerHistory, traffic: Traffic, peers: Counts, nowMs: number): void {
   const { requests, responses, open, meanMs } = traffic
   if (meanMs > 0) history.meanMs = meanMs
   history.unanswered += requests
   if (responses > 0) {
     history.unanswered = Math.max(0, Math.min(open, history.unanswered - responses))
-    history.excused = Math.min(history.excused, Math.max(0, history.unanswered - requests))
+    history.presumedLongPolls = Math.min(
+      history.presumedLongPolls,
+      Math.max(0, history.unanswered - requests),
+    )
     history.silence = history.probing = undefined
     return
   }
@@ -500,9 +507,9 @@ function countSilence(history: History, traffic: Traffic, peers: Counts, nowMs: 
   history.silence.peersGood += peers.good
 }
 
-type Counts = ReturnType<typeof countsOf>
+type Counts = ReturnType<typeof sumCounts>
 
-function countsOf(all: readonly Traffic[]) {
+function sumCounts(all: readonly Traffic[]) {
   const errors = sumOf(all, 'errors')
   return {
     requests: sumOf(all, 'requests'),
@@ -511,23 +518,23 @@ function countsOf(all: readonly Traffic[]) {
   }
 }
 
-function without(all: Counts, part: Counts): Counts {
+function subtractCounts(all: Counts, part: Counts): Counts {
   return { requests: all.requests - part.requests, bad: all.bad - part.bad, good: all.good - part.good }
 }
 
-function silentMsOf({ probing }: History, nowMs: number): number {
+function computeProbeWaitMs({ probing }: ServerHistory, nowMs: number): number {
   return probing === undefined ? 0 : nowMs - probing.sinceMs
 }
 
-function isEjected({ verdict }: History): boolean {
+function isEjected({ verdict }: ServerHistory): boolean {
   return verdict?.isEjected === true
 }
 
-function newHistory(): History {
+function newHistory(): ServerHistory {
   return {
     meanMs: 0,
     unanswered: 0,
-    excused: 0,
+    presumedLongPolls: 0,
     silence: undefined,
     probing: undefined,
     didProbeFail: false,

@@ -1,4 +1,4 @@
-import { memberOf } from './names.ts'
+import { toMemberName } from './names.ts'
 import type { Outlier } from './outliers.ts'
 import type { Reason } from './reason.ts'
 import { type Decision, isLastResort, isServing, type Server, type TargetState } from './server.ts'
@@ -38,7 +38,7 @@ export interface DecisionContext {
    * - It was down at some point while the list couldn't be read.
    * - The pool has enough other servers.
    */
-  readonly isDoubted?: boolean
+  readonly isAddressUncertain?: boolean
   /** True if the member has another server in the pool that will soon be in rotation. */
   readonly hasSuccessor: boolean
   /** True if this agent has ever seen the server's member in the cluster. */
@@ -62,7 +62,7 @@ const GRACE_PERIOD_MS = 60_000
  * The longest time that the cluster takes to mark a member as failed after its host dies. It usually
  * takes 4 to 10 s.
  */
-export const DETECTION_MS = 30_000
+export const FAILURE_DETECTION_MS = 30_000
 /**
  * How long a withdrawn server is kept while its member's new server gets ready, which usually takes 1
  * s.
@@ -72,7 +72,7 @@ const PORT_CHANGE_MS = 5_000
  * How long a newly listed server may fail its probes before this counts as a fault. Nomad and DNS list
  * a server before it is listening.
  */
-const START_MS = 30_000
+const STARTUP_GRACE_MS = 30_000
 const DRAIN_POLL_MS = 100
 const UNLISTED_POLL_MS = 250
 
@@ -114,7 +114,7 @@ export function decide(server: Readonly<Server>, context: DecisionContext): Deci
  * - at least two, because requests would be lost if the only remaining server stopped
  * - at least half of the pool, because fewer servers might be overloaded
  */
-export function canSpare(unbrokenServing = 0, poolSize = 0): boolean {
+export function canSpareUncertainServers(unbrokenServing = 0, poolSize = 0): boolean {
   return unbrokenServing >= Math.max(2, poolSize / 2)
 }
 
@@ -147,7 +147,7 @@ function decideByLiveness(server: Readonly<Server>, context: DecisionContext): D
   const isLast = isServing(server) && context.othersServing === 0
   if (liveness === 'reaped' && !isLast) return remove({ code: 'reaped' })
   if (liveness === 'left') return drainAndRemove(server, context, 'left')
-  if (isGone) return dead({ code: 'container-gone' })
+  if (isGone) return markDead({ code: 'container-gone' })
   return liveness === 'failed' ? decideFailed(server, context) : decideUnclaimed(server, context)
 }
 
@@ -156,10 +156,10 @@ function decideAlive(server: Readonly<Server>, context: DecisionContext): Decisi
   const { ejectedUntilMs, nowMs } = context
   if (wanted.state === 'draining') return keep('drain', wanted.drain ?? { code: 'draining' })
   const list = wanted.source?.list
-  if (list !== undefined && context.isDoubted === true)
+  if (list !== undefined && context.isAddressUncertain === true)
     return keep('maint', { code: 'list-unknown-down', list })
   if (waitsForProbe(server, context)) {
-    const startedMs = server.livenessSinceMs + START_MS
+    const startedMs = server.livenessSinceMs + STARTUP_GRACE_MS
     if (list === undefined || context.stayingServing === 0 || nowMs >= startedMs)
       return keep('entering', { code: 'unproven' })
     return { ...keep('entering', { code: 'list-new', list }), recheckAtMs: startedMs }
@@ -223,7 +223,7 @@ function decideLostByList(server: Readonly<Server>, context: DecisionContext, li
   const { wanted, decision, isProven, downSinceMs, failedProbes } = server
   const isSilent = failedProbes >= FAILED_PROBES_MAX
   if (decision.isDead === true || isSilent || (isProven && downSinceMs !== undefined))
-    return dead({ code: 'list-lost-down', list })
+    return markDead({ code: 'list-lost-down', list })
   if (wanted.state === 'draining') return keep('drain', wanted.drain ?? { code: 'draining' })
   if (waitsForProbe(server, context)) return keep('entering', { code: 'unproven' })
   return keep('ready', { code: 'list-lost', list })
@@ -244,10 +244,10 @@ function decideFailed(server: Readonly<Server>, context: DecisionContext): Decis
   // member, so it doesn't matter that the server was down.
   if (wanted.agent !== 'answers') {
     if (decision.isDead === true) return decision
-    if (lastDownMs > server.livenessSinceMs - DETECTION_MS)
-      return dead({ code: 'failed-down', member: memberOf(wanted) })
-    if (isSilent) return dead({ code: 'failed-silent' })
-    if (isUnproven && wanted.state !== 'draining') return dead({ code: 'failed-unproven' })
+    if (lastDownMs > server.livenessSinceMs - FAILURE_DETECTION_MS)
+      return markDead({ code: 'failed-down', member: toMemberName(wanted) })
+    if (isSilent) return markDead({ code: 'failed-silent' })
+    if (isUnproven && wanted.state !== 'draining') return markDead({ code: 'failed-unproven' })
   }
   if (wanted.state === 'draining') return keep('drain', { code: 'failed-draining' })
   if (isUnproven) return keep('entering', { code: 'unproven' })
@@ -256,7 +256,7 @@ function decideFailed(server: Readonly<Server>, context: DecisionContext): Decis
   return keep('ready', { code: uncheckedAddress === undefined ? 'failed' : 'failed-answers' })
 }
 
-function dead(reason: Reason): Decision {
+function markDead(reason: Reason): Decision {
   return { ...keep('maint', reason), isDead: true }
 }
 
@@ -278,10 +278,10 @@ function decideUnclaimed(server: Readonly<Server>, context: DecisionContext): De
   const state = server.isProven ? 'ready' : 'drain'
   if (unreadList !== undefined) return keep(state, { code: 'unclaimed-unread', list: unreadList })
   const { downSinceMs, lastDownMs = Number.NEGATIVE_INFINITY, livenessSinceMs } = server
-  const hadBreak = downSinceMs !== undefined || lastDownMs >= livenessSinceMs
+  const wasDown = downSinceMs !== undefined || lastDownMs >= livenessSinceMs
   // Before the first join, servers may only look down because this host's own network is down, and that
   // must not empty the pool.
-  if (hadBreak && (joinedAtMs !== undefined || context.announcedServing > 0))
+  if (wasDown && (joinedAtMs !== undefined || context.announcedServing > 0))
     return drainAndRemove(server, context, 'unclaimed-leaves')
   if (joinedAtMs === undefined) return keep(state, { code: 'unclaimed-unjoined' })
   const sinceMs = wasMemberKnown ? livenessSinceMs : halfClaimedAtMs

@@ -22,7 +22,7 @@ const registryName = line.regex(/^\w[^/]{0,254}$/, 'must be a name such as web, 
  * Returns the schema for a Consul or Nomad service, which is written either as a name or as a map with
  * further settings.
  */
-function taggedService<T extends z.ZodRawShape>(more: T) {
+function taggedServiceSchema<T extends z.ZodRawShape>(more: T) {
   const map = settings({
     service: registryName.describe('The name of the service.'),
     tags: listOf('must be a tag', line.min(1, 'must not be empty'))
@@ -125,7 +125,7 @@ export const from = settings({
     .refine(name => !/\.ya?ml$/.test(name), 'must be JSON; YAML is not supported')
     .optional()
     .describe("Reads the servers from a JSON file in Prometheus's `file_sd` format."),
-  consul: taggedService({
+  consul: taggedServiceSchema({
     datacenter: registryName
       .optional()
       .describe('The Consul datacenter to query. Default: the datacenter of the Consul agent.'),
@@ -140,7 +140,7 @@ export const from = settings({
         'The group to scale. Only needed if several groups of the Nomad job provide the service.',
       ),
   }).describe("Reads the servers from a service in Consul's catalog."),
-  nomad: taggedService({
+  nomad: taggedServiceSchema({
     datacenter: registryName
       .optional()
       .describe('Uses only the instances in this datacenter. Default: all datacenters of the region.'),
@@ -234,7 +234,7 @@ export type From = z.output<typeof from>
  * Returns the keys in a pool's `from` setting that refer to an orchestrator, which runs the pool's
  * servers and can scale them.
  */
-export function orchestratorsIn(given: From | null | undefined): string[] {
+export function listOrchestrators(given: From | null | undefined): string[] {
   const orchestrators = Object.keys(given ?? {}).filter(key =>
     ['swarm', 'nomad', 'kubernetes'].includes(key),
   )

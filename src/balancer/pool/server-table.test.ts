@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { allowedIn, serverKey, type WantedServer } from './server.ts'
+import { createAllowedServerTest, serverKey, type WantedServer } from './server.ts'
 import { type MemberStates, ServerTable } from './server-table.ts'
 
 const era = { nowMs: 1_000, joinedAtMs: 0, drainTimeoutMs: 30_000 }
@@ -243,10 +243,10 @@ test.each(['alive', 'failed', 'unclaimed'] as const)(
     table.adopt(server, 0)
     table.observe(() => ({ ...server, admin: 'ready', isUp: true, isChecked: true }), 0)
     announce()
-    table.isAllowed = allowedIn({ web: { allow_servers: ['10.0.0.0/30', 'fd00::/8'] } })
+    table.isAllowed = createAllowedServerTest({ web: { allow_servers: ['10.0.0.0/30', 'fd00::/8'] } })
     expect(table.decide(era).servers).toMatchObject([{ decision: { targetState: 'ready' } }])
 
-    table.isAllowed = allowedIn({ web: { allow_servers: ['10.0.0.20', '10.0.0.0/31'] } })
+    table.isAllowed = createAllowedServerTest({ web: { allow_servers: ['10.0.0.20', '10.0.0.0/31'] } })
     expect(table.decide(era).removed).toMatchObject([{ decision: { reason: { code: 'not-allowed' } } }])
     announce()
     expect(table.all()).toEqual([])

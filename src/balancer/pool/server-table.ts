@@ -1,7 +1,13 @@
 import { formatAddress, groupBy } from '../../base/tools/index.ts'
 import { OutlierDetection } from './outlier-detection.ts'
-import { memberOf } from './names.ts'
-import { canSpare, decide, type DecisionContext, DETECTION_MS, FAILED_PROBES_MAX } from './policy.ts'
+import { toMemberName } from './names.ts'
+import {
+  canSpareUncertainServers,
+  decide,
+  type DecisionContext,
+  FAILURE_DETECTION_MS,
+  FAILED_PROBES_MAX,
+} from './policy.ts'
 import {
   isLastResort,
   isListed,
@@ -114,8 +120,8 @@ export class ServerTable {
   }
 
   /** Adopts a server that the previous agent left in HAProxy or in a file. */
-  adopt(found: Pick<WantedServer, 'pool' | 'name' | 'ip' | 'port' | 'weight'>, nowMs: number): void {
-    const wanted: WantedServer = { ...found, host: found.name, state: 'plain', liveness: 'alive' }
+  adopt(adopted: Pick<WantedServer, 'pool' | 'name' | 'ip' | 'port' | 'weight'>, nowMs: number): void {
+    const wanted: WantedServer = { ...adopted, host: adopted.name, state: 'plain', liveness: 'alive' }
     const server: Server = { ...newServer(wanted, nowMs), liveness: 'unclaimed', isProven: true }
     this.#servers.set(server.key, server)
     if (!this.#neverClaimedKeys.has(server.key)) this.#adoptedCount++
@@ -130,7 +136,7 @@ export class ServerTable {
     const announced = new Map<string, WantedServer>()
     for (const server of wanted) {
       const key = serverKey(server.pool, formatAddress(server))
-      announced.set(key, ownerOf(announced.get(key), server, this.#servers.get(key)?.wanted.name))
+      announced.set(key, chooseOwner(announced.get(key), server, this.#servers.get(key)?.wanted.name))
     }
     for (const [key, server] of announced) this.#updateAnnounced(key, server, nowMs)
     for (const [key, server] of this.#servers)
@@ -153,13 +159,13 @@ export class ServerTable {
     const changed: Server[] = []
     const failed: Server[] = []
     const all = this.all(pools)
-    const inTraffic = countByPool(all, isInTraffic)
+    const inRotationCounts = countByPool(all, isInRotation)
     for (const server of all) {
       const before = server.observed
       const now = find(server)
       const isDown = now?.isUp === false && now.admin !== 'maint' // `isUp` is always false in maintenance.
       // Skip withdrawn servers, because `#setLiveness` has already called `recordFailure` for them.
-      const hasFailed = isDown && isInTraffic(server) && server.liveness !== 'withdrawn'
+      const hasFailed = isDown && isInRotation(server) && server.liveness !== 'withdrawn'
       if (hasFailed && !this.outlierDetection.isBusy(server.key)) failed.push(server)
       const isReady = server.decision.targetState === 'ready' && now?.admin === 'ready'
       if (isReady && before !== undefined && now.isUp !== before.isUp && before.admin !== 'maint') {
@@ -169,9 +175,9 @@ export class ServerTable {
       server.observed = now
       server.downSinceMs = isDown ? (server.downSinceMs ?? nowMs) : undefined
       // A new server can be down until its first health check, which doesn't count as an outage.
-      const isBreak =
+      const isOutage =
         before?.isUp === true || server.lastDownMs !== undefined || server.liveness === 'failed'
-      if (isDown && server.isProven && isBreak) server.lastDownMs = nowMs
+      if (isDown && server.isProven && isOutage) server.lastDownMs = nowMs
       if (now === undefined) continue
       if (now.admin !== 'maint') server.checksFail = !now.isUp
       server.uncheckedAddress = now.isChecked ? undefined : { ip: now.ip, port: now.port }
@@ -179,8 +185,10 @@ export class ServerTable {
     }
     for (const [pool, servers] of groupBy(failed, server => server.wanted.pool)) {
       // If half of a pool goes down at once, the likely cause is the network, not the servers.
-      const isNetwork = servers.length > 1 && servers.length * 2 >= (inTraffic.get(pool) ?? 0)
-      if (!isNetwork) for (const { key } of servers) this.outlierDetection.recordFailure(key, nowMs)
+      const isNetworkFault =
+        servers.length > 1 && servers.length * 2 >= (inRotationCounts.get(pool) ?? 0)
+      if (!isNetworkFault)
+        for (const { key } of servers) this.outlierDetection.recordFailure(key, nowMs)
     }
     return changed
   }
@@ -194,7 +202,7 @@ export class ServerTable {
     const all = this.all(pools)
     const count = (matches: (server: Server) => boolean) => countByPool(all, matches)
     const owners = this.#aliveOwners()
-    const membersWithNewServers = membersWithNewServersIn(all)
+    const membersWithNewServers = findMembersWithNewServers(all)
     const serving = count(isServing)
     const staying = count(
       server =>
@@ -205,10 +213,13 @@ export class ServerTable {
       server => isServing(server) && !isLastResort(server.wanted) && server.wanted.state !== 'draining',
     )
     const unbroken = count(
-      server => isServing(server) && !this.#isDoubted(server) && server.wanted.state !== 'draining',
+      server =>
+        isServing(server) &&
+        !this.#wasDownDuringListOutage(server) &&
+        server.wanted.state !== 'draining',
     )
     const sizes = count(server => server.wanted.state !== 'draining')
-    const ejectionsLeftByPool = ejectionsMaxOf(all)
+    const ejectionsLeftByPool = computeEjectionLimits(all)
     const removed: Server[] = []
     let recheckAtMs = Number.POSITIVE_INFINITY
     for (const server of all) {
@@ -230,7 +241,9 @@ export class ServerTable {
         announcedServing: announced.get(pool) ?? 0,
         currentServing: current.get(pool) ?? 0,
         unreadList: this.lists.get(pool)?.unread,
-        isDoubted: this.#isDoubted(server) && canSpare(unbroken.get(pool), sizes.get(pool)),
+        isAddressUncertain:
+          this.#wasDownDuringListOutage(server) &&
+          canSpareUncertainServers(unbroken.get(pool), sizes.get(pool)),
         hasSuccessor: membersWithNewServers.has(poolMemberKey(server)),
         wasMemberKnown: !this.#neverClaimedKeys.has(server.key),
         halfClaimedAtMs: this.#halfClaimedAtMs,
@@ -241,14 +254,14 @@ export class ServerTable {
         drainTimeoutMs,
       })
       server.decision = decision
-      if (decision.reason.code === 'ejected-flapping') add(ejectionsLeftByPool, pool, -1)
+      if (decision.reason.code === 'ejected-flapping') addToCount(ejectionsLeftByPool, pool, -1)
       server.drainingSinceMs =
         decision.isLeaving === true ? (server.drainingSinceMs ?? nowMs) : undefined
       recheckAtMs = Math.min(recheckAtMs, decision.recheckAtMs ?? recheckAtMs)
       if (decision.recheckAtMs !== undefined) this.changedPools.add(pool)
       if (decision.isRemoved === true) removed.push(server)
       // Don't count this server as serving when deciding about the remaining servers.
-      if (wasServing && decision.targetState !== 'ready') add(serving, pool, -1)
+      if (wasServing && decision.targetState !== 'ready') addToCount(serving, pool, -1)
     }
     for (const { key, wanted } of removed) {
       this.#servers.delete(key)
@@ -282,7 +295,7 @@ export class ServerTable {
     server.isProven ||= isGood
     if (server.isReadmitted) {
       server.isReadmitted = false
-      if (isGood && server.decision.isDead === true) forgetDeath(server)
+      if (isGood && server.decision.isDead === true) clearDeadState(server)
       return true
     }
     return isGood
@@ -313,9 +326,9 @@ export class ServerTable {
     if (!isSameAnnouncement(server.wanted, wanted)) this.changedPools.add(wanted.pool)
     const staysFailed = server.liveness === 'failed' && wanted.liveness === 'alive' && isUnconfirmed
     const liveness = staysFailed ? 'failed' : wanted.liveness
-    const isAgentThere = liveness === 'alive' ? wanted.agent !== 'gone' : wanted.agent === 'answers'
-    if (isAgentThere && server.decision.isDead === true) server.isProven = false
-    if (isAgentThere && (server.liveness === 'failed' || server.decision.isDead === true))
+    const isAgentReachable = liveness === 'alive' ? wanted.agent !== 'gone' : wanted.agent === 'answers'
+    if (isAgentReachable && server.decision.isDead === true) server.isProven = false
+    if (isAgentReachable && (server.liveness === 'failed' || server.decision.isDead === true))
       server.lastDownMs = undefined
     this.#setLiveness(server, liveness, nowMs)
     server.wanted = wanted
@@ -338,14 +351,14 @@ export class ServerTable {
     if (isListed(wanted) || this.isFullyListed(wanted.pool))
       return this.#setLiveness(server, 'unlisted', nowMs)
     const state =
-      members?.get(wanted.name) ?? members?.get(memberOf(wanted)) ?? members?.get(wanted.host)
+      members?.get(wanted.name) ?? members?.get(toMemberName(wanted)) ?? members?.get(wanted.host)
     this.#setLiveness(server, state === 'alive' ? 'withdrawn' : (state ?? 'unclaimed'), nowMs)
   }
 
   /** Sets the liveness of a server. Records a failure if the server is withdrawn without a drain. */
   #setLiveness(server: Server, liveness: Server['liveness'], nowMs: number): void {
     const wasReady =
-      server.liveness === 'alive' && server.wanted.state === 'ready' && isInTraffic(server)
+      server.liveness === 'alive' && server.wanted.state === 'ready' && isInRotation(server)
     if (liveness === 'withdrawn' && wasReady) this.outlierDetection.recordFailure(server.key, nowMs)
     if (server.liveness === liveness) return
     this.changedPools.add(server.wanted.pool)
@@ -359,21 +372,21 @@ export class ServerTable {
       if (server?.liveness === 'unclaimed') continue
       this.#neverClaimedKeys.delete(key)
       // Count only members' servers, because only they indicate whether there is a network partition.
-      const isOfMember =
+      const belongsToMember =
         server !== undefined && server.liveness !== 'unlisted' && !isListed(server.wanted)
-      if (!isOfMember) this.#adoptedCount--
+      if (!belongsToMember) this.#adoptedCount--
     }
   }
 
   /**
    * Returns true if the server's list currently can't be read, and the server was down during that
-   * outage. The outage is assumed to have started `DETECTION_MS` before the first failed read, because
+   * outage. The outage is assumed to have started `FAILURE_DETECTION_MS` before the first failed read, because
    * Muster notices it with a delay.
    */
-  #isDoubted({ wanted: { pool, source }, lastDownMs }: Server): boolean {
+  #wasDownDuringListOutage({ wanted: { pool, source }, lastDownMs }: Server): boolean {
     if (lastDownMs === undefined || source?.list === undefined) return false
     const sinceMs = this.lists.get(pool)?.failing?.get(source.list)
-    return sinceMs !== undefined && lastDownMs > sinceMs - DETECTION_MS
+    return sinceMs !== undefined && lastDownMs > sinceMs - FAILURE_DETECTION_MS
   }
 
   /** Maps the `ip:port` of every server with an alive member to the server's name, across all pools. */
@@ -384,7 +397,7 @@ export class ServerTable {
 }
 
 /** Returns the `poolMemberKey` of each server that will soon be in rotation. */
-function membersWithNewServersIn(servers: readonly Server[]): Set<string> {
+function findMembersWithNewServers(servers: readonly Server[]): Set<string> {
   const isNew = (server: Server) =>
     !isServing(server) && server.liveness === 'alive' && server.wanted.state !== 'draining'
   return new Set(servers.filter(isNew).map(poolMemberKey))
@@ -394,14 +407,14 @@ function membersWithNewServersIn(servers: readonly Server[]): Set<string> {
  * Computes how many flapping servers may be ejected at once in each pool: a third of the pool, but at
  * least one.
  */
-function ejectionsMaxOf(servers: readonly Server[]): Map<string, number> {
+function computeEjectionLimits(servers: readonly Server[]): Map<string, number> {
   const sizes = [...countByPool(servers, () => true)]
   return new Map(sizes.map(([pool, size]) => [pool, Math.max(1, Math.floor(size / 3))]))
 }
 
 function countByPool(servers: readonly Server[], matches: (server: Server) => boolean) {
   const counts = new Map<string, number>()
-  for (const server of servers) if (matches(server)) add(counts, server.wanted.pool, 1)
+  for (const server of servers) if (matches(server)) addToCount(counts, server.wanted.pool, 1)
   return counts
 }
 
@@ -409,7 +422,7 @@ function countByPool(servers: readonly Server[], matches: (server: Server) => bo
  * Chooses between two members that announce the same endpoint. If only one of them is alive, it wins.
  * Otherwise the previous owner wins, or else `first`.
  */
-function ownerOf(
+function chooseOwner(
   first: WantedServer | undefined,
   second: WantedServer,
   previousOwner: string | undefined,
@@ -430,14 +443,14 @@ function isSameAnnouncement(a: WantedServer, b: WantedServer): boolean {
   )
 }
 
-function forgetDeath(server: Server): void {
+function clearDeadState(server: Server): void {
   server.decision = { targetState: 'maint', reason: server.decision.reason }
   server.lastDownMs = undefined
   server.checksFail = false // Otherwise the server would start as down, which would count as another outage.
 }
 
 /** Returns true if the server currently gets requests and the latest decision keeps it `ready`. */
-function isInTraffic(server: Server): boolean {
+function isInRotation(server: Server): boolean {
   return isServing(server) && server.decision.targetState === 'ready'
 }
 
@@ -446,6 +459,6 @@ function poolMemberKey({ wanted }: Server): string {
   return `${wanted.pool} ${wanted.host}`
 }
 
-function add(counts: Map<string, number>, key: string, change: number): void {
+function addToCount(counts: Map<string, number>, key: string, change: number): void {
   counts.set(key, (counts.get(key) ?? 0) + change)
 }

@@ -1,5 +1,5 @@
 import { isIP } from 'node:net'
-import { formatAddress, networkTest } from '../../base/tools/index.ts'
+import { formatAddress, createNetworkMatcher } from '../../base/tools/index.ts'
 import type { Reason } from './reason.ts'
 import { isPoolName } from '../../cluster/tags/tags.ts'
 
@@ -50,7 +50,7 @@ export interface Source {
 
 /**
  * A server as reported by its provider. The values are untrusted input, so validate them with
- * `refusalOf`.
+ * `findRefusalReason`.
  */
 export interface WantedServer {
   readonly pool: string
@@ -93,14 +93,14 @@ export interface WantedServer {
 }
 
 /** HAProxy's administrative states of a server. */
-export type Admin = 'ready' | 'drain' | 'maint'
+export type AdminState = 'ready' | 'drain' | 'maint'
 
 /** A server's current state in HAProxy. */
 export interface ObservedServer {
   readonly ip: string
   readonly port: number
   readonly weight: number
-  readonly admin: Admin
+  readonly admin: AdminState
   /** True if the server passes its health checks or has none. Always false in maintenance. */
   readonly isUp: boolean
   readonly isChecked: boolean
@@ -248,7 +248,9 @@ export function poolOf(backend: string): string {
  * essential because the values end up in HAProxy's configuration and runtime commands, where a newline
  * would start another command.
  */
-export function refusalOf(server: Omit<WantedServer, 'state' | 'liveness'>): string | undefined {
+export function findRefusalReason(
+  server: Omit<WantedServer, 'state' | 'liveness'>,
+): string | undefined {
   if (!SERVER_NAME.test(server.name)) return 'its name is not a valid server name'
   if (!SERVER_NAME.test(server.host)) return "its member's name is not a valid server name"
   if (!isPoolName(server.pool)) return "its pool's name is not a valid backend name"
@@ -262,11 +264,14 @@ export function refusalOf(server: Omit<WantedServer, 'state' | 'liveness'>): str
  * Returns a predicate that tests whether a server's IP address is allowed by its pool's `allow_servers`
  * setting.
  */
-export function allowedIn(
+export function createAllowedServerTest(
   pools: Readonly<Record<string, { readonly allow_servers: readonly string[] | null }>>,
 ): (server: Pick<WantedServer, 'pool' | 'ip'>) => boolean {
   const tests = new Map(
-    Object.entries(pools).map(([pool, { allow_servers }]) => [pool, networkTest(allow_servers)]),
+    Object.entries(pools).map(([pool, { allow_servers }]) => [
+      pool,
+      createNetworkMatcher(allow_servers),
+    ]),
   )
   return ({ pool, ip }) => tests.get(pool)?.(ip) ?? true
 }

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { SlowServers, type SpeedSample, scaledWeights } from './slow-servers.ts'
+import { SlowServers, type SpeedSample, computeScaledWeights } from './slow-servers.ts'
 
 let nowMs = 0
 const later = () => (nowMs += 5_000)
@@ -88,7 +88,7 @@ test('weights are whole numbers up to 256, and do not change while no server is 
   })
   fc.assert(
     fc.property(fc.array(server, { minLength: 1, maxLength: 20 }), servers => {
-      const weights = scaledWeights(servers)
+      const weights = computeScaledWeights(servers)
       for (const [i, weight] of weights.entries()) {
         expect(Number.isInteger(weight) && weight <= 256).toBe(true)
         expect(weight === 0).toBe(servers[i]?.weight === 0)
@@ -97,9 +97,9 @@ test('weights are whole numbers up to 256, and do not change while no server is 
         expect(weights).toEqual(servers.map(({ weight }) => weight))
     }),
   )
-  expect(scaledWeights([1, 1, 1].map((weight, i) => ({ weight, share: i === 0 ? 0.5 : 1 })))).toEqual([
-    4, 8, 8,
-  ])
+  expect(
+    computeScaledWeights([1, 1, 1].map((weight, i) => ({ weight, share: i === 0 ? 0.5 : 1 }))),
+  ).toEqual([4, 8, 8])
 })
 
 test('a server that is fast again keeps its traffic, even though its long-term average is still high', () => {

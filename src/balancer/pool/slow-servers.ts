@@ -30,11 +30,11 @@ const SERVERS_MIN = 3
  * 50 ms above the median.
  */
 const SLOW_RATIO = 3
-const SLOW_MS = 50
+const SLOW_MARGIN_MS = 50
 const GOOD_RATIO = 1.5 // A result between the two ratios is neither slow nor good.
 const ROUNDING_MS = 1 // HAProxy reports response times in whole milliseconds.
 
-interface History {
+interface SpeedHistory {
   /** Requests since the server was last compared. */
   requests: number
   /** The highest `recentMs` since the last comparison. */
@@ -49,7 +49,7 @@ interface History {
  * fast again. At most a third of a pool's servers have their traffic reduced.
  */
 export class SlowServers {
-  readonly #histories = new Map<string, History>()
+  readonly #histories = new Map<string, SpeedHistory>()
   #nextComparisonMs = Number.NEGATIVE_INFINITY
 
   /**
@@ -60,7 +60,7 @@ export class SlowServers {
     const present = new Set(samples.map(({ key }) => key))
     for (const key of this.#histories.keys()) if (!present.has(key)) this.#histories.delete(key)
     for (const { key, requests, recentMs } of samples) {
-      const history: History = this.#histories.get(key) ?? {
+      const history: SpeedHistory = this.#histories.get(key) ?? {
         requests: 0,
         slowInARow: 0,
         goodInARow: 0,
@@ -86,9 +86,9 @@ export class SlowServers {
       for (const { key } of samples) this.#histories.delete(key)
       return
     }
-    const busy = samples.filter(sample => this.#countRequests(sample) >= REQUESTS_MIN)
+    const busy = samples.filter(sample => this.#consumeRequestCount(sample) >= REQUESTS_MIN)
     if (busy.length < SERVERS_MIN) return
-    const medianMs = medianOf(busy.map(({ responseMs }) => responseMs))
+    const medianMs = computeMedian(busy.map(({ responseMs }) => responseMs))
     for (const { key, responseMs } of busy) this.#compare(key, responseMs, medianMs, samples)
   }
 
@@ -97,8 +97,8 @@ export class SlowServers {
    * with a reduced share gets few requests, so its count accumulates over several comparisons until it
    * reaches `REQUESTS_MIN`.
    */
-  #countRequests({ key }: SpeedSample): number {
-    const history = this.#histories.get(key) as History
+  #consumeRequestCount({ key }: SpeedSample): number {
+    const history = this.#histories.get(key) as SpeedHistory
     const count = history.requests
     if (history.share === 1 || count >= REQUESTS_MIN) history.requests = 0
     return count
@@ -111,7 +111,7 @@ export class SlowServers {
     // after a slow period.
     const responseMs = Math.min(meanMs, history.recentMsMax ?? meanMs)
     history.recentMsMax = undefined
-    const isSlow = responseMs > SLOW_RATIO * medianMs && responseMs > medianMs + SLOW_MS
+    const isSlow = responseMs > SLOW_RATIO * medianMs && responseMs > medianMs + SLOW_MARGIN_MS
     const isGood = responseMs <= GOOD_RATIO * medianMs + ROUNDING_MS
     history.slowInARow = isSlow ? history.slowInARow + 1 : 0
     history.goodInARow = isGood ? history.goodInARow + 1 : 0
@@ -140,7 +140,7 @@ const SCALE = 8
 const WEIGHT_MAX = 256
 
 /** Returns each server's weight for HAProxy, in proportion to `weight * share`. */
-export function scaledWeights(
+export function computeScaledWeights(
   servers: readonly { readonly weight: number; readonly share: number }[],
 ): number[] {
   if (servers.every(({ share }) => share === 1)) return servers.map(({ weight }) => weight)
@@ -151,7 +151,7 @@ export function scaledWeights(
   )
 }
 
-function medianOf(values: readonly number[]): number {
+function computeMedian(values: readonly number[]): number {
   const sorted = [...values].sort((a, b) => a - b)
   return sorted[Math.floor((sorted.length - 1) / 2)] ?? 0
 }

@@ -77,13 +77,13 @@ export async function judgeProbes(
   const haveAllAnswered = logs.length > 0 && logs.every(log => log !== undefined)
   const isComplete = haveAllAnswered && logs.every(log => log?.isComplete)
   const ownIps = logs.flatMap(log => log?.ips ?? [])
-  const judged = probes.map(probe => withProof(probe, isSeen(probe), isComplete))
+  const judged = probes.map(probe => applyLogEvidence(probe, isSeen(probe), isComplete))
   if (hasIpv6 || probes.some(probe => isIpv6(probe) && probe.marks)) return { probes: judged, ownIps }
   const knownIps = haveAllAnswered ? ownIps : []
-  return { probes: judged.map(probe => withoutIpv6(probe, judged, knownIps)), ownIps }
+  return { probes: judged.map(probe => judgeWithoutIpv6(probe, judged, knownIps)), ownIps }
 }
 
-function withProof({ marks, ...probe }: Probe, isSeen: boolean, isComplete: boolean): Probe {
+function applyLogEvidence({ marks, ...probe }: Probe, isSeen: boolean, isComplete: boolean): Probe {
   if (isSeen) return { ...probe, isOurs: true }
   if (marks === undefined || probe.outcome !== 'good') return probe
   const { status = 200, result } = probe
@@ -95,10 +95,10 @@ function withProof({ marks, ...probe }: Probe, isSeen: boolean, isComplete: bool
     }
   // A redirect or refusal from another server is inconclusive, because a CDN or proxy can do that to a
   // probe and still let users through.
-  const isAnswer = status < 300 || status === 404
+  const isConclusive = status < 300 || status === 404
   return {
     ...probe,
-    outcome: isAnswer ? 'elsewhere' : 'unclear',
+    outcome: isConclusive ? 'elsewhere' : 'unclear',
     result: `${result}, but from a server that is not one of the load balancers`,
   }
 }
@@ -108,7 +108,7 @@ function withProof({ marks, ...probe }: Probe, isSeen: boolean, isComplete: bool
  * address belongs to a load balancer, there is no CDN in front of it, so the IPv6 address must belong
  * to a load balancer too. Other probes are returned unchanged.
  */
-function withoutIpv6(probe: Probe, all: readonly Probe[], ownIps: readonly string[]): Probe {
+function judgeWithoutIpv6(probe: Probe, all: readonly Probe[], ownIps: readonly string[]): Probe {
   const others = all.filter(other => other.url === probe.url && !isIpv6(other))
   if (!isIpv6(probe) || others.length === 0) return probe
   const isDirect = others.some(({ ip = '' }) => ownIps.includes(ip))

@@ -17,7 +17,7 @@ export const LOOP_STATUS = 508
 /** The same limit as in the Fetch standard. */
 const REDIRECTS_MAX = 20
 const COOKIES_MAX = 50
-const REDIRECTS = [301, 302, 303, 307, 308]
+const REDIRECT_STATUSES = [301, 302, 303, 307, 308]
 
 /**
  * Requests `first` and follows its redirects. Cookies are sent back, because many sites redirect once
@@ -35,13 +35,13 @@ export async function followRedirects(
   const cookies = new Map<string, string>()
   for (let url = first, count = 0; ; count++) {
     const response = await send(url, [...cookies.values()].join('; '))
-    const { location, 'set-cookie': given = [] } = response.headers
-    const isRedirect = REDIRECTS.includes(response.status) && location !== undefined
+    const { location, 'set-cookie': setCookieLines = [] } = response.headers
+    const isRedirect = REDIRECT_STATUSES.includes(response.status) && location !== undefined
     const next = isRedirect && URL.canParse(location, url.href) ? new URL(location, url) : undefined
     if (next === undefined || !/^https?:$/.test(next.protocol) || !follows(next))
       return { ...response, url }
     if (count === REDIRECTS_MAX) return { ...response, url, status: LOOP_STATUS, isLoop: true }
-    for (const [pair = ''] of given.map(line => line.split(';')))
+    for (const [pair = ''] of setCookieLines.map(line => line.split(';')))
       if (cookies.size < COOKIES_MAX) cookies.set(pair.split('=')[0] ?? '', pair)
     url = next
   }

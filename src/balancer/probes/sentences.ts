@@ -21,7 +21,7 @@ export type SiteAlert = Probe & {
     | { readonly code: 'site-unverified' }
   )
 
-const OF_PROBE = {
+const PROBE_ALERT_BASE = {
   topic: 'host',
   subject: ({ url }: SiteAlert) => url,
   description: ({ url, ip, result, node }: SiteAlert & { node: string }) =>
@@ -30,7 +30,7 @@ const OF_PROBE = {
 
 export const SITE_ALERTS: AlertTypes<SiteAlert> = {
   'site-down': {
-    ...OF_PROBE,
+    ...PROBE_ALERT_BASE,
     severity: ({ isPartial }) => (isPartial ? 'warning' : 'critical'),
     summary: ({ url, ip, outcome, isPartial }) =>
       say`${url} ${outcome === 'elsewhere' ? 'does not reach this cluster' : 'does not work'}${isPartial ? ifKnown` at ${ip}` : ''}`,
@@ -46,7 +46,7 @@ export const SITE_ALERTS: AlertTypes<SiteAlert> = {
     },
   },
   'site-unverified': {
-    ...OF_PROBE,
+    ...PROBE_ALERT_BASE,
     severity: 'info',
     summary: ({ url, node }) => say`${node} cannot tell whether ${url} works`,
     next: 'Try it in a browser. If that fails too, check DNS, the hosts and their firewalls',

@@ -32,7 +32,7 @@ interface SiteWatchDeps {
   readonly file: Pick<StateFile<string[]>, 'read' | 'write'>
 }
 
-interface Watch {
+interface SiteProbeState {
   dueMs: number
   /** The number of consecutive probes that weren't good. */
   failures: number
@@ -49,7 +49,7 @@ const FAILURES_MIN = 3
 
 export class SiteWatch {
   readonly #deps: SiteWatchDeps
-  readonly #watches = new Map<string, Watch>()
+  readonly #watches = new Map<string, SiteProbeState>()
   #reached = new Set<string>()
 
   constructor(deps: SiteWatchDeps) {
@@ -72,7 +72,7 @@ export class SiteWatch {
     const { clock, probe, ask } = this.#deps
     const sites = this.#deps.sites()
     const startMs = clock.nowMs()
-    const [site] = this.#follow(sites, startMs)
+    const [site] = this.#syncAndListDueSites(sites, startMs)
     const watch = site && this.#watches.get(site.url)
     if (site === undefined || watch === undefined) return
     const { probes, ownIps } = await judgeProbes(await probe(site, sites), {
@@ -89,14 +89,14 @@ export class SiteWatch {
     const usualMs = Math.max(PAUSE_MS.usual, sites.length * PAUSE_MS.perSite)
     const pauseMs = watch.alerts.some(isDown) ? PAUSE_MS.failing : usualMs
     watch.dueMs = clock.nowMs() + (isConfirmed ? pauseMs : PAUSE_MS.doubtful)
-    if (!wasReached && probes.some(({ isOurs }) => isOurs)) await this.#noteReached(site, sites)
+    if (!wasReached && probes.some(({ isOurs }) => isOurs)) await this.#recordReached(site, sites)
   }
 
   /**
    * Adds and removes entries in `#watches` to match `sites`.
    * @returns The sites that are due for a probe, most overdue first.
    */
-  #follow(sites: readonly WatchedSite[], nowMs: number): WatchedSite[] {
+  #syncAndListDueSites(sites: readonly WatchedSite[], nowMs: number): WatchedSite[] {
     const urls = new Set(sites.map(({ url }) => url))
     for (const url of this.#watches.keys()) if (!urls.has(url)) this.#watches.delete(url)
     for (const url of urls)
@@ -106,7 +106,7 @@ export class SiteWatch {
     return sites.filter(site => dueMsOf(site) <= nowMs).sort((a, b) => dueMsOf(a) - dueMsOf(b))
   }
 
-  async #noteReached({ url }: WatchedSite, sites: readonly WatchedSite[]): Promise<void> {
+  async #recordReached({ url }: WatchedSite, sites: readonly WatchedSite[]): Promise<void> {
     const kept = sites.flatMap(site => (this.#reached.has(site.url) ? site.url : []))
     this.#reached = new Set([...kept, url])
     // Ignore write errors. Without the file, the next agent merely has to reach the site again.
@@ -125,12 +125,12 @@ function findAlerts(
   // Behind NAT, the router itself may respond to a request for its public address, so a response from
   // another server proves less unless a load balancer has a public IP address.
   const hasPublicIp = ownIps.some(ip => !ip.includes(':') && !isPrivate(ip) && !isLoopback(ip))
-  const isProven = ({ outcome, isOurs, ip = '' }: Probe) => {
+  const provesOutage = ({ outcome, isOurs, ip = '' }: Probe) => {
     if (outcome === 'unclear') return false
     if (outcome === 'elsewhere' && !ownIps.includes(ip) && (hasPublicIp || works)) return true
     return isOurs || (wasReached && !works)
   }
-  const down = failed.find(isProven)
+  const down = failed.find(provesOutage)
   if (down !== undefined) {
     const isPartial = works || (down.outcome === 'elsewhere' && !wasReached)
     return [{ ...down, code: 'site-down', isPartial, application, pool }]

@@ -25,7 +25,7 @@ interface EntryContext {
 }
 
 /** Returns the host names that must be looked up. */
-export function hostNamesIn(entries: readonly Entry[]): string[] {
+export function listHostNames(entries: readonly Entry[]): string[] {
   const hosts = new Set(entries.map(({ host }) => host.toLowerCase()))
   return [...hosts].filter(host => isIP(host) === 0 && HOST_NAME.test(host))
 }
@@ -46,7 +46,7 @@ export function toServers(entries: readonly Entry[], context: EntryContext) {
     // A restarted instance is listed twice until its old entry expires.
     const address = formatAddress(server)
     const other = byAddress.get(address)
-    if (other === undefined || rankOf(server) > rankOf(other)) byAddress.set(address, server)
+    if (other === undefined || rankByState(server) > rankByState(other)) byAddress.set(address, server)
   }
   return { servers: withUniqueNames(withWeightsInRange([...byAddress.values()])), refused }
 }
@@ -72,7 +72,7 @@ function toServer(entry: Entry, context: EntryContext): WantedServer | string {
   if (isMetadataAddress(ip)) return `has ${ip}, the address of a cloud metadata service`
   const shortHost = isName && SERVER_NAME.test(`${host}:${port}`) ? host : ip
   // Keep the end of a long name, because the last characters are what tells replicas apart.
-  const given = entry.name
+  const sanitizedName = entry.name
     ?.replaceAll(/[^\w.:-]/g, '_')
     .slice(-58)
     .replace(/^[^A-Za-z0-9]+/, '')
@@ -81,7 +81,7 @@ function toServer(entry: Entry, context: EntryContext): WantedServer | string {
     state === 'draining' ? (entry.why ?? 'says that it is stopping') : 'gives it a weight of 0'
   return {
     pool,
-    name: given || `${shortHost}:${port}`,
+    name: sanitizedName || `${shortHost}:${port}`,
     host: shortHost,
     ip,
     port,
@@ -93,7 +93,7 @@ function toServer(entry: Entry, context: EntryContext): WantedServer | string {
   }
 }
 
-function rankOf({ state, liveness }: WantedServer): number {
+function rankByState({ state, liveness }: WantedServer): number {
   return state === 'draining' ? 0 : liveness === 'alive' ? 2 : 1
 }
 

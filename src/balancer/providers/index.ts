@@ -8,7 +8,7 @@ import type { Starters } from './pool-providers.ts'
 import type { Registrars } from './registrar.ts'
 
 /** The providers that a pool can name in `from`. Each is loaded only if it is used. */
-export const STARTERS: Starters = {
+export const PROVIDER_STARTERS: Starters = {
   file: async (...args) => (await import('./file/file-provider.ts')).startFileProvider(...args),
   consul: async (...args) => (await import('./consul/consul-provider.ts')).startConsulProvider(...args),
   nomad: async (...args) => (await import('./nomad/nomad-provider.ts')).startNomadProvider(...args),

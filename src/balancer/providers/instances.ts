@@ -13,7 +13,7 @@ export interface RegistryInstance extends Entry {
 }
 
 /** Parses each item separately, so that one invalid item does not make the whole list invalid. */
-export function readInstances<T extends RegistryInstance>(
+export function parseInstances<T extends RegistryInstance>(
   items: readonly unknown[],
   schema: z.ZodType<T>,
 ) {
@@ -38,7 +38,7 @@ export function hasTags(
 }
 
 /** Returns the instances in `before` that are missing from `now`, compared by ID. */
-export function without<T extends RegistryInstance>(
+export function findRemovedInstances<T extends RegistryInstance>(
   before: readonly T[],
   now: readonly RegistryInstance[],
 ): T[] {
@@ -55,6 +55,6 @@ export function asDraining(instances: readonly Entry[], why: string): Entry[] {
  * steps: the first list marks them as `draining`, and the second list omits them. Without the first
  * step, `losses.ts` would keep these servers in rotation if they are the majority.
  */
-export function stepsTo(list: Entries, draining: readonly Entry[]): Entries[] {
+export function planRemovalSteps(list: Entries, draining: readonly Entry[]): Entries[] {
   return draining.length === 0 ? [list] : [{ ...list, entries: [...list.entries, ...draining] }, list]
 }

@@ -12,7 +12,7 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { expect, onTestFinished, test } from 'vitest'
 import { poolContext } from '../../../test/support/provider-conformance.ts'
-import { localPortProblem } from '../../base/outbound/index.ts'
+import { findLocalPortProblem } from '../../base/outbound/index.ts'
 import { REGISTRARS } from './index.ts'
 
 const OTHER_UID = 54_321
@@ -101,7 +101,7 @@ test("another user who listens on the same port for IPv6 doesn't block access to
   expect((await startThief('::', { port })).port).toBe(String(port))
   const socket = connect(port, '127.0.0.1')
   await once(socket, 'connect')
-  const problem = await localPortProblem(socket, { users: [], file: undefined })
+  const problem = await findLocalPortProblem(socket, { users: [], file: undefined })
   socket.destroy()
   expect(problem).toBeUndefined()
 })
@@ -113,12 +113,12 @@ test.for(['up', 'down'])(
     ip link set e1 ${state} && ip addr add 10.9.0.1/24 dev e0 && ip addr add 10.9.0.2/24 dev e0 && exec "$@"`
     const script = `
     import { connect, createServer } from 'node:net'
-    import { localPortProblem } from '${new URL('../../base/outbound/drivers/local-port.ts', import.meta.url).href}'
+    import { findLocalPortProblem } from '${new URL('../../base/outbound/drivers/local-port.ts', import.meta.url).href}'
     process.seteuid(${OTHER_UID})
     createServer().listen(8500, '10.9.0.2', () => {
       process.seteuid(0)
       const socket = connect(8500, '10.9.0.2', async () => {
-        console.log(await localPortProblem(socket, { users: [] }))
+        console.log(await findLocalPortProblem(socket, { users: [] }))
         process.exit()
       })
     })`

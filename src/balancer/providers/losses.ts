@@ -5,7 +5,7 @@ import type { WantedServer } from '../pool/index.ts'
  * Servers that disappear within this time count as one loss. If several servers lose their connection to
  * a registry at once, their leases expire at most this far apart.
  */
-const TOGETHER_MS = 10_000
+const SAME_LOSS_WINDOW_MS = 10_000
 /**
  * The time for which lost servers are kept. After the Consul servers have lost their data, the Consul
  * agents register their services again within this time.
@@ -19,7 +19,7 @@ const KEPT_MS = 60_000
  * marked as `failed`, so HAProxy's health checks decide whether they get traffic. A server that was
  * draining is never kept. This class does no I/O.
  */
-export class Losses {
+export class LostServers {
   /** The servers of the last list that were not draining, by address. */
   #listed = new Map<string, WantedServer>()
   readonly #kept = new Map<string, { readonly server: WantedServer; sinceMs: number }>()
@@ -31,7 +31,7 @@ export class Losses {
 
   /** @param lastServers the servers of the last list that the agent had */
   constructor(lastServers: readonly WantedServer[]) {
-    this.#listed = byAddress(lastServers)
+    this.#listed = indexUndrainedByAddress(lastServers)
   }
 
   /**
@@ -41,21 +41,21 @@ export class Losses {
   observe(servers: readonly WantedServer[], nowMs: number): WantedServer[] {
     const addresses = new Set(servers.map(formatAddress))
     const before = this.#listed
-    this.#listed = byAddress(servers)
+    this.#listed = indexUndrainedByAddress(servers)
     const lost = [...before].filter(([address]) => !addresses.has(address))
     for (const [address, atMs] of this.#gone)
-      if (nowMs - atMs >= TOGETHER_MS && !this.#kept.has(address)) this.#gone.delete(address)
+      if (nowMs - atMs >= SAME_LOSS_WINDOW_MS && !this.#kept.has(address)) this.#gone.delete(address)
     for (const [address, server] of lost) {
       this.#gone.set(address, nowMs)
       this.#kept.set(address, { server: { ...server, liveness: 'failed' }, sinceMs: nowMs })
     }
     // Treat each new server as the replacement for a lost one, so that keeping lost servers never makes
     // the pool grow.
-    const newOnes = [...this.#listed.keys()].filter(
+    const newAddresses = [...this.#listed.keys()].filter(
       address => !before.has(address) && !this.#gone.has(address),
     )
     for (const address of addresses) this.forget(address)
-    for (const address of [...this.#gone.keys()].slice(0, newOnes.length)) this.forget(address)
+    for (const address of [...this.#gone.keys()].slice(0, newAddresses.length)) this.forget(address)
     if (this.#listed.size >= this.#gone.size) this.#kept.clear()
     for (const [address, kept] of this.#kept) {
       if (before.size === 0) kept.sinceMs = nowMs
@@ -81,7 +81,7 @@ export class Losses {
   }
 }
 
-function byAddress(servers: readonly WantedServer[]): Map<string, WantedServer> {
+function indexUndrainedByAddress(servers: readonly WantedServer[]): Map<string, WantedServer> {
   const working = servers.filter(({ state }) => state !== 'draining')
   return new Map(working.map(server => [formatAddress(server), server]))
 }

@@ -13,7 +13,7 @@ import {
   StateFile,
 } from '../../base/tools/index.ts'
 import type { BalancerSettings, PassCause } from '../haproxy/index.ts'
-import { type PoolLists, refusalOf, type WantedServer } from '../pool/index.ts'
+import { type PoolLists, findRefusalReason, type WantedServer } from '../pool/index.ts'
 import type { From } from '../pool/schema.ts'
 import type { PoolContext, Provider, RegistryAccess, ServerList, StartProvider } from './provider.ts'
 import type { ProviderAlert } from './sentences.ts'
@@ -23,7 +23,7 @@ export type Starters = {
   readonly [Name in Exclude<keyof From, 'cluster' | 'loopback'>]: StartProvider<NonNullable<From[Name]>>
 }
 
-export interface PoolProvidersDeps extends Deps, Pick<PoolContext, 'distrustOf'> {
+export interface PoolProvidersDeps extends Deps, Pick<PoolContext, 'findTrustProblem'> {
   readonly access: RegistryAccess
   readonly starters: Starters
   /**
@@ -36,7 +36,7 @@ export interface PoolProvidersDeps extends Deps, Pick<PoolContext, 'distrustOf'>
 }
 
 /** The configuration of one provider for one pool. It comes from one key in the pool's `from`. */
-interface Wish {
+interface ProviderSpec {
   readonly pool: string
   readonly name: string
   readonly from: unknown
@@ -50,8 +50,8 @@ interface Wish {
   readonly allowsLoopback: boolean
 }
 
-interface Running {
-  readonly wish: Wish
+interface RunningProvider {
+  readonly spec: ProviderSpec
   readonly provider: Provider
   readonly scope: Scope
   /** The provider's last list, which stays in effect until the provider delivers a new one. */
@@ -67,7 +67,7 @@ const NAMED_MAX = 5
  * The providers that may list loopback addresses, because their lists are written by this host's
  * operator.
  */
-const OWN_LISTS = ['file', 'command']
+const LOCAL_PROVIDERS = ['file', 'command']
 const LOOPBACK_REFUSAL =
   'its address is the load balancer\'s own loopback address. If that is intended, add loopback: true to the pool\'s "from" setting'
 
@@ -90,7 +90,7 @@ const SavedServers = z.array(
 )
 
 /**
- * The contents of the state file. `origins` holds the `originOf` hash of each list that is saved in the
+ * The contents of the state file. `origins` holds the `hashListConfig` hash of each list that is saved in the
  * file.
  */
 const Saved = z.object({ servers: SavedServers, origins: z.array(z.string()) })
@@ -104,8 +104,8 @@ export class PoolProviders implements AsyncDisposable {
   readonly #file: StateFile<{ servers: readonly WantedServer[]; origins: readonly string[] }>
   readonly #changes: Listeners<readonly PassCause[]>
   /** The providers that the configuration asks for. They may still be starting. */
-  #wishes: readonly Wish[] = []
-  #running: readonly Running[] = []
+  #specs: readonly ProviderSpec[] = []
+  #running: readonly RunningProvider[] = []
   #poolsWithoutCluster: ReadonlySet<string> = new Set()
   /** The servers that are saved in the state file. */
   #saved: readonly WantedServer[] = []
@@ -145,18 +145,18 @@ export class PoolProviders implements AsyncDisposable {
    */
   async configure({ pools }: BalancerSettings, settings = this.#access.settings): Promise<void> {
     this.#access = { ...this.#access, settings }
-    this.#wishes = wishesIn(pools, settings)
+    this.#specs = listProviderSpecs(pools, settings)
     this.#poolsWithoutCluster = new Set(
       Object.keys(pools).filter(pool => pools[pool]?.from?.cluster === false),
     )
     const before = this.#running
     const next = await Promise.all(
-      this.#wishes.map(async wish => this.#runningFor(wish) ?? (await this.#start(wish))),
+      this.#specs.map(async spec => this.#findRunning(spec) ?? (await this.#start(spec))),
     )
     this.#running = this.#isStopped ? [] : next
-    for (const running of this.#running) this.#takeListing(running)
+    for (const running of this.#running) this.#updateFromListing(running)
     const isSaved = isDeepStrictEqual(
-      [this.servers(), this.#origins()],
+      [this.servers(), this.#listOrigins()],
       [this.#saved, this.#savedOrigins],
     )
     if (!this.#isStopped && !isSaved) this.#save()
@@ -178,35 +178,35 @@ export class PoolProviders implements AsyncDisposable {
    */
   lists(): Map<string, PoolLists> {
     const lists = new Map<string, PoolLists>()
-    for (const wish of this.#wishes) {
-      const running = this.#runningFor(wish)
-      const unread = running?.hasAnswered ? undefined : (running?.provider.source.list ?? wish.name)
-      const hasCluster = !this.#poolsWithoutCluster.has(wish.pool)
-      const failing = new Map(lists.get(wish.pool)?.failing)
+    for (const spec of this.#specs) {
+      const running = this.#findRunning(spec)
+      const unread = running?.hasAnswered ? undefined : (running?.provider.source.list ?? spec.name)
+      const hasCluster = !this.#poolsWithoutCluster.has(spec.pool)
+      const failing = new Map(lists.get(spec.pool)?.failing)
       if (running?.unknown !== undefined)
-        failing.set(running.provider.source.list ?? wish.name, running.unknown.sinceMs)
-      lists.set(wish.pool, { hasCluster, unread: lists.get(wish.pool)?.unread ?? unread, failing })
+        failing.set(running.provider.source.list ?? spec.name, running.unknown.sinceMs)
+      lists.set(spec.pool, { hasCluster, unread: lists.get(spec.pool)?.unread ?? unread, failing })
     }
     return lists
   }
 
   /** Returns the running providers of `pool`, or of all pools if `pool` is omitted. */
   providers(pool?: string): Provider[] {
-    const running = this.#running.filter(({ wish }) => (pool ?? wish.pool) === wish.pool)
+    const running = this.#running.filter(({ spec: wish }) => (pool ?? wish.pool) === wish.pool)
     return running.map(({ provider }) => provider)
   }
 
   reports(): ReportProvider[] {
-    return this.#running.map(({ wish: { pool }, provider: { source }, last, unknown }) => {
+    return this.#running.map(({ spec: { pool }, provider: { source }, last, unknown }) => {
       const { servers, refused = [] } = last
       const state = unknown !== undefined ? 'unknown' : refused.length > 0 ? 'incomplete' : 'ok'
-      const note = unknown?.problem ?? firstOf(refused, '; ')
+      const note = unknown?.problem ?? joinFirstFew(refused, '; ')
       return { name: source.provider, list: source.list, pool, state, servers: servers.length, note }
     })
   }
 
   alerts(): ProviderAlert[] {
-    return this.#running.flatMap(running => this.#alertsOf(running))
+    return this.#running.flatMap(running => this.#buildAlerts(running))
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -215,31 +215,49 @@ export class PoolProviders implements AsyncDisposable {
     await Promise.all([...stopping, this.#file.whenWritten()])
   }
 
-  #runningFor(wish: Wish): Running | undefined {
+  #findRunning(spec: ProviderSpec): RunningProvider | undefined {
     return this.#running.find(
-      running => running.wish.pool === wish.pool && isDeepStrictEqual(running.wish, wish),
+      running => running.spec.pool === spec.pool && isDeepStrictEqual(running.spec, spec),
     )
   }
 
-  async #start(wish: Wish): Promise<Running> {
-    const { clock, random, log, starters, distrustOf } = this.#deps
-    const { pool, name, from, port, usesTls } = wish
+  async #start(spec: ProviderSpec): Promise<RunningProvider> {
+    const { clock, random, log, starters, findTrustProblem } = this.#deps
+    const { pool, name, from, port, usesTls } = spec
     const lastServers = this.#saved.filter(
       server => server.pool === pool && server.source?.provider === name,
     )
-    const isSameList = this.#savedOrigins.includes(originOf(wish))
+    const isSameList = this.#savedOrigins.includes(hashListConfig(spec))
     const scope = new Scope()
     const start = starters[name as keyof Starters] as StartProvider<unknown>
     const provider = await start(
       from,
-      { clock, random, log, ...this.#access, pool, port, usesTls, lastServers, isSameList, distrustOf },
+      {
+        clock,
+        random,
+        log,
+        ...this.#access,
+        pool,
+        port,
+        usesTls,
+        lastServers,
+        isSameList,
+        findTrustProblem,
+      },
       scope,
     )
     const last = { servers: lastServers }
-    const running: Running = { wish, provider, scope, last, hasAnswered: false, unknown: undefined }
+    const running: RunningProvider = {
+      spec,
+      provider,
+      scope,
+      last,
+      hasAnswered: false,
+      unknown: undefined,
+    }
     const onChange = (causes: readonly PassCause[]) => {
       if (!this.#running.includes(running)) return // `configure` reads this provider's listing later
-      this.#takeListing(running)
+      this.#updateFromListing(running)
       if (running.unknown === undefined) this.#save()
       this.#changes.notify(causes)
     }
@@ -247,9 +265,9 @@ export class PoolProviders implements AsyncDisposable {
     return running
   }
 
-  #takeListing(running: Running): void {
+  #updateFromListing(running: RunningProvider): void {
     const { clock, log } = this.#deps
-    const { provider, unknown, wish } = running
+    const { provider, unknown, spec: wish } = running
     const about = { pool: wish.pool, list: provider.source.list }
     const listing = provider.list()
     if ('unknown' in listing) {
@@ -259,11 +277,11 @@ export class PoolProviders implements AsyncDisposable {
       running.unknown = { problem, sinceMs: unknown?.sinceMs ?? clock.nowMs() }
       return
     }
-    const list = checked(listing, provider, wish.allowsLoopback || isLoopback(this.#deps.ip))
+    const list = validateList(listing, provider, wish.allowsLoopback || isLoopback(this.#deps.ip))
     if (unknown !== undefined) log.info(about, 'a server list is usable again')
     if (list.refused.length > 0 && !isDeepStrictEqual(list.refused, running.last.refused))
       log.warn(
-        { ...about, entries: firstOf(list.refused, '; ') },
+        { ...about, entries: joinFirstFew(list.refused, '; ') },
         'some listed servers get no requests',
       )
     running.last = list
@@ -271,7 +289,7 @@ export class PoolProviders implements AsyncDisposable {
     running.unknown = undefined
   }
 
-  #alertsOf({ wish: { pool }, provider, last, unknown }: Running): ProviderAlert[] {
+  #buildAlerts({ spec: { pool }, provider, last, unknown }: RunningProvider): ProviderAlert[] {
     const { list = provider.source.provider } = provider.source
     const { servers, refused = [], ignored = [] } = last
     if (unknown !== undefined) {
@@ -281,21 +299,21 @@ export class PoolProviders implements AsyncDisposable {
     }
     const alerts: ProviderAlert[] = []
     if (refused.length > 0)
-      alerts.push({ code: 'list-refused', pool, list, entries: firstOf(refused, '; ') })
+      alerts.push({ code: 'list-refused', pool, list, entries: joinFirstFew(refused, '; ') })
     if (ignored.length > 0)
-      alerts.push({ code: 'list-ignored', pool, list, entries: firstOf(ignored, ', ') })
+      alerts.push({ code: 'list-ignored', pool, list, entries: joinFirstFew(ignored, ', ') })
     return alerts
   }
 
-  #origins(): string[] {
-    return this.#running.flatMap(({ wish, hasAnswered }) => {
-      const origin = originOf(wish)
+  #listOrigins(): string[] {
+    return this.#running.flatMap(({ spec: wish, hasAnswered }) => {
+      const origin = hashListConfig(wish)
       return hasAnswered || this.#savedOrigins.includes(origin) ? origin : []
     })
   }
 
   #save(): void {
-    this.#savedOrigins = this.#origins()
+    this.#savedOrigins = this.#listOrigins()
     const servers = this.servers()
     this.#saved = servers
     this.#file.write({ servers, origins: this.#savedOrigins }).catch((failure: unknown) => {
@@ -309,16 +327,16 @@ export class PoolProviders implements AsyncDisposable {
  * Returns an ID for a pool's list, derived from the list's configuration. The ID is a hash, because a
  * command line in `from` may contain a token.
  */
-function originOf({ pool, name, from }: Wish): string {
+function hashListConfig({ pool, name, from }: ProviderSpec): string {
   return createHash('sha256')
     .update(JSON.stringify([pool, name, from]))
     .digest('base64url')
 }
 
-function wishesIn(
+function listProviderSpecs(
   pools: BalancerSettings['pools'],
   settings: Readonly<Record<string, unknown>>,
-): Wish[] {
+): ProviderSpec[] {
   return Object.entries(pools).flatMap(([pool, { from, port, server_tls }]) =>
     Object.entries<unknown>(from ?? {})
       .filter(([name, value]) => name !== 'cluster' && name !== 'loopback' && value !== undefined)
@@ -329,7 +347,7 @@ function wishesIn(
         port,
         usesTls: Boolean(server_tls),
         access: settings,
-        allowsLoopback: from?.loopback === true || OWN_LISTS.includes(name),
+        allowsLoopback: from?.loopback === true || LOCAL_PROVIDERS.includes(name),
       })),
   )
 }
@@ -338,13 +356,14 @@ function wishesIn(
  * Validates a list, and sets `source` on each server. Moves unusable servers to `refused`, and
  * duplicates to `ignored`.
  */
-function checked(list: ServerList, { source }: Provider, allowsLoopback: boolean) {
+function validateList(list: ServerList, { source }: Provider, allowsLoopback: boolean) {
   const servers = new Map<string, WantedServer>()
   const refused = [...(list.refused ?? [])]
   const ignored = [...(list.ignored ?? [])]
   for (const server of list.servers) {
     const address = formatAddress(server)
-    const refusal = !allowsLoopback && isLoopback(server.ip) ? LOOPBACK_REFUSAL : refusalOf(server)
+    const refusal =
+      !allowsLoopback && isLoopback(server.ip) ? LOOPBACK_REFUSAL : findRefusalReason(server)
     if (refusal !== undefined) refused.push(`${quote(server.name.slice(0, 64))}: ${refusal}`)
     else if (servers.has(address)) ignored.push(`a second entry for ${address}`)
     // Use `Object.assign`, because with `{ ...server, source }` V8 gives each object its own hidden
@@ -354,7 +373,7 @@ function checked(list: ServerList, { source }: Provider, allowsLoopback: boolean
   return { servers: [...servers.values()], refused, ignored }
 }
 
-function firstOf(texts: readonly string[], separator: string): string {
+function joinFirstFew(texts: readonly string[], separator: string): string {
   const more = texts.length > NAMED_MAX ? [`and ${texts.length - NAMED_MAX} more`] : []
   return [...texts.slice(0, NAMED_MAX), ...more].join(separator)
 }

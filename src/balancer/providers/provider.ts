@@ -29,7 +29,7 @@ export interface Provider {
   /** Called with the load balancer's settings, at startup and after each change. */
   configure?(settings: BalancerSettings): void
   /** Called when HAProxy's health checks of a server start failing. */
-  doubt?(server: NamedServer): void
+  onChecksFailing?(server: NamedServer): void
   /**
    * The workload, if an orchestrator runs the provider's servers. The pool's `scale` setting then
    * controls the workload's number of replicas.
@@ -103,5 +103,5 @@ export interface PoolContext extends Deps, RegistryAccess {
    * Checks whether an agent that runs as root may trust a file. A call can take a few milliseconds.
    * @returns the reason why the file is unsafe, or undefined if it is safe
    */
-  readonly distrustOf: (path: string) => string | undefined
+  readonly findTrustProblem: (path: string) => string | undefined
 }

@@ -5,16 +5,22 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { fakeWorld } from '../../../test/support/fake-world.ts'
 import { NO_ACCESS } from '../../../test/support/provider-conformance.ts'
-import { Scope, sentenceMaker, silentLog, systemClock, systemRandom } from '../../base/tools/index.ts'
+import {
+  Scope,
+  createSentenceFormatter,
+  silentLog,
+  systemClock,
+  systemRandom,
+} from '../../base/tools/index.ts'
 import { loadConfig } from '../../config/index.ts'
 import { balancer } from '../haproxy/config/schema.ts'
 import type { WantedServer } from '../pool/index.ts'
 import { until } from '../../../test/harness/wait.ts'
 import { ROUTE_ALERTS } from '../routes/sentences.ts'
-import { Providers, STARTERS } from './index.ts'
+import { Providers, PROVIDER_STARTERS } from './index.ts'
 import { REGISTRY_ALERTS } from './sentences.ts'
 
-const toSentence = sentenceMaker({ code: { ...REGISTRY_ALERTS, ...ROUTE_ALERTS } })
+const toSentence = createSentenceFormatter({ code: { ...REGISTRY_ALERTS, ...ROUTE_ALERTS } })
 
 let directory: string
 let file: string
@@ -56,10 +62,10 @@ async function run(from: object | undefined, members: readonly WantedServer[] = 
     log: silentLog,
     random: systemRandom,
     access: NO_ACCESS,
-    starters: { ...STARTERS, etcd: STARTERS.file as never }, // The file provider stands in for etcd.
+    starters: { ...PROVIDER_STARTERS, etcd: PROVIDER_STARTERS.file as never }, // The file provider stands in for etcd.
     ip: '10.0.0.100',
     path: join(directory, 'lists.json'),
-    distrustOf: () => undefined,
+    findTrustProblem: () => undefined,
   }
   const providers = await Providers.start([cluster], deps, scope)
   await providers.configure(balancer.parse({ pools: { web: { from } } }))

@@ -19,29 +19,29 @@ export interface AllServers {
 
 /** Combines all of a load balancer's providers into a single list of servers. */
 export class Providers {
-  readonly #ofCluster: readonly Provider[]
-  readonly #ofPools: PoolProviders
+  readonly #clusterProviders: readonly Provider[]
+  readonly #poolProviders: PoolProviders
   /** The servers that were saved before the agent's restart. The first call of `list` clears them. */
-  #former: readonly WantedServer[] = []
-  #closedPools: ProviderAlert[] = []
+  #savedServers: readonly WantedServer[] = []
+  #closedPoolAlerts: ProviderAlert[] = []
   /** The reports of the cluster's providers at the last call of `list`. */
   #clusterReports: ReportProvider[] = []
 
-  private constructor(ofCluster: readonly Provider[], ofPools: PoolProviders) {
-    this.#ofCluster = ofCluster
-    this.#ofPools = ofPools
+  private constructor(clusterProviders: readonly Provider[], poolProviders: PoolProviders) {
+    this.#clusterProviders = clusterProviders
+    this.#poolProviders = poolProviders
   }
 
   /**
    * Creates a `Providers` instance and loads the saved server lists. Call `configure` next, which
    * starts the providers that pools specify in `from`.
-   * @param ofCluster the providers that list the servers of cluster members. They supply every pool
+   * @param clusterProviders the providers that list the servers of cluster members. They supply every pool
    *   that doesn't set `from.cluster` to false.
    */
-  static async start(ofCluster: readonly Provider[], deps: PoolProvidersDeps, scope: Scope) {
-    const ofPools = scope.use(new PoolProviders(deps))
-    const providers = new Providers(ofCluster, ofPools)
-    providers.#former = await ofPools.load()
+  static async start(clusterProviders: readonly Provider[], deps: PoolProvidersDeps, scope: Scope) {
+    const poolProviders = scope.use(new PoolProviders(deps))
+    const providers = new Providers(clusterProviders, poolProviders)
+    providers.#savedServers = await poolProviders.load()
     return providers
   }
 
@@ -53,14 +53,14 @@ export class Providers {
    *   effect.
    */
   async configure(settings: BalancerSettings, access?: ProviderSettings): Promise<void> {
-    for (const provider of this.#ofCluster) provider.configure?.(settings)
-    await this.#ofPools.configure(settings, access)
-    for (const provider of this.#ofPools.providers()) provider.configure?.(settings)
+    for (const provider of this.#clusterProviders) provider.configure?.(settings)
+    await this.#poolProviders.configure(settings, access)
+    for (const provider of this.#poolProviders.providers()) provider.configure?.(settings)
   }
 
   /** Returns the pool's workload, or undefined if no orchestrator runs the pool's servers. */
-  workloadOf(pool: string): Workload | undefined {
-    return this.#ofPools.providers(pool).find(({ workload }) => workload !== undefined)?.workload
+  findWorkload(pool: string): Workload | undefined {
+    return this.#poolProviders.providers(pool).find(({ workload }) => workload !== undefined)?.workload
   }
 
   /**
@@ -68,7 +68,9 @@ export class Providers {
    * @returns a function that removes the listener
    */
   onChange(listener: (causes: readonly PassCause[]) => void): () => void {
-    const stops = [...this.#ofCluster, this.#ofPools].map(provider => provider.onChange(listener))
+    const stops = [...this.#clusterProviders, this.#poolProviders].map(provider =>
+      provider.onChange(listener),
+    )
     return () => {
       for (const stop of stops) stop()
     }
@@ -79,8 +81,11 @@ export class Providers {
    * appear in the result one last time. The next call leaves them out.
    */
   list(): AllServers {
-    const lists = this.#ofPools.lists()
-    const listings = this.#ofCluster.map(provider => ({ ...provider.list(), source: provider.source }))
+    const lists = this.#poolProviders.lists()
+    const listings = this.#clusterProviders.map(provider => ({
+      ...provider.list(),
+      source: provider.source,
+    }))
     const known = listings.flatMap(listing => ('unknown' in listing ? [] : listing))
     this.#clusterReports = listings.map(({ source: { provider: name }, ...listing }) =>
       'unknown' in listing
@@ -97,19 +102,19 @@ export class Providers {
     )
     const isOpen = ({ pool }: WantedServer) => lists.get(pool)?.hasCluster !== false
     const shutOut = announced.filter(server => !isOpen(server))
-    const ofMembers = announced.filter(isOpen)
-    const current = this.#ofPools.servers()
-    const notListed = new Set(withoutThoseOf(current, shutOut))
-    this.#closedPools = shutOut
+    const memberServers = announced.filter(isOpen)
+    const current = this.#poolProviders.servers()
+    const notListed = new Set(excludeServers(current, shutOut))
+    this.#closedPoolAlerts = shutOut
       .filter(({ liveness }) => liveness === 'alive')
       .map(server => closedPoolAlert(server, !notListed.has(server)))
     // Mark saved servers that are no longer listed as unlisted, because they may have been removed from
     // their list while no agent was running.
-    const former = withoutThoseOf(current, this.#former).map(unlisted)
-    this.#former = []
-    const listed = withoutThoseOf(ofMembers.filter(isOfRunningMember), [...current, ...former])
+    const former = excludeServers(current, this.#savedServers).map(markUnlisted)
+    this.#savedServers = []
+    const listed = excludeServers(memberServers.filter(belongsToRunningMember), [...current, ...former])
     return {
-      servers: [...listed, ...ofMembers, ...shutOut.map(unlisted)],
+      servers: [...listed, ...memberServers, ...shutOut.map(markUnlisted)],
       cluster: known.find(({ cluster }) => cluster !== undefined)?.cluster,
       lists,
     }
@@ -117,20 +122,20 @@ export class Providers {
 
   alerts(): ProviderAlert[] {
     const own = this.#all().flatMap(provider => provider.alerts?.() ?? [])
-    return [...this.#ofPools.alerts(), ...own, ...this.#closedPools]
+    return [...this.#poolProviders.alerts(), ...own, ...this.#closedPoolAlerts]
   }
 
   reports(): ReportProvider[] {
-    return [...this.#clusterReports, ...this.#ofPools.reports()]
+    return [...this.#clusterReports, ...this.#poolProviders.reports()]
   }
 
   /** Tells all providers that HAProxy's health checks of a server have started failing. */
-  doubt(server: NamedServer): void {
-    for (const provider of this.#all()) provider.doubt?.(server)
+  onChecksFailing(server: NamedServer): void {
+    for (const provider of this.#all()) provider.onChecksFailing?.(server)
   }
 
   #all(): Provider[] {
-    return [...this.#ofCluster, ...this.#ofPools.providers()]
+    return [...this.#clusterProviders, ...this.#poolProviders.providers()]
   }
 }
 
@@ -138,12 +143,12 @@ export class Providers {
  * Returns true if the server belongs to a member whose agent is running. Such a member knows the
  * server's state better than an external list does, so the member's entry replaces the list's entry.
  */
-function isOfRunningMember({ liveness, agent = 'answers' }: WantedServer): boolean {
+function belongsToRunningMember({ liveness, agent = 'answers' }: WantedServer): boolean {
   return (liveness === 'alive' || liveness === 'withdrawn') && agent === 'answers'
 }
 
 /** Returns the servers in `servers` that are not in `others`, compared by pool and address. */
-function withoutThoseOf(others: readonly WantedServer[], servers: readonly WantedServer[]) {
+function excludeServers(others: readonly WantedServer[], servers: readonly WantedServer[]) {
   if (servers.length === 0 || others.length === 0) return servers
   const keyOf = (server: WantedServer) => serverKey(server.pool, formatAddress(server))
   const taken = new Set(others.map(keyOf))
@@ -154,7 +159,7 @@ function withoutThoseOf(others: readonly WantedServer[], servers: readonly Wante
  * Marks a server as unlisted. An unlisted server is not added to its pool. If it is already in the pool,
  * it is drained.
  */
-function unlisted(server: WantedServer): WantedServer {
+function markUnlisted(server: WantedServer): WantedServer {
   const isPresent = server.liveness === 'alive' || server.liveness === 'failed'
   return isPresent ? { ...server, liveness: 'unlisted' } : server
 }

@@ -1,15 +1,15 @@
 import { isDeepStrictEqual } from 'node:util'
 import { type Clock, deferred, type Log, messageOf, sleep } from '../../base/tools/index.ts'
-import { type Registered, type Registrar, RENEW_MS, TTL_MS } from './registrar.ts'
+import { type RegisteredInstance, type Registrar, RENEW_MS, TTL_MS } from './registrar.ts'
 
 /** How long an instance is marked as draining in the registry before it is removed. */
-const MARK_MS = 1_000
+const DRAIN_MARK_MS = 1_000
 const RETRY_MS_MIN = 200
 /**
  * How long a stopping service waits at most to be removed from a registry. The shorter limit applies if
  * the last call to the registry failed.
  */
-const OUT_MS_MAX = { working: 6_000, failing: 1_000 }
+const REMOVAL_WAIT_MS_MAX = { working: 6_000, failing: 1_000 }
 
 /** Keeps this host's instances registered in one list of a registry, and renews their entries. */
 export class RegisteredList {
@@ -22,24 +22,24 @@ export class RegisteredList {
   readonly #log: Log
   readonly #closed = new AbortController()
   #registrar: Registrar
-  #wanted: readonly Registered[] = []
+  #wanted: readonly RegisteredInstance[] = []
   /**
    * Instances that are still running but must be removed from the list. They are listed as draining
    * until `untilMs`.
    */
-  readonly #leaving = new Map<string, { readonly instance: Registered; untilMs?: number }>()
+  readonly #leaving = new Map<string, { readonly instance: RegisteredInstance; untilMs?: number }>()
   /**
    * The entries that the registry may currently hold. Undefined until the first successful call,
    * because the registry may still hold entries from before the agent restarted.
    */
-  #sent: readonly Registered[] | undefined
+  #sent: readonly RegisteredInstance[] | undefined
   #wake = new AbortController()
-  #tried = deferred()
+  #attemptFinished = deferred()
   readonly #running: Promise<void>
 
   constructor(
     registrar: Registrar,
-    wanted: readonly Registered[],
+    wanted: readonly RegisteredInstance[],
     { clock, log }: { readonly clock: Clock; readonly log: Log },
   ) {
     this.#registrar = registrar
@@ -65,7 +65,7 @@ export class RegisteredList {
    * as draining if it is still running, and is removed immediately otherwise.
    * @param running the IDs of all running instances
    */
-  want(wanted: readonly Registered[], running: ReadonlySet<string>): void {
+  setWanted(wanted: readonly RegisteredInstance[], running: ReadonlySet<string>): void {
     const before = this.#instances()
     for (const instance of this.#wanted)
       this.#leaving.set(instance.id, { instance: { ...instance, isDraining: true } })
@@ -79,7 +79,7 @@ export class RegisteredList {
    * Switches to a registrar with new settings. The new registrar takes over the existing entries, as it
    * would after a restart of the agent.
    */
-  replace(registrar: Registrar): void {
+  replaceRegistrar(registrar: Registrar): void {
     this.#registrar = registrar
     this.#wake.abort()
   }
@@ -91,23 +91,23 @@ export class RegisteredList {
 
   /**
    * Waits until an unwanted instance has been removed from the registry. Gives up when a call to the
-   * registry fails, or after `OUT_MS_MAX`.
+   * registry fails, or after `REMOVAL_WAIT_MS_MAX`.
    * @param id the instance's ID, or undefined to wait for all instances
    * @returns true if the instance was removed
    */
-  async untilOut(id: string | undefined, signal: AbortSignal): Promise<boolean> {
-    const isOut = () => (id === undefined ? this.isEmpty : !this.has(id))
+  async waitUntilRemoved(id: string | undefined, signal: AbortSignal): Promise<boolean> {
+    const isRemoved = () => (id === undefined ? this.isEmpty : !this.has(id))
     const over = new AbortController()
-    const waitMs = OUT_MS_MAX[this.failure === undefined ? 'working' : 'failing']
+    const waitMs = REMOVAL_WAIT_MS_MAX[this.failure === undefined ? 'working' : 'failing']
     const limit = sleep(this.#clock, waitMs, AbortSignal.any([signal, over.signal])).catch(() => {})
-    let goesOn = true
-    while (goesOn && !isOut())
-      goesOn = await Promise.race([
-        this.#tried.promise.then(() => this.failure === undefined),
+    let keepsWaiting = true
+    while (keepsWaiting && !isRemoved())
+      keepsWaiting = await Promise.race([
+        this.#attemptFinished.promise.then(() => this.failure === undefined),
         limit.then(() => false),
       ])
     over.abort()
-    return isOut()
+    return isRemoved()
   }
 
   /** Stops renewing the entries. They stay in the registry until they expire. */
@@ -117,7 +117,7 @@ export class RegisteredList {
     await this.#running
   }
 
-  #instances(): Registered[] {
+  #instances(): RegisteredInstance[] {
     return [...this.#wanted, ...[...this.#leaving.values()].map(({ instance }) => instance)]
   }
 
@@ -128,8 +128,8 @@ export class RegisteredList {
       registrar = this.#registrar
       this.#wake = new AbortController()
       await this.#send(registrar)
-      this.#tried.resolve()
-      this.#tried = deferred()
+      this.#attemptFinished.resolve()
+      this.#attemptFinished = deferred()
       // Rejects when woken early.
       await sleep(this.#clock, this.#pauseMs(), this.#wake.signal).catch(() => undefined)
     }
@@ -160,7 +160,7 @@ export class RegisteredList {
         this.#log.warn({ list, problem }, 'cannot register services in a registry; trying again')
       this.failure = { problem, sinceMs: this.failure?.sinceMs ?? this.#clock.nowMs() }
     }
-    for (const mark of marked) mark.untilMs ??= this.#clock.nowMs() + MARK_MS
+    for (const mark of marked) mark.untilMs ??= this.#clock.nowMs() + DRAIN_MARK_MS
   }
 
   #pauseMs(): number {

@@ -27,7 +27,7 @@ export interface Registrar {
    * @throws an error whose message can be embedded in a sentence. It says what failed, and which
    *   setting or permission would fix it.
    */
-  set(instances: readonly Registered[], signal: AbortSignal): Promise<void>
+  set(instances: readonly RegisteredInstance[], signal: AbortSignal): Promise<void>
   /**
    * Closes sockets and cancels timers. It must leave the entries in the registry until they expire,
    * because the next agent takes them over.
@@ -36,7 +36,7 @@ export interface Registrar {
 }
 
 /** An instance to register: one process or container that is ready. */
-export interface Registered {
+export interface RegisteredInstance {
   /**
    * The instance's ID, in the form `NODE:IP:PORT`. It stays the same when the agent restarts. Encode it
    * before using it in a path, because a node's name can contain any character.
@@ -80,6 +80,6 @@ export type Registrars = Readonly<
  * Returns true if `id` belongs to an instance of `node`, which means that it has the form
  * `${node}:PORT`.
  */
-export function isIdOf(node: string, id: string): boolean {
+export function isInstanceIdOfNode(node: string, id: string): boolean {
   return id.startsWith(`${node}:`) && /^\d+$/.test(id.slice(node.length + 1))
 }

@@ -3,16 +3,16 @@
  * (docs/decisions/0035).
  */
 import { isDeepStrictEqual } from 'node:util'
-import { type Deps, interfaceIps, messageOf, sleep, TickTimer } from '../../base/tools/index.ts'
+import { type Deps, listAllInterfaceIps, messageOf, sleep, TickTimer } from '../../base/tools/index.ts'
 import {
   type ServiceSpec,
   type ServiceStatus,
-  stopDelayOf,
+  resolveStopDelayMs,
   type Supervisor,
 } from '../../host/supervisor/index.ts'
 import type { RegistryAccess } from './provider.ts'
 import { RegisteredList } from './registered-list.ts'
-import type { CreateRegistrar, Registered, Registrar, Registrars } from './registrar.ts'
+import type { CreateRegistrar, RegisteredInstance, Registrar, Registrars } from './registrar.ts'
 import type { ProviderAlert } from './sentences.ts'
 
 type RegistryName = keyof Registrars
@@ -22,12 +22,12 @@ const REGISTRIES: readonly RegistryName[] = ['consul', 'etcd', 'zookeeper']
  * The interval at which `update` runs on a timer. This is needed because some changes, such as edits to
  * the `providers` section, don't trigger a call.
  */
-const REVIEW_MS = 1_000
+const UPDATE_INTERVAL_MS = 1_000
 /**
  * A failure only raises an alert after this time, because a registry can take that long to elect a new
  * leader.
  */
-const QUIET_MS = 2_000
+const ALERT_AFTER_MS = 2_000
 
 interface RegistrationsDeps extends Deps {
   readonly node: string
@@ -42,11 +42,11 @@ interface RegistrationsDeps extends Deps {
 }
 
 /** The entries that one list of a registry should have. Several services can share a list. */
-interface Wish {
+interface WantedList {
   readonly registry: RegistryName
   readonly registrar: Registrar
   readonly services: Set<string>
-  readonly instances: Registered[]
+  readonly instances: RegisteredInstance[]
 }
 
 interface OpenList {
@@ -71,21 +71,21 @@ export class Registrations {
    * True if this host's address was assigned to one of its network interfaces at startup. It is false
    * behind NAT.
    */
-  readonly #wasIpOwn: boolean
+  readonly #wasIpOnInterface: boolean
   /**
    * The factory of each registry's registrar. The value is undefined while its module is being imported.
    */
   readonly #creators = new Map<RegistryName, CreateRegistrar | undefined>()
   /** The open lists, by `Registrar.list`. */
   readonly #lists = new Map<string, OpenList>()
-  readonly #review: TickTimer
+  readonly #updateTimer: TickTimer
   #isClosed = false
 
   constructor(deps: RegistrationsDeps) {
     this.#deps = deps
     this.#node = `${deps.node}:${deps.ip}`
-    this.#wasIpOwn = interfaceIps().includes(deps.ip)
-    this.#review = new TickTimer(deps.clock, () => this.update())
+    this.#wasIpOnInterface = listAllInterfaceIps().includes(deps.ip)
+    this.#updateTimer = new TickTimer(deps.clock, () => this.update())
   }
 
   update(): void {
@@ -93,17 +93,17 @@ export class Registrations {
     const { supervisor, clock } = this.#deps
     const access = this.#deps.access()
     const all = supervisor.services()
-    const wishes = this.#wishesOf(all, access)
-    const running = new Set(all.flatMap(service => this.#idOf(service) ?? []))
-    for (const [name, wish] of wishes) this.#fulfil(name, wish, running, access)
+    const wantedLists = this.#computeWantedLists(all, access)
+    const running = new Set(all.flatMap(service => this.#toInstanceId(service) ?? []))
+    for (const [name, wantedList] of wantedLists) this.#syncList(name, wantedList, running, access)
     for (const [name, { list }] of this.#lists) {
-      if (wishes.has(name)) continue
-      list.want([], running)
+      if (wantedLists.has(name)) continue
+      list.setWanted([], running)
       if (!list.isEmpty) continue
       this.#lists.delete(name)
       void list.close()
     }
-    if (this.#lists.size > 0) this.#review.schedule(clock.nowMs() + REVIEW_MS)
+    if (this.#lists.size > 0) this.#updateTimer.schedule(clock.nowMs() + UPDATE_INTERVAL_MS)
   }
 
   /**
@@ -111,11 +111,11 @@ export class Registrations {
    * the clients of these registries can notice. Never rejects.
    */
   async drain(service: ServiceStatus, signal: AbortSignal): Promise<void> {
-    const id = this.#idOf(service)
+    const id = this.#toInstanceId(service)
     if (id === undefined) return
     const lists = [...this.#lists.values()].filter(({ list }) => list.has(id))
     this.update()
-    const results = await Promise.all(lists.map(({ list }) => list.untilOut(id, signal)))
+    const results = await Promise.all(lists.map(({ list }) => list.waitUntilRemoved(id, signal)))
     const { clock, log } = this.#deps
     if (results.includes(false) && !signal.aborted)
       log.warn(
@@ -124,9 +124,10 @@ export class Registrations {
       )
     // If no list contains the instance, it may have been removed only a moment ago, so a service with
     // `register` still waits for the delay.
-    const areReadersTold =
+    const needsStopDelay =
       lists.length > 0 ? results.includes(true) : service.spec.register !== undefined
-    if (areReadersTold) await sleep(clock, stopDelayOf(service.spec), signal).catch(() => undefined)
+    if (needsStopDelay)
+      await sleep(clock, resolveStopDelayMs(service.spec), signal).catch(() => undefined)
   }
 
   alerts(): ProviderAlert[] {
@@ -135,7 +136,7 @@ export class Registrations {
       const { problem, sinceMs } = list.failure
       const forMs = this.#deps.clock.nowMs() - sinceMs
       const service = services.join(', ')
-      return forMs < QUIET_MS ? [] : [{ code: 'register-fails', service, place, problem, forMs }]
+      return forMs < ALERT_AFTER_MS ? [] : [{ code: 'register-fails', service, place, problem, forMs }]
     })
   }
 
@@ -144,7 +145,7 @@ export class Registrations {
    * would use other IDs, and so would not take over the existing entries.
    */
   get hasMoved(): boolean {
-    return this.#wasIpOwn && !interfaceIps().includes(this.#deps.ip)
+    return this.#wasIpOnInterface && !listAllInterfaceIps().includes(this.#deps.ip)
   }
 
   /**
@@ -153,10 +154,10 @@ export class Registrations {
    */
   async withdraw(): Promise<void> {
     this.#isClosed = true
-    for (const { list } of this.#lists.values()) list.want([], new Set())
+    for (const { list } of this.#lists.values()) list.setWanted([], new Set())
     const { signal } = new AbortController()
     const working = [...this.#lists.values()].filter(({ list }) => list.failure === undefined)
-    await Promise.all(working.map(({ list }) => list.untilOut(undefined, signal)))
+    await Promise.all(working.map(({ list }) => list.waitUntilRemoved(undefined, signal)))
   }
 
   /**
@@ -165,59 +166,67 @@ export class Registrations {
    */
   async close(): Promise<void> {
     this.#isClosed = true
-    this.#review.stop()
+    this.#updateTimer.stop()
     await Promise.all([...this.#lists.values()].map(({ list }) => list.close()))
   }
 
-  #fulfil(name: string, wish: Wish, running: ReadonlySet<string>, access: RegistryAccess): void {
-    const { registrar, instances } = wish
-    const settings = access.settings[wish.registry]
-    const services = [...wish.services]
+  #syncList(
+    name: string,
+    wantedList: WantedList,
+    running: ReadonlySet<string>,
+    access: RegistryAccess,
+  ): void {
+    const { registrar, instances } = wantedList
+    const settings = access.settings[wantedList.registry]
+    const services = [...wantedList.services]
     const open = this.#lists.get(name)
     if (open === undefined) {
       const list = new RegisteredList(registrar, instances, this.#deps)
       return void this.#lists.set(name, { list, settings, services })
     }
-    if (!isDeepStrictEqual(open.settings, settings)) open.list.replace(registrar)
+    if (!isDeepStrictEqual(open.settings, settings)) open.list.replaceRegistrar(registrar)
     Object.assign(open, { settings, services })
-    open.list.want(instances, running)
+    open.list.setWanted(instances, running)
   }
 
   /**
    * Returns the wanted entries of each list. A service without a ready instance gets an empty list, so
    * that entries from before the agent's restart are deleted.
    */
-  #wishesOf(all: readonly ServiceStatus[], access: RegistryAccess): Map<string, Wish> {
+  #computeWantedLists(all: readonly ServiceStatus[], access: RegistryAccess): Map<string, WantedList> {
     const { supervisor, clock, random, log } = this.#deps
-    const wishes = new Map<string, Wish>()
-    const add = ({ name, replicaOf: service = name, register }: ServiceSpec, instance?: Registered) => {
+    const wantedLists = new Map<string, WantedList>()
+    const add = (
+      { name, replicaOf: service = name, register }: ServiceSpec,
+      instance?: RegisteredInstance,
+    ) => {
       for (const registry of REGISTRIES) {
         const place = register?.[registry]
-        const create = place === undefined ? undefined : this.#creatorOf(registry)
+        const create = place === undefined ? undefined : this.#getRegistrarFactory(registry)
         if (create === undefined) continue
         const context = { ...access, clock, random, log, node: this.#node, service }
         const registrar = create(place === true ? undefined : place, context)
-        const empty: Wish = { registry, registrar, services: new Set(), instances: [] }
-        const wish = wishes.get(registrar.list) ?? empty
-        wishes.set(registrar.list, wish)
-        wish.services.add(service)
-        if (instance !== undefined) wish.instances.push(instance)
+        const empty: WantedList = { registry, registrar, services: new Set(), instances: [] }
+        const wantedList = wantedLists.get(registrar.list) ?? empty
+        wantedLists.set(registrar.list, wantedList)
+        wantedList.services.add(service)
+        if (instance !== undefined) wantedList.instances.push(instance)
       }
     }
     for (const spec of supervisor.wanted('configuration')) add(spec)
     for (const service of all) add(service.spec, this.#toRegistered(service))
-    return wishes
+    return wantedLists
   }
 
   /**
    * Converts a service's instance into a registry entry.
    * @returns undefined if the instance must not get requests
    */
-  #toRegistered(service: ServiceStatus): Registered | undefined {
+  #toRegistered(service: ServiceStatus): RegisteredInstance | undefined {
     const { supervisor, isDrained } = this.#deps
     const { state, adopted, wasReady, instance, spec } = service
     const { port, register } = spec
-    const id = this.#idOf(service)
+    const id = this.#toInstanceId(service)
     // An adopted instance that was ready before stays registered while the new agent runs its first
     // readiness check.
     const isReady = state === 'ready' || (state === 'starting' && adopted && wasReady === true)
@@ -232,7 +241,7 @@ export class Registrations {
     return { id, ip, port, weight, tags: register.tags ?? [], isDraining: false }
   }
 
-  #idOf({ instance, spec: { port } }: ServiceStatus): string | undefined {
+  #toInstanceId({ instance, spec: { port } }: ServiceStatus): string | undefined {
     return instance === undefined || port === undefined ? undefined : `${this.#node}:${port}`
   }
 
@@ -240,7 +249,7 @@ export class Registrations {
    * Returns the factory for a registry's registrar. The first call starts importing the registrar's
    * module, and the result is undefined until the import finishes.
    */
-  #creatorOf(registry: RegistryName): CreateRegistrar | undefined {
+  #getRegistrarFactory(registry: RegistryName): CreateRegistrar | undefined {
     if (this.#creators.has(registry)) return this.#creators.get(registry)
     this.#creators.set(registry, undefined)
     this.#deps.registrars[registry]().then(

@@ -1,10 +1,10 @@
 /** Tests the rules that apply to all registries. */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { refusalOf } from '../pool/index.ts'
-import { searchNames } from './dns/search.ts'
+import { findRefusalReason } from '../pool/index.ts'
+import { expandSearchDomains } from './dns/search.ts'
 import { toServers } from './entries.ts'
-import { Losses } from './losses.ts'
+import { LostServers } from './losses.ts'
 import type { Entry } from './registry.ts'
 
 const context = {
@@ -34,7 +34,7 @@ test('every malicious entry either becomes a server that HAProxy accepts or is r
     fc.property(hostile, entry => {
       const { servers, refused } = toServers([entry], context)
       expect(servers.length + refused.length).toBe(1)
-      expect(servers.map(refusalOf)).toEqual(servers.map(() => undefined))
+      expect(servers.map(findRefusalReason)).toEqual(servers.map(() => undefined))
       expect(refused.join()).not.toMatch(/\p{Cc}/u)
     }),
   )
@@ -61,12 +61,12 @@ test('large weights are scaled down in proportion, and a weight of 0 drains the 
 })
 
 test('a list that loses up to half of its servers is accepted immediately', () => {
-  expect(new Losses(hosts(1, 2, 3, 4)).observe(hosts(1, 2), 0)).toEqual([])
-  expect(new Losses(hosts(1, 2)).observe(hosts(3, 4), 0)).toEqual([])
+  expect(new LostServers(hosts(1, 2, 3, 4)).observe(hosts(1, 2), 0)).toEqual([])
+  expect(new LostServers(hosts(1, 2)).observe(hosts(3, 4), 0)).toEqual([])
 })
 
 test('missing servers are kept indefinitely while the list is empty, and for another minute once it is merely too short', () => {
-  const losses = new Losses(hosts(1, 2, 3))
+  const losses = new LostServers(hosts(1, 2, 3))
   expect(numbersOf(losses.observe([], 0))).toEqual([1, 2, 3])
   expect(numbersOf(losses.observe([], 3_600_000))).toEqual([1, 2, 3])
   expect(numbersOf(losses.observe(hosts(1), 3_601_000))).toEqual([2, 3])
@@ -74,7 +74,7 @@ test('missing servers are kept indefinitely while the list is empty, and for ano
 })
 
 test('leases that expire one after another do not empty the pool', () => {
-  const losses = new Losses(hosts(1, 2, 3, 4))
+  const losses = new LostServers(hosts(1, 2, 3, 4))
   const kept = [[2, 3, 4], [3, 4], [4], []].map((left, second) =>
     numbersOf(losses.observe(hosts(...left), second * 1_000)),
   )
@@ -82,12 +82,12 @@ test('leases that expire one after another do not empty the pool', () => {
 })
 
 test('servers that are replaced repeatedly do not accumulate', () => {
-  const losses = new Losses(hosts(1))
+  const losses = new LostServers(hosts(1))
   for (let round = 2; round < 9; round++) expect(losses.observe(hosts(round), round)).toEqual([])
 })
 
 test("a server that was draining isn't kept when it disappears from the list", () => {
-  const losses = new Losses(hosts(1, 2))
+  const losses = new LostServers(hosts(1, 2))
   expect(
     losses.observe(serversOf(entry(1, { state: 'draining' }), entry(2, { state: 'draining' })), 0),
   ).toEqual([])
@@ -97,17 +97,17 @@ test("a server that was draining isn't kept when it disappears from the list", (
 test('short hostnames are expanded with the search domains in resolv.conf', () => {
   const pod =
     'search a.test\nsearch prod.svc.cluster.local svc.cluster.local. # old\noptions ndots:5 edns0\n'
-  expect(searchNames('web.prod', pod)).toEqual([
+  expect(expandSearchDomains('web.prod', pod)).toEqual([
     'web.prod.prod.svc.cluster.local',
     'web.prod.svc.cluster.local',
     'web.prod',
   ])
-  expect(searchNames('web.prod.', pod)).toEqual(['web.prod'])
-  expect(searchNames('tasks.web', 'search lan\noptions ndots:0')).toEqual([
+  expect(expandSearchDomains('web.prod.', pod)).toEqual(['web.prod'])
+  expect(expandSearchDomains('tasks.web', 'search lan\noptions ndots:0')).toEqual([
     'tasks.web',
     'tasks.web.lan',
   ])
-  expect(searchNames('web', 'domain lan')).toEqual(['web.lan', 'web'])
+  expect(expandSearchDomains('web', 'domain lan')).toEqual(['web.lan', 'web'])
 })
 
 test("a cloud's metadata address is refused however it is written", () => {

@@ -11,8 +11,8 @@ import {
 import type { PassCause } from '../haproxy/index.ts'
 import type { NamedServer } from '../pool/index.ts'
 import { HostAddresses } from './drivers/host-addresses.ts'
-import { ENTRIES_MAX, hostNamesIn, toServers } from './entries.ts'
-import { Losses } from './losses.ts'
+import { ENTRIES_MAX, listHostNames, toServers } from './entries.ts'
+import { LostServers } from './losses.ts'
 import type { Listing, PoolContext, Provider } from './provider.ts'
 import type { Entries, Registry } from './registry.ts'
 import type { ProviderAlert } from './sentences.ts'
@@ -28,13 +28,13 @@ const RETRY_MS_MAX = 5_000
  * The number of consecutive failures that are tolerated without an alert. A single failure is normal
  * after a leader election, or when a proxy closes the connection.
  */
-const QUIET_FAILURES = 1
-const FIRST_LOOK_MS_MAX = 2_000
+const TOLERATED_FAILURES = 1
+const FIRST_LIST_MS_MAX = 2_000
 /**
  * The interval at which the list is rebuilt even if nothing changed in the registry. This refreshes the
  * addresses of host names, and lets the lost servers that are being kept expire.
  */
-const REVIEW_MS = 2_500
+const REBUILD_INTERVAL_MS = 2_500
 
 /**
  * Wraps a `Registry` in a `Provider`, and applies the rules that are common to all registries:
@@ -59,10 +59,10 @@ class RegistryProvider implements Provider {
   readonly #registry: Registry
   readonly #context: PoolContext
   readonly #addresses: HostAddresses
-  readonly #losses: Losses
+  readonly #losses: LostServers
   readonly #changes: Listeners<readonly PassCause[]>
-  readonly #review: TickTimer
-  readonly #firstLook = deferred()
+  readonly #rebuildTimer: TickTimer
+  readonly #firstList = deferred()
   #listing: Listing = { unknown: 'it has not answered yet' }
   #listingJson = ''
   /** The last list from the registry. Undefined while calls to the registry fail. */
@@ -79,9 +79,9 @@ class RegistryProvider implements Provider {
       clock,
       lastServers.map(({ host, ip }) => [host, ip]),
     )
-    this.#losses = new Losses(context.isSameList ? lastServers : [])
+    this.#losses = new LostServers(context.isSameList ? lastServers : [])
     this.#changes = new Listeners(registry.provider, log)
-    this.#review = new TickTimer(clock, () => this.#update())
+    this.#rebuildTimer = new TickTimer(clock, () => this.#update())
   }
 
   list(): Listing {
@@ -101,22 +101,22 @@ class RegistryProvider implements Provider {
 
   /**
    * Handles a server whose health checks are failing. If the registry no longer lists the server,
-   * `Losses` stops keeping it, so the server leaves the pool.
+   * `LostServers` stops keeping it, so the server leaves the pool.
    */
-  doubt(server: NamedServer): void {
+  onChecksFailing(server: NamedServer): void {
     if (server.pool === this.#context.pool && this.#losses.forget(formatAddress(server)))
-      this.#review.schedule(this.#context.clock.nowMs())
+      this.#rebuildTimer.schedule(this.#context.clock.nowMs())
   }
 
   async start(scope: Scope): Promise<void> {
     scope.defer(() => {
       this.#entries = undefined
-      this.#review.stop()
-      return this.#addresses.follow([])
+      this.#rebuildTimer.stop()
+      return this.#addresses.trackNames([])
     })
     scope.run(signal => this.#follow(signal))
-    const timer = this.#context.clock.after(FIRST_LOOK_MS_MAX, this.#firstLook.resolve)
-    await this.#firstLook.promise
+    const timer = this.#context.clock.after(FIRST_LIST_MS_MAX, this.#firstList.resolve)
+    await this.#firstList.promise
     timer.cancel()
   }
 
@@ -145,7 +145,7 @@ class RegistryProvider implements Provider {
       } catch (failure) {
         if (signal.aborted) return
         failures = hasListed && clock.nowMs() - beganMs > RETRY_MS_MAX ? 1 : failures + 1
-        if (failures > QUIET_FAILURES || 'unknown' in this.#listing) this.#fail(messageOf(failure))
+        if (failures > TOLERATED_FAILURES || 'unknown' in this.#listing) this.#fail(messageOf(failure))
       }
       const pauseMs = backoffMs({ minMs: PAUSE_MS, maxMs: RETRY_MS_MAX }, failures)
       await pause(pauseMs * (0.5 + random.float() / 2))
@@ -161,12 +161,12 @@ class RegistryProvider implements Provider {
     if (this.#entries === undefined) return
     const { clock, pool, port } = this.#context
     const { entries, refused = [], ignored = [], isScaledToZero = false } = this.#entries
-    const names = hostNamesIn(entries)
+    const names = listHostNames(entries)
     const addressOf = (name: string) => this.#addresses.get(name)
     const isPending = (name: string) => addressOf(name).ip === undefined && !addressOf(name).failure
-    const lookups = this.#addresses.follow(names)
+    const lookups = this.#addresses.trackNames(names)
     const pending = new Set(names.filter(isPending))
-    if (pending.size > 0) void lookups.then(() => this.#review.schedule(clock.nowMs() + PAUSE_MS))
+    if (pending.size > 0) void lookups.then(() => this.#rebuildTimer.schedule(clock.nowMs() + PAUSE_MS))
     const known = entries.filter(({ host }) => !pending.has(host.toLowerCase()))
     const found = toServers(known, { pool, port, list: this.source.list, addressOf })
     if (isScaledToZero) this.#losses.clear()
@@ -174,13 +174,14 @@ class RegistryProvider implements Provider {
     const listed = found.servers.filter(({ state }) => state !== 'draining').length
     const isShrunk = kept.length > 0 || (entries.length + refused.length === 0 && !isScaledToZero)
     this.#shrunk = isShrunk ? { listed, kept: kept.length } : undefined
-    if (names.length > 0 || kept.length > 0) this.#review.schedule(clock.nowMs() + REVIEW_MS)
+    if (names.length > 0 || kept.length > 0)
+      this.#rebuildTimer.schedule(clock.nowMs() + REBUILD_INTERVAL_MS)
     const servers = [...found.servers, ...kept]
     this.#publish({ servers, refused: [...refused, ...found.refused], ignored })
   }
 
   #publish(listing: Listing): void {
-    this.#firstLook.resolve()
+    this.#firstList.resolve()
     const json = JSON.stringify(listing) // much faster than a deep comparison for thousands of servers
     if (json === this.#listingJson) return
     this.#listingJson = json

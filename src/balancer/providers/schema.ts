@@ -4,7 +4,7 @@
  */
 import type * as z from 'zod'
 import { line, listOf, path, secret, settings } from '../../base/tools/schema.ts'
-import { login, missingHalves, tlsFiles, tokenFile } from '../../base/outbound/schema.ts'
+import { login, findMissingCompanionSettings, tlsFiles, tokenFile } from '../../base/outbound/schema.ts'
 
 const ADDRESSES_MAX = 16
 
@@ -24,7 +24,7 @@ const addresses = (description: string) =>
 
 function connection<T extends z.ZodRawShape>(address: string, more: T) {
   return settings({ address: addresses(address), ...more, ...tlsFiles })
-    .check(({ value, issues }) => void issues.push(...missingHalves(value)))
+    .check(({ value, issues }) => void issues.push(...findMissingCompanionSettings(value)))
     .optional()
 }
 

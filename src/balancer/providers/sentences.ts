@@ -1,7 +1,7 @@
 /** Defines the alerts about server lists and registries, and their messages. */
-import { age, type AlertTypes, count, ifKnown, OF_POOL, say } from '../../base/tools/index.ts'
+import { age, type AlertTypes, count, ifKnown, POOL_ALERT, say } from '../../base/tools/index.ts'
 import type { RouteAlert } from '../routes/sentences.ts'
-import { OF_SERVICE } from '../../host/supervisor/sentences.ts'
+import { SERVICE_ALERT_FIELDS } from '../../host/supervisor/sentences.ts'
 
 /** A problem with a list from which a pool takes servers, such as a file. */
 export type ListAlert = { readonly pool: string; readonly list: string } & (
@@ -49,11 +49,11 @@ export type RegistryAlert =
  */
 export type ProviderAlert = RegistryAlert | RouteAlert
 
-const SERVER_LIST = { ...OF_POOL, code: 'server-list', severity: 'warning' } as const
+const SERVER_LIST = { ...POOL_ALERT, code: 'server-list', severity: 'warning' } as const
 
 export const REGISTRY_ALERTS: AlertTypes<RegistryAlert> = {
   'register-fails': {
-    ...OF_SERVICE,
+    ...SERVICE_ALERT_FIELDS,
     severity: 'warning',
     summary: ({ service, node }) => say`${service} on ${node} is not registered`,
     description: ({ service, place, problem, forMs }) =>

@@ -1,10 +1,10 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { readStored } from './stored-entries.ts'
+import { parseStoredEntry } from './stored-entries.ts'
 
 function read(value: string | object, { name = 'a', usesTls = false } = {}) {
   const text = typeof value === 'string' ? value : JSON.stringify(value)
-  return readStored(name, Buffer.from(text), usesTls)
+  return parseStoredEntry(name, Buffer.from(text), usesTls)
 }
 
 const host = '10.0.0.1'

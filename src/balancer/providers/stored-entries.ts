@@ -49,7 +49,7 @@ type Fields = z.output<typeof Fields>
  * The fields of an entry that are purely descriptive. They are ignored silently, because nobody expects
  * them to affect a load balancer.
  */
-const DESCRIPTIONS = new Set(
+const DESCRIPTIVE_FIELDS = new Set(
   'name id tags labels Metadata registrationTimeUTC serviceType uriSpec additionalEndpoints shard ttl text'.split(
     ' ',
   ),
@@ -61,8 +61,8 @@ const DESCRIPTIONS = new Set(
  * @param name the name of the ZooKeeper node, or the etcd key without the prefix
  * @param usesTls whether the pool has `server_tls`
  */
-export function readStored(name: string, value: Buffer, usesTls: boolean): ParsedEntry {
-  const document = documentIn(value)
+export function parseStoredEntry(name: string, value: Buffer, usesTls: boolean): ParsedEntry {
+  const document = decodeValue(value)
   const found = typeof document === 'string' ? document : toEntry(name, document, usesTls)
   return typeof found === 'string' ? { refused: `${quoteLine(name) ?? 'an entry'} ${found}` } : found
 }
@@ -71,7 +71,7 @@ export function readStored(name: string, value: Buffer, usesTls: boolean): Parse
  * Combines parsed entries into one list. `whyEmpty` is only included if there are no entries at all,
  * not even refused ones.
  */
-export function joinReadings(readings: Iterable<ParsedEntry>, whyEmpty: string): Entries {
+export function combineParsedEntries(readings: Iterable<ParsedEntry>, whyEmpty: string): Entries {
   const entries: Entry[] = []
   const refused: string[] = []
   const ignored = new Set<string>()
@@ -101,7 +101,7 @@ export function toStoredName(id: string): string {
  * Decodes a stored value into an object. A plain address is returned as `{ address }`.
  * @returns the value's fields, or a message that says what is wrong with the value
  */
-function documentIn(value: Buffer): object | string {
+function decodeValue(value: Buffer): object | string {
   if (value.length > VALUE_BYTES_MAX) return `is larger than ${VALUE_BYTES_MAX / 2 ** 10} KiB`
   const text = value.toString().trim()
   // Treat a bare IP address like an empty value, because Curator writes its own IP address into every
@@ -125,14 +125,14 @@ function toEntry(name: string, document: object, usesTls: boolean): ParsedEntry 
   const { serviceEndpoint, Addr, url, address, ip, host, sslPort } = fields
   const written = [serviceEndpoint?.host, Addr, url, address, ip, host].flatMap(text => text || [])
   const [first = /(?:^|\/)([^/]*:\d+)$/.exec(name.slice(-300))?.[1] ?? '', ...others] = written
-  const place = readAddress(first, usesTls)
+  const place = parseStoredAddress(first, usesTls)
   if (typeof place === 'string') return place
   const port = (usesTls ? sslPort : undefined) ?? serviceEndpoint?.port ?? fields.port ?? place.port
   if (port === undefined && typeof sslPort === 'number')
     return 'has only an sslPort, but the pool has no server_tls'
-  const why = whyDraining(fields)
+  const why = findDrainReason(fields)
   const ignored = Object.keys(document)
-    .filter(key => !Object.hasOwn(Fields.shape, key) && !DESCRIPTIONS.has(key))
+    .filter(key => !Object.hasOwn(Fields.shape, key) && !DESCRIPTIVE_FIELDS.has(key))
     .slice(0, IGNORED_MAX)
     .map(key => `field ${quoteLine(key) ?? '""'}`)
   if (place.hasPath) ignored.push('the path of a URL')
@@ -142,7 +142,7 @@ function toEntry(name: string, document: object, usesTls: boolean): ParsedEntry 
   return { entry: { name: name.slice(-100), host: place.host, port, weight, state, why }, ignored }
 }
 
-function readAddress(text: string, usesTls: boolean) {
+function parseStoredAddress(text: string, usesTls: boolean) {
   // This pattern deliberately matches any string. A pattern that could fail would backtrack through
   // every possible split, which can take 5 ms for a single entry.
   const [, written = 'tcp', authority = '', path = ''] =
@@ -157,7 +157,7 @@ function readAddress(text: string, usesTls: boolean) {
   return { host: found.host, port: found.port < 0 ? undefined : found.port, hasPath: path.length > 1 }
 }
 
-function whyDraining({ enabled, status, Op, payload }: Fields): string | undefined {
+function findDrainReason({ enabled, status, Op, payload }: Fields): string | undefined {
   if (enabled === false) return 'marks it as disabled'
   if (Op === 1) return 'marks it as deleted'
   const given = status ?? SpringPayload.safeParse(payload).data?.metadata.instance_status

@@ -14,7 +14,7 @@ import {
   LABEL_POOL_PREFIX,
   type RouteClaim,
   ROUTES_MAX,
-  withoutMark,
+  stripMatchSuffix,
 } from './route-group.ts'
 import type { AdmissionRefusal } from './sentences.ts'
 
@@ -22,20 +22,20 @@ import type { AdmissionRefusal } from './sentences.ts'
  * The only pool settings that labels may set. Other settings would let a member refer to files on the
  * load balancer, or exhaust its memory.
  */
-const SETTINGS_OF_LABELS = ['sticky', 'check', 'server_tls']
-const NOT_OF_LABELS = 'its agent sent names or settings that labels are not allowed to set'
-const TOO_MANY = `labels can define at most ${ROUTES_MAX} routes, and the remaining capacity is reserved for hosts that have only a few routes`
+const ALLOWED_LABEL_SETTINGS = ['sticky', 'check', 'server_tls']
+const DISALLOWED_CLAIM_MESSAGE = 'its agent sent names or settings that labels are not allowed to set'
+const TOO_MANY_ROUTES_MESSAGE = `labels can define at most ${ROUTES_MAX} routes, and the remaining capacity is reserved for hosts that have only a few routes`
 /**
  * Above this total number of routes, the load balancer reserves the remaining capacity for members that
  * have few routes. A member then only gets more routes if it would have no more routes than remain
  * free.
  */
 const ROUTES_NEARLY_FULL = 0.8 * ROUTES_MAX
-const NOT_FOUND =
+const NOT_FOUND_RULE =
   'http-request return status 404 content-type text/plain string "No site is configured for this domain.\\n"'
 const CHECK_INTERVAL_MS_MIN = 100
 
-/** The claims that `admit` decides on, and the other facts that it needs besides the settings. */
+/** The claims that `admitClaims` decides on, and the other facts that it needs besides the settings. */
 export interface AdmissionFacts {
   /** The name of the member that runs this load balancer. */
   readonly self: string
@@ -53,7 +53,7 @@ export interface AdmissionFacts {
 }
 
 /**
- * The result of `admit`: the routes and pools that were accepted, and the reasons for refusing the
+ * The result of `admitClaims`: the routes and pools that were accepted, and the reasons for refusing the
  * others.
  */
 export interface Admission<T extends BalancerSettings = BalancerSettings> {
@@ -87,9 +87,12 @@ interface Route {
  * Adds the routes from container labels to the load balancer's settings, as far as those settings
  * allow. The routes in the agent's configuration take precedence.
  */
-export function admit<T extends BalancerSettings>(own: T, facts: AdmissionFacts): Admission<T> {
-  const names = new HostNames(own, facts)
-  const owners = new Owners()
+export function admitClaims<T extends BalancerSettings>(
+  configured: T,
+  facts: AdmissionFacts,
+): Admission<T> {
+  const names = new DomainPolicy(configured, facts)
+  const owners = new RouteOwners()
   const served: Route[] = []
   const refusedRoutes: { readonly route: Route; readonly replicas: readonly RouteClaim[] }[] = []
   const pools = new Map<string, { readonly settings: PoolSettings; readonly key: string }>()
@@ -98,13 +101,13 @@ export function admit<T extends BalancerSettings>(own: T, facts: AdmissionFacts)
   for (const [key, replicas] of groupBy(facts.claims, groupKey))
     for (const claim of replicas) {
       const { member, container, pool = '' } = claim
-      const { routes, settings } = complete(claim)
-      const isNameUsed = pool in own.pools || (pools.get(pool)?.key ?? key) !== key
+      const { routes, settings } = validateClaim(claim)
+      const isNameUsed = pool in configured.pools || (pools.get(pool)?.key ?? key) !== key
       const problem =
         facts.refusedByHaproxy.get(claimKey(claim)) ??
-        (settings === undefined ? NOT_OF_LABELS : undefined) ??
+        (settings === undefined ? DISALLOWED_CLAIM_MESSAGE : undefined) ??
         (isNameUsed ? `another pool is already named ${pool}` : undefined) ??
-        (!pools.has(pool) && !owners.hasRoomFor(claim) ? TOO_MANY : undefined)
+        (!pools.has(pool) && !owners.hasRoomFor(claim) ? TOO_MANY_ROUTES_MESSAGE : undefined)
       if (routes === undefined)
         refusals.push({
           code: 'route-refused',
@@ -112,27 +115,28 @@ export function admit<T extends BalancerSettings>(own: T, facts: AdmissionFacts)
           container,
           route: 'its site',
           pool: claim.pool,
-          problem: NOT_OF_LABELS,
+          problem: DISALLOWED_CLAIM_MESSAGE,
         })
       for (const route of routes ?? []) {
-        const who = { member, container, route: keyOf(route), pool: claim.pool }
-        const code = names.refusalOf(route.host, member)
-        const first = owners.rivalOf(route, replicas)
-        if (code !== undefined) refusals.push({ code, ...who, host: route.host })
-        else if (first !== undefined && pool !== '')
+        const refusalDetails = { member, container, route: toRouteKey(route), pool: claim.pool }
+        const code = names.findRefusal(route.host, member)
+        const rival = owners.findConflictingClaim(route, replicas)
+        if (code !== undefined) refusals.push({ code, ...refusalDetails, host: route.host })
+        else if (rival !== undefined && pool !== '')
           refusals.push({
             code: 'route-taken',
-            ...who,
-            first: first.container,
-            firstMember: first.member,
+            ...refusalDetails,
+            first: rival.container,
+            firstMember: rival.member,
           })
         else if (problem === undefined && settings !== undefined && pool !== '') {
           if (owners.add(route, claim)) served.push({ ...route, pool })
           if (!pools.has(pool)) pools.set(pool, { settings: withBalance(settings, replicas), key })
           admitted.add(claim)
         } else {
-          if (problem !== undefined) refusals.push({ code: 'route-refused', ...who, problem })
-          if (first === undefined) refusedRoutes.push({ route, replicas })
+          if (problem !== undefined)
+            refusals.push({ code: 'route-refused', ...refusalDetails, problem })
+          if (rival === undefined) refusedRoutes.push({ route, replicas })
         }
       }
     }
@@ -140,7 +144,10 @@ export function admit<T extends BalancerSettings>(own: T, facts: AdmissionFacts)
   // Refused routes respond with 503. Drop a refused route for a path if another host has been given
   // that domain in the meantime, so that it can't block part of that host's site.
   const unserved = refusedRoutes
-    .filter(({ route, replicas }) => !route.path || owners.rivalOf(route, replicas) === undefined)
+    .filter(
+      ({ route, replicas }) =>
+        !route.path || owners.findConflictingClaim(route, replicas) === undefined,
+    )
     .map(({ route }): Route => ({ ...route, pool: NO_SITE_POOL }))
   // A refused route on a domain that is being served is exempt from the limit on routes. Without its
   // 503, a path that should be protected would be served by the domain's other routes.
@@ -151,27 +158,28 @@ export function admit<T extends BalancerSettings>(own: T, facts: AdmissionFacts)
   const hasWildcard = (host: string) =>
     claimed.has(host) &&
     served.some(route => (!route.path || route.host !== host) && coversHost(route.host, host))
-  const known = [...claimed, ...facts.formerHosts, ...(own.labels.hosts ?? [])].filter(
-    host => host !== '*' && !hasWildcard(host) && names.refusalOf(host, facts.self) === undefined,
+  const fallbackHosts = [...claimed, ...facts.formerHosts, ...(configured.labels.hosts ?? [])].filter(
+    host => host !== '*' && !hasWildcard(host) && names.findRefusal(host, facts.self) === undefined,
   )
-  const sorted = [...served, ...unserved].sort(byExactness)
+  const sorted = [...served, ...unserved].sort(compareBySpecificity)
   const routes = [
     ...served,
-    ...served.flatMap(route => exceptionsOf(route, sorted)),
+    ...served.flatMap(route => buildExceptionRoutes(route, sorted)),
     ...unserved.filter(protectsPath),
     ...unserved.filter(route => !protectsPath(route)).slice(0, ROUTES_MAX),
-    ...known.slice(0, 4 * ROUTES_MAX).map(host => ({ host, path: null, pool: NO_SITE_POOL })),
+    ...fallbackHosts.slice(0, 4 * ROUTES_MAX).map(host => ({ host, path: null, pool: NO_SITE_POOL })),
   ]
   const labelPools = [...pools].map(([name, { settings }]) => [name, settings] as const)
-  const unusedPools = known.length + served.length === 0 ? [] : unusedDefaultPools(own, facts)
+  const unusedPools =
+    fallbackHosts.length + served.length === 0 ? [] : findUnusedDefaultPools(configured, facts)
   const settings = withRoutes(
-    withNotFound(own, unusedPools),
-    [...names.closedRoutesFor(routes), ...routes],
+    withNotFound(configured, unusedPools),
+    [...names.buildClosedDomainRoutes(routes), ...routes],
     labelPools,
   )
-  const titles = new Map(served.toReversed().map(route => [route.pool ?? '', titleOf(route)]))
-  const blocked = new Set(unserved.map(keyOf))
-  for (const route of served) blocked.delete(keyOf(route))
+  const titles = new Map(served.toReversed().map(route => [route.pool ?? '', formatRouteTitle(route)]))
+  const blocked = new Set(unserved.map(toRouteKey))
+  for (const route of served) blocked.delete(toRouteKey(route))
   return { settings, admitted: [...admitted], hosts, titles, blocked, unusedPools, refusals }
 }
 
@@ -190,7 +198,7 @@ function withBalance(settings: PoolSettings, replicas: readonly RouteClaim[]): P
  * next best route that matches the path, or to `NO_SITE_POOL` if there is none.
  * @param all every route, including the refused ones, with the most specific route first
  */
-function exceptionsOf({ host, except = [] }: Route, all: readonly Route[]): Route[] {
+function buildExceptionRoutes({ host, except = [] }: Route, all: readonly Route[]): Route[] {
   if (except.length === 0) return []
   const others = all.filter(other => coversHost(other.host, host))
   const poolFor = (path: string) =>
@@ -200,11 +208,11 @@ function exceptionsOf({ host, except = [] }: Route, all: readonly Route[]): Rout
     )?.pool ?? NO_SITE_POOL
   // A route for an exact domain hides the routes of a matching wildcard, so the wildcard's paths need
   // routes under the exact domain too.
-  const ofWildcards = others
+  const wildcardPaths = others
     .filter(other => other.host !== host)
     .flatMap(other => [other.path ?? '', ...(other.except ?? [])])
   return except.flatMap(left => {
-    const paths = [...new Set([left, ...ofWildcards.filter(path => coversPath(left, path))])]
+    const paths = [...new Set([left, ...wildcardPaths.filter(path => coversPath(left, path))])]
     if (paths.length > EXCEPTIONS_MAX) return { host, path: left, pool: NO_SITE_POOL }
     return paths.map(path => ({ host, path, pool: poolFor(path) }))
   })
@@ -214,33 +222,37 @@ function exceptionsOf({ host, except = [] }: Route, all: readonly Route[]): Rout
  * Finds the frontends' default pools that are not in use. If all sites come from labels, only scanners
  * reach the default pool, and their requests shouldn't wait for a server or count as failures.
  */
-function unusedDefaultPools(own: BalancerSettings, { usedPools }: AdmissionFacts): string[] {
-  if (own.template !== 'slots' && own.template !== 'named') return []
-  const frontends = Object.values(own.frontends)
+function findUnusedDefaultPools(configured: BalancerSettings, { usedPools }: AdmissionFacts): string[] {
+  if (configured.template !== 'slots' && configured.template !== 'named') return []
+  const frontends = Object.values(configured.frontends)
   const hasOwnSite = (pool: string) =>
     frontends.some(
       frontend =>
         frontend.routes.some(route => route.pool === pool) ||
-        (frontend.pool === pool && frontend.tls?.hosts.some(host => !own.labels.hosts?.includes(host))),
+        (frontend.pool === pool &&
+          frontend.tls?.hosts.some(host => !configured.labels.hosts?.includes(host))),
     )
   return [
     ...new Set(frontends.flatMap(({ pool, mode }) => (mode === 'tcp' ? [] : (pool ?? [])))),
   ].filter(pool => {
-    const { from, scale } = own.pools[pool] ?? {}
+    const { from, scale } = configured.pools[pool] ?? {}
     return (
       !usedPools.includes(pool) &&
       !from &&
       !scale &&
-      !Object.hasOwn(own.extra.pools, pool) &&
+      !Object.hasOwn(configured.extra.pools, pool) &&
       !hasOwnSite(pool)
     )
   })
 }
 
-function withNotFound<T extends BalancerSettings>(own: T, pools: readonly string[]): T {
-  if (pools.length === 0) return own
-  const lines = Object.fromEntries(pools.map(pool => [pool, [NOT_FOUND]]))
-  return { ...own, extra: { ...own.extra, pools: { ...own.extra.pools, ...lines } } }
+function withNotFound<T extends BalancerSettings>(configured: T, pools: readonly string[]): T {
+  if (pools.length === 0) return configured
+  const lines = Object.fromEntries(pools.map(pool => [pool, [NOT_FOUND_RULE]]))
+  return {
+    ...configured,
+    extra: { ...configured.extra, pools: { ...configured.extra.pools, ...lines } },
+  }
 }
 
 /**
@@ -258,12 +270,12 @@ export function claimKey(claim: RouteClaim): string {
  */
 export function isAdmitted(
   server: WantedServer,
-  own: BalancerSettings,
+  configured: BalancerSettings,
   { admitted }: Admission,
 ): boolean {
   const { pool, host, isLabeled } = server
-  if (pool in own.pools || !(pool.startsWith(LABEL_POOL_PREFIX) || pool === NO_SITE_POOL))
-    return isLabeled !== true || own.labels.pools.includes(pool)
+  if (pool in configured.pools || !(pool.startsWith(LABEL_POOL_PREFIX) || pool === NO_SITE_POOL))
+    return isLabeled !== true || configured.labels.pools.includes(pool)
   return admitted.some(claim => claim.pool === pool && claim.member === host)
 }
 
@@ -271,7 +283,7 @@ export function isAdmitted(
  * Decides which domains labels may claim, by comparing the domains that the agent's configuration uses
  * with the domains that `labels.hosts` opens to labels.
  */
-class HostNames {
+class DomainPolicy {
   readonly #own: readonly string[]
   readonly #open: readonly string[] | null
   readonly #self: string
@@ -299,9 +311,9 @@ class HostNames {
    * A domain is open to labels if `labels.hosts` lists it, and closed if only the load balancer's other
    * settings use it. If several patterns match `host`, the most specific one decides.
    */
-  refusalOf(host: string, member: string): 'host-closed' | 'host-not-listed' | undefined {
+  findRefusal(host: string, member: string): 'host-closed' | 'host-not-listed' | undefined {
     const best = (names: readonly string[]) =>
-      Math.max(0, ...names.filter(name => coversHost(name, host)).map(exactness))
+      Math.max(0, ...names.filter(name => coversHost(name, host)).map(rateSpecificity))
     const open = best(this.#open ?? (member === this.#self ? ['*'] : []))
     if (best(this.#own) > open) return 'host-closed'
     return open === 0 ? 'host-not-listed' : undefined
@@ -312,16 +324,16 @@ class HostNames {
    * pool. Without these routes, a wildcard from labels, such as `*.example.org`, would capture those
    * domains.
    */
-  closedRoutesFor(routes: readonly Route[]): Route[] {
+  buildClosedDomainRoutes(routes: readonly Route[]): Route[] {
     return this.#own
-      .filter(host => this.refusalOf(host, this.#self) === 'host-closed')
+      .filter(host => this.findRefusal(host, this.#self) === 'host-closed')
       .filter(host => routes.some(route => coversHost(route.host, host)))
       .map(host => ({ host, path: null }))
   }
 }
 
 /** Tracks which claim owns each route and each domain. */
-class Owners {
+class RouteOwners {
   readonly #byRoute = new Map<string, RouteClaim>()
   readonly #byHost = new Map<string, RouteClaim[]>()
 
@@ -331,8 +343,8 @@ class Owners {
    */
   add(route: Route, claim: RouteClaim): boolean {
     this.#byHost.set(route.host, [...(this.#byHost.get(route.host) ?? []), claim])
-    if (this.#byRoute.has(ownedKeyOf(route))) return false
-    this.#byRoute.set(ownedKeyOf(route), claim)
+    if (this.#byRoute.has(toOwnershipKey(route))) return false
+    this.#byRoute.set(toOwnershipKey(route), claim)
     return true
   }
 
@@ -348,42 +360,42 @@ class Owners {
    * domain also reserves all other paths of that domain. A member that owns a wildcard reserves every
    * domain that the wildcard matches.
    */
-  rivalOf(route: Route, replicas: readonly RouteClaim[]): RouteClaim | undefined {
-    const same = this.#byRoute.get(ownedKeyOf(route))
+  findConflictingClaim(route: Route, replicas: readonly RouteClaim[]): RouteClaim | undefined {
+    const same = this.#byRoute.get(toOwnershipKey(route))
     if (same !== undefined) return replicas.includes(same) ? undefined : same
     const [, ofHost = []] =
       [...this.#byHost]
         .filter(([host]) => coversHost(host, route.host))
-        .sort(([a], [b]) => exactness(b) - exactness(a))[0] ?? []
+        .sort(([a], [b]) => rateSpecificity(b) - rateSpecificity(a))[0] ?? []
     return ofHost.some(owner => replicas.some(({ member }) => member === owner.member))
       ? undefined
       : ofHost[0]
   }
 }
 
-function keyOf({ host, path }: Route): string {
+function toRouteKey({ host, path }: Route): string {
   return `${host}${path ?? ''}`
 }
 
-function titleOf({ host, path }: Route): string {
-  return host + withoutMark(path ?? '').replace(/\/$/, '')
+function formatRouteTitle({ host, path }: Route): string {
+  return host + stripMatchSuffix(path ?? '').replace(/\/$/, '')
 }
 
 /**
  * Returns the key under which a route is owned. `/api` and `/api*` get the same key: they match nearly
  * the same requests, so they must not go to different claims.
  */
-function ownedKeyOf(route: Route): string {
-  return keyOf(route).replace(/\*$/, '')
+function toOwnershipKey(route: Route): string {
+  return toRouteKey(route).replace(/\*$/, '')
 }
 
 /** Compares routes for sorting: the most specific domain comes first, and then the longest path. */
-function byExactness(a: Route, b: Route): number {
-  const lengthOf = ({ path }: Route) => withoutMark(path ?? '').length
+function compareBySpecificity(a: Route, b: Route): number {
+  const lengthOf = ({ path }: Route) => stripMatchSuffix(path ?? '').length
   return (
-    exactness(b.host) - exactness(a.host) ||
+    rateSpecificity(b.host) - rateSpecificity(a.host) ||
     lengthOf(b) - lengthOf(a) ||
-    Number(keyOf(a) > keyOf(b)) - Number(keyOf(a) < keyOf(b))
+    Number(toRouteKey(a) > toRouteKey(b)) - Number(toRouteKey(a) < toRouteKey(b))
   )
 }
 
@@ -391,7 +403,7 @@ function byExactness(a: Route, b: Route): number {
  * Rates how specific a domain pattern is. An exact domain rates highest, and a longer wildcard rates
  * higher than a shorter one.
  */
-function exactness(pattern: string): number {
+function rateSpecificity(pattern: string): number {
   return pattern.startsWith('*') ? pattern.length : Number.MAX_SAFE_INTEGER
 }
 
@@ -400,7 +412,7 @@ function exactness(pattern: string): number {
  * the defaults. In the result, `routes` or `settings` is undefined if that part of the claim is
  * invalid.
  */
-function complete({ pool, routes, settings }: RouteClaim) {
+function validateClaim({ pool, routes, settings }: RouteClaim) {
   const parse = (given: object) =>
     balancer.safeParse({
       frontends: {
@@ -409,7 +421,7 @@ function complete({ pool, routes, settings }: RouteClaim) {
       pools: { site: given },
     })
   const isOfLabels =
-    Object.keys(settings).every(key => SETTINGS_OF_LABELS.includes(key)) &&
+    Object.keys(settings).every(key => ALLOWED_LABEL_SETTINGS.includes(key)) &&
     (settings['server_tls'] as { ca?: unknown } | null | undefined)?.ca === undefined
   const exceptions = routes.flatMap(({ except = [] }) => except.map(path => ({ path, pool: 'site' })))
   const areExceptionsValid =
@@ -431,15 +443,15 @@ function complete({ pool, routes, settings }: RouteClaim) {
 
 /** Adds routes and pools to the settings. If routes have the same host and path, the first one wins. */
 function withRoutes<T extends BalancerSettings>(
-  own: T,
+  configured: T,
   routes: readonly Route[],
   labelPools: readonly (readonly [string, PoolSettings])[],
 ): T {
-  if (routes.length === 0) return own
-  const sorted = [...new Map(routes.toReversed().map(route => [keyOf(route), route])).values()].sort(
-    byExactness,
-  )
-  const frontends = Object.entries(own.frontends).map(([name, frontend]) => {
+  if (routes.length === 0) return configured
+  const sorted = [
+    ...new Map(routes.toReversed().map(route => [toRouteKey(route), route])).values(),
+  ].sort(compareBySpecificity)
+  const frontends = Object.entries(configured.frontends).map(([name, frontend]) => {
     const added = sorted.map(({ host, path, pool }) => {
       return { host: [host], path, pool: pool ?? frontend.pool ?? NO_SITE_POOL }
     })
@@ -452,8 +464,8 @@ function withRoutes<T extends BalancerSettings>(
   // one.
   const noSite = balancer.parse({ pools: { none: { hold: { time: '0s' }, slots: 1 } } }).pools['none']
   const added = Object.fromEntries(labelPools.toSorted(([a], [b]) => (a < b ? -1 : 1)))
-  const pools = Object.assign(Object.create(null), own.pools, added, {
+  const pools = Object.assign(Object.create(null), configured.pools, added, {
     [NO_SITE_POOL]: noSite,
   }) as T['pools']
-  return { ...own, frontends: Object.fromEntries(frontends) as T['frontends'], pools }
+  return { ...configured, frontends: Object.fromEntries(frontends) as T['frontends'], pools }
 }

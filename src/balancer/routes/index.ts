@@ -4,7 +4,11 @@
  * servers are admitted. The routes in the agent's configuration always take precedence. This module
  * does no I/O, so it talks neither to Docker nor to other hosts.
  */
-export { type LabeledServerStatus, labeledServers, type MemberContainers } from './labeled-servers.ts'
+export {
+  type LabeledServerStatus,
+  listLabeledServerStatuses,
+  type MemberContainers,
+} from './labeled-servers.ts'
 export { LabelRoutes, type RoutePlan } from './label-routes.ts'
 export {
   CONTAINERS_MAX,
@@ -14,9 +18,14 @@ export {
   type LabeledPort,
   TEXT_CHARS_MAX,
 } from './labeled-container.ts'
-export { printable, readContainer } from './labels/read-container.ts'
-export { type LabeledServer, problemTexts, type ParsedLabels, refused } from './labels/reading.ts'
-export { routeGroupsOf } from './labels/route-groups.ts'
-export { withPriorities } from './labels/traefik-priority.ts'
+export { printable, parseContainerLabels } from './labels/read-container.ts'
+export {
+  type LabeledServer,
+  formatLabelProblems,
+  type ParsedLabels,
+  refuseContainer,
+} from './labels/reading.ts'
+export { buildRouteGroups } from './labels/route-groups.ts'
+export { applyTraefikPriorities } from './labels/traefik-priority.ts'
 export { RouteClaims, SavedRoutes } from './route-claims.ts'
 export { coversHost, coversPath, type RouteGroup, routeKey } from './route-group.ts'

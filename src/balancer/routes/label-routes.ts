@@ -1,8 +1,12 @@
 import { type Address, formatAddress, groupBy, type Log } from '../../base/tools/index.ts'
 import type { BalancerSettings, BalancerStatus } from '../haproxy/index.ts'
-import { allowedIn, serverKey, type WantedServer } from '../pool/index.ts'
-import { type Admission, admit, claimKey, isAdmitted } from './admission.ts'
-import { type LabeledServerStatus, labeledServers, type MemberContainers } from './labeled-servers.ts'
+import { createAllowedServerTest, serverKey, type WantedServer } from '../pool/index.ts'
+import { type Admission, admitClaims, claimKey, isAdmitted } from './admission.ts'
+import {
+  type LabeledServerStatus,
+  listLabeledServerStatuses,
+  type MemberContainers,
+} from './labeled-servers.ts'
 import { findRefusedRoutes } from './refused-routes.ts'
 import { LABEL_POOL_PREFIX, type RouteClaim } from './route-group.ts'
 import { type AdmissionRefusal, type RouteAlert, routeSentence } from './sentences.ts'
@@ -25,7 +29,7 @@ export interface RouteSource {
    * Adds domains to `formerHosts`.
    * @param hosts the domains of the routes that are currently admitted
    */
-  remember(hosts: readonly string[]): void
+  rememberHosts(hosts: readonly string[]): void
   /**
    * Adds pools to `usedPools`.
    * @param pools the pools in the agent's configuration that currently have a server or are announced
@@ -107,16 +111,16 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
 
   /**
    * Finds the routes that make HAProxy refuse a plan, and returns a plan without them.
-   * @param refusalOf has HAProxy validate the settings, and returns HAProxy's error message if it
+   * @param validateWithHaproxy has HAProxy validate the settings, and returns HAProxy's error message if it
    *   refuses them
    * @returns undefined if the refusal isn't caused by a route
    */
   async planWithoutRefused(
     { own, refusedByHaproxy: known }: RoutePlan<T>,
-    refusalOf: (settings: T) => Promise<string | undefined>,
+    validateWithHaproxy: (settings: T) => Promise<string | undefined>,
   ): Promise<RoutePlan<T> | undefined> {
     const found = await findRefusedRoutes(this.#admit(own, known).admitted, claims =>
-      refusalOf(this.#admit(own, known, claims).settings),
+      validateWithHaproxy(this.#admit(own, known, claims).settings),
     )
     return found.size === 0 ? undefined : this.#admit(own, new Map([...known, ...found]))
   }
@@ -135,7 +139,7 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
     for (const sentence of plan.refusals.slice(0, LOGGED_REFUSALS_MAX).map(routeSentence))
       if (!logged.includes(sentence)) this.#deps.log.warn({}, sentence)
     this.#active = plan
-    this.#deps.source.remember(plan.hosts)
+    this.#deps.source.rememberHosts(plan.hosts)
     return result
   }
 
@@ -162,7 +166,7 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
     })
     // Servers that `allow_servers` excludes are kept out of their pool by `ServerTable`. Here we only
     // record an alert for them.
-    const isAllowed = allowedIn(this.#active.own.pools)
+    const isAllowed = createAllowedServerTest(this.#active.own.pools)
     for (const server of admitted.filter(server => server.liveness === 'alive' && !isAllowed(server))) {
       const { host: member, name, pool, ip } = server
       const address = formatAddress(server)
@@ -192,9 +196,9 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
    */
   alerts(): RouteAlert[] {
     const { own, refusals } = this.#active
-    const told = this.#deps.containers()
+    const reported = this.#deps.containers()
     const addresses = new Set(
-      told.flatMap(({ containers }) =>
+      reported.flatMap(({ containers }) =>
         containers.flatMap(({ ports }) => ports.map(({ address }) => address)),
       ),
     )
@@ -203,7 +207,7 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
       .filter(([, servers]) => new Set(servers.map(({ weight }) => weight).filter(Boolean)).size > 1)
       .map(([pool]) => ({ code: 'weights-need-load', pool }) as const)
     return [
-      ...refusals.filter(refusal => !told.some(({ member }) => member === refusal.member)),
+      ...refusals.filter(refusal => !reported.some(({ member }) => member === refusal.member)),
       ...this.#refusedServers.filter(
         refusal => !('address' in refusal && addresses.has(refusal.address)),
       ),
@@ -225,8 +229,8 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
       ),
     )
     const hasServer = (pool: string, address: string) => keys.has(serverKey(pool, address))
-    const decided = { admission: this.#active, refusedServers: this.#refusedServers, hasServer }
-    return all.flatMap(ofMember => labeledServers(ofMember, decided))
+    const decisions = { admission: this.#active, refusedServers: this.#refusedServers, hasServer }
+    return all.flatMap(ofMember => listLabeledServerStatuses(ofMember, decisions))
   }
 
   #admit(
@@ -237,6 +241,6 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
     const { self, dashboardHost, source } = this.#deps
     const { formerHosts, usedPools } = source
     const facts = { self, dashboardHost, claims, formerHosts, usedPools, refusedByHaproxy }
-    return { ...admit(own, facts), own, refusedByHaproxy }
+    return { ...admitClaims(own, facts), own, refusedByHaproxy }
   }
 }

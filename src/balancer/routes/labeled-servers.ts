@@ -55,14 +55,14 @@ export interface MemberContainers {
 
 /**
  * Returns the status of a member's containers, with at least one row for each container.
- * @param decided the load balancer's decisions, or undefined on a host without a load balancer
+ * @param decisions the load balancer's decisions, or undefined on a host without a load balancer
  */
-export function labeledServers(
+export function listLabeledServerStatuses(
   { member, isAlive, containers }: MemberContainers,
-  decided?: RouteDecisions,
+  decisions?: RouteDecisions,
 ): LabeledServerStatus[] {
   const unlisted = new Map(
-    decided?.admission.refusals.flatMap(refusal =>
+    decisions?.admission.refusals.flatMap(refusal =>
       refusal.code === 'host-not-listed' && refusal.member === member
         ? [[refusal.route, refusal.host]]
         : [],
@@ -70,8 +70,8 @@ export function labeledServers(
   )
   return containers.flatMap(({ ports, ...names }) => {
     const container = { ...names, host: member }
-    if (decided === undefined) return ports.map(labeled => ({ container, ...labeled }))
-    return ports.flatMap(labeled => judge(container, labeled, isAlive, decided, unlisted))
+    if (decisions === undefined) return ports.map(labeled => ({ container, ...labeled }))
+    return ports.flatMap(labeled => buildPortStatuses(container, labeled, isAlive, decisions, unlisted))
   })
 }
 
@@ -80,14 +80,14 @@ export function labeledServers(
  * @param unlisted the domain of each of the member's routes that was refused as `host-not-listed`, by
  *   route
  */
-function judge(
+function buildPortStatuses(
   container: ReportContainer,
   labeled: LabeledPort,
   isAlive: boolean,
-  decided: RouteDecisions,
+  decisions: RouteDecisions,
   unlisted: ReadonlyMap<string, string>,
 ): LabeledServerStatus[] {
-  const { admission, refusedServers } = decided
+  const { admission, refusedServers } = decisions
   const { pool, address } = labeled
   const notTaken = { code: isAlive ? 'container-not-taken' : 'container-host-silent' } as const
   const isBlocked = (routes: readonly string[]) => routes.some(route => admission.blocked.has(route))
@@ -101,14 +101,14 @@ function judge(
         unlistedHost: labeled.routes.map(route => unlisted.get(route)).find(Boolean),
       },
     ]
-  const ofPool = admission.refusals.flatMap(refusal =>
+  const poolRefusals = admission.refusals.flatMap(refusal =>
     'route' in refusal && refusal.member === container.host && refusal.pool === pool
       ? { container, routes: [refusal.route], reason: { ...refusal, container: container.name } }
       : [],
   )
   // Deduplicate by route, because every replica has the same refusals. Also cap the number of rows at
   // the number of routes that the member reported for this port.
-  const byRoute = new Map(ofPool.map(row => [row.reason.route, row]))
+  const byRoute = new Map(poolRefusals.map(row => [row.reason.route, row]))
   const refused = [...byRoute.values()].slice(0, Math.max(1, labeled.routes.length))
   const hasRoutes = labeled.routes.length > 0
   const routes = labeled.routes.filter(route => !refused.some(other => other.reason.route === route))
@@ -119,7 +119,7 @@ function judge(
   const isOpen = hasRoutes
     ? admission.admitted.some(claim => claim.pool === pool && claim.member === container.host)
     : admission.settings.labels.pools.includes(pool)
-  const hasServer = isOpen && address !== undefined && decided.hasServer(pool, address)
+  const hasServer = isOpen && address !== undefined && decisions.hasServer(pool, address)
   const ownReason = isAlive ? labeled.reason : undefined // a failed host's last report may be outdated
   const reason =
     ownReason ??

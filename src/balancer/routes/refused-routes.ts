@@ -11,33 +11,33 @@ const CHECKS_PER_MEMBER_MAX = 20
 
 /**
  * Finds the claims that make HAProxy refuse its configuration, by bisecting the claims of each member.
- * @param refusalWith has HAProxy check a configuration that contains only the given claims. Returns
+ * @param checkClaims has HAProxy check a configuration that contains only the given claims. Returns
  *   HAProxy's error message, or undefined if the configuration is valid
  * @returns the error message for each refused claim, keyed by `claimKey`. The map is empty if HAProxy
  *   refuses the configuration even without any claims
  */
 export async function findRefusedRoutes(
   claims: readonly RouteClaim[],
-  refusalWith: (claims: readonly RouteClaim[]) => Promise<string | undefined>,
+  checkClaims: (claims: readonly RouteClaim[]) => Promise<string | undefined>,
 ): Promise<Map<string, string>> {
   const refused = new Map<string, string>()
-  if (claims.length === 0 || (await refusalWith([])) !== undefined) return refused
-  const good: RouteClaim[] = []
-  for (const ofMember of groupBy(claims, ({ member }) => member).values()) {
-    const groups = [ofMember]
+  if (claims.length === 0 || (await checkClaims([])) !== undefined) return refused
+  const accepted: RouteClaim[] = []
+  for (const memberClaims of groupBy(claims, ({ member }) => member).values()) {
+    const groups = [memberClaims]
     for (
       let checks = 1, group = groups.shift();
       group !== undefined;
       checks++, group = groups.shift()
     ) {
-      const refusal = await refusalWith([...good, ...group])
+      const refusal = await checkClaims([...accepted, ...group])
       const half = Math.floor(group.length / 2)
-      if (refusal === undefined) good.push(...group)
+      if (refusal === undefined) accepted.push(...group)
       else if (half > 0 && checks < CHECKS_PER_MEMBER_MAX)
         groups.push(group.slice(0, half), group.slice(half))
       else
         for (const claim of group)
-          refused.set(claimKey(claim), `HAProxy refused it: ${firstAlert(refusal)}`)
+          refused.set(claimKey(claim), `HAProxy refused it: ${extractFirstAlert(refusal)}`)
     }
   }
   return refused
@@ -47,7 +47,7 @@ export async function findRefusedRoutes(
  * Returns the first alert in HAProxy's output, without its level, process ID and line number. The line
  * number is useless, because the checked file is not kept.
  */
-function firstAlert(refusal: string): string {
+function extractFirstAlert(refusal: string): string {
   const lines = refusal.split('\n')
   const alert = lines.find(line => line.includes('[ALERT]')) ?? lines[0] ?? ''
   return alert.replace(/^.*\] ?: /, '').slice(0, 200)

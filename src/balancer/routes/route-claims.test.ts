@@ -3,9 +3,9 @@ import { expect, test } from 'vitest'
 import { silentLog } from '../../base/tools/index.ts'
 import { balancer } from '../haproxy/config/schema.ts'
 import { NO_SITE_POOL, type WantedServer } from '../pool/index.ts'
-import { admit, isAdmitted } from './admission.ts'
-import { readContainer } from './labels/read-container.ts'
-import { routeGroupsOf } from './labels/route-groups.ts'
+import { admitClaims, isAdmitted } from './admission.ts'
+import { parseContainerLabels } from './labels/read-container.ts'
+import { buildRouteGroups } from './labels/route-groups.ts'
 import { RouteClaims, SavedRoutes } from './route-claims.ts'
 import { routeSentence } from './sentences.ts'
 
@@ -37,17 +37,17 @@ function balancerWith(given: object) {
   const admission = () => {
     const { claims, formerHosts, usedPools } = routes
     const facts = { self: 'lb', dashboardHost: 'ops.own.org', refusedByHaproxy: new Map() }
-    const found = admit(own, { ...facts, claims, formerHosts, usedPools })
-    routes.remember(found.hosts)
+    const found = admitClaims(own, { ...facts, claims, formerHosts, usedPools })
+    routes.rememberHosts(found.hosts)
     return found
   }
   return {
-    tell: (member: string, told: unknown) => routes.set(member, told),
+    tell: (member: string, told: unknown) => routes.setMemberRoutes(member, told),
     run(member: string, containers: Containers) {
       const readings = Object.entries(containers).map(([name, labels]) => {
-        return { name, reading: readContainer({ name, labels, env: {}, ports: [80] }) }
+        return { name, reading: parseContainerLabels({ name, labels, env: {}, ports: [80] }) }
       })
-      routes.set(member, routeGroupsOf(readings))
+      routes.setMemberRoutes(member, buildRouteGroups(readings))
       admission()
     },
     async restart() {
@@ -255,7 +255,7 @@ test("a refused path stays blocked even among many other refused routes, but doe
       usedPools: [],
       refusedByHaproxy: new Map(),
     }
-    const routes = Object.values(admit(own, { ...facts, claims }).settings.frontends).flatMap(
+    const routes = Object.values(admitClaims(own, { ...facts, claims }).settings.frontends).flatMap(
       frontend => frontend.routes,
     )
     return routes.flatMap(({ path }) => path ?? [])

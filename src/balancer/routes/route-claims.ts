@@ -10,7 +10,7 @@ export const SavedRoutes = z.object({
 })
 type RoutesFile = Pick<StateFile<z.output<typeof SavedRoutes>>, 'read' | 'write'>
 
-function textOf(groups: readonly RouteGroup[]): string {
+function toComparableString(groups: readonly RouteGroup[]): string {
   const texts = groups.map(group =>
     JSON.stringify([group.container, groupKey(group), group.settings, group.hasWeights]),
   )
@@ -76,7 +76,7 @@ export class RouteClaims implements RouteSource {
     return this.#usedPools
   }
 
-  of(member: string): RouteClaim[] {
+  listForMember(member: string): RouteClaim[] {
     return this.#claims.filter(claim => claim.member === member)
   }
 
@@ -84,11 +84,11 @@ export class RouteClaims implements RouteSource {
    * Replaces the routes of a member. If the new routes are invalid, logs a warning and keeps the old
    * ones.
    */
-  set(member: string, given: unknown = []): void {
+  setMemberRoutes(member: string, given: unknown = []): void {
     const groups = RouteGroups.safeParse(given).data
     if (groups === undefined)
       return this.#log.warn({ member }, 'a member sent invalid routes; keeping its previous ones')
-    if (textOf(groups) === textOf(this.of(member))) return
+    if (toComparableString(groups) === toComparableString(this.listForMember(member))) return
     // Preserve the order of the claims: a group keeps its position as long as one of its replicas
     // exists.
     const places = [...new Set(this.#claims.map(groupKey))]
@@ -103,7 +103,7 @@ export class RouteClaims implements RouteSource {
    * Adds domains to `formerHosts`, and saves the list.
    * @param hosts the domains of the routes that are currently accepted
    */
-  remember(hosts: readonly string[]): void {
+  rememberHosts(hosts: readonly string[]): void {
     if (hosts.every(host => this.#formerHosts.includes(host))) return
     const gone = this.#formerHosts.filter(host => !hosts.includes(host))
     this.#formerHosts = [...gone, ...hosts].slice(-ROUTES_MAX)
@@ -129,7 +129,7 @@ export class RouteClaims implements RouteSource {
   }
 
   /** Calls the listener when `usedPools` changes. */
-  onUsedPools(listener: () => void): () => void {
+  onUsedPoolsChange(listener: () => void): () => void {
     return this.#poolChanges.add(listener)
   }
 

@@ -81,7 +81,7 @@ export function ruleKey(route: Route): string {
 }
 
 /** Removes a trailing `*` (prefix match) or `$` (exact match) from a path. */
-export function withoutMark(path: string): string {
+export function stripMatchSuffix(path: string): string {
   return path.replace(/[*$]$/, '')
 }
 
@@ -91,7 +91,7 @@ export function withoutMark(path: string): string {
  */
 export function coversPath(outer: string, inner: string): boolean {
   if (outer.endsWith('$')) return inner === outer
-  if (outer.endsWith('*')) return inner.startsWith(withoutMark(outer))
+  if (outer.endsWith('*')) return inner.startsWith(stripMatchSuffix(outer))
   return outer === '' || inner === outer || inner === `${outer}$` || inner.startsWith(`${outer}/`)
 }
 

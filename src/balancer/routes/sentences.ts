@@ -5,15 +5,15 @@
 import {
   type AlertTypes,
   ifKnown,
-  OF_POOL,
+  POOL_ALERT,
   quoteLine,
   say,
-  sentenceMaker,
+  createSentenceFormatter,
   type Sentences,
   shell,
 } from '../../base/tools/index.ts'
 import { CANNOT_ASK, NO_KEY } from '../../cluster/node/sentences.ts'
-import { applicationOf } from '../../cluster/tags/tags.ts'
+import { getApplicationPrefix } from '../../cluster/tags/tags.ts'
 
 /**
  * Why a labeled container gets no requests. The container's host determines the reason, except for
@@ -103,10 +103,10 @@ export const CONTAINER_SENTENCES: Sentences<ContainerReason> = {
   'container-no-address': 'it has no address. Connect it to a network',
   'container-starting': ({ port }) => say`it is starting, and port ${port} is not responding yet`,
   'container-unchecked': ({ output }) =>
-    say`it is starting, and its health check has not passed yet${quoted(output)}`,
-  'container-unhealthy': ({ output }) => say`its health check is failing${quoted(output)}`,
+    say`it is starting, and its health check has not passed yet${formatOutputSuffix(output)}`,
+  'container-unhealthy': ({ output }) => say`its health check is failing${formatOutputSuffix(output)}`,
   'container-check-broken': ({ output, isAnswering }) =>
-    say`${isAnswering === true ? 'the application answers, but ' : ''}its health check cannot run${quoted(output)}. Correct the check, or remove it`,
+    say`${isAnswering === true ? 'the application answers, but ' : ''}its health check cannot run${formatOutputSuffix(output)}. Correct the check, or remove it`,
   'container-port-silent': ({ port, problem }) =>
     say`port ${port} is not responding: ${problem}. The labels must name the port on which the application listens, and the application must listen on 0.0.0.0`,
   'container-port-outer': ({ port, innerPort }) =>
@@ -120,14 +120,16 @@ export const CONTAINER_SENTENCES: Sentences<ContainerReason> = {
   'container-not-taken': 'it is ready, but this load balancer has not added it yet',
 }
 
-const refusedName = (refusal: AdmissionRefusal) => ('route' in refusal ? refusal.route : refusal.server)
+const getRefusedRouteOrServer = (refusal: AdmissionRefusal) =>
+  'route' in refusal ? refusal.route : refusal.server
 
 const REFUSAL = {
   code: 'refused',
   topic: 'container',
   severity: 'warning',
-  subject: refusedName,
-  summary: (refusal: AdmissionRefusal) => say`The load balancer refuses ${refusedName(refusal)}`,
+  subject: getRefusedRouteOrServer,
+  summary: (refusal: AdmissionRefusal) =>
+    say`The load balancer refuses ${getRefusedRouteOrServer(refusal)}`,
 } as const
 
 const LABELS = { code: 'container-labels', severity: 'info' } as const
@@ -198,8 +200,8 @@ export const ROUTE_ALERTS: AlertTypes<RouteAlert> = {
     description: ({ server, pool }) =>
       say`${server} gets no requests, because pool ${pool} does not allow its address`,
     next: ({ pool, ip }) =>
-      applicationOf(say`${pool}`)
-        ? say`Add this server's host to the muster.yaml of ${applicationOf(say`${pool}`)}, then deploy again. If you configured the pool yourself, add ${quoteLine(ip)} to the pool's allow_servers`
+      getApplicationPrefix(say`${pool}`)
+        ? say`Add this server's host to the muster.yaml of ${getApplicationPrefix(say`${pool}`)}, then deploy again. If you configured the pool yourself, add ${quoteLine(ip)} to the pool's allow_servers`
         : say`If this server belongs in the pool, add ${quoteLine(ip)} to balancer.pools.${pool}.allow_servers in the agent's configuration on the load balancer`,
   },
   'member-unconfirmed': {
@@ -242,7 +244,7 @@ export const ROUTE_ALERTS: AlertTypes<RouteAlert> = {
     next: ['Check Docker', 'docker info'],
   },
   'weights-need-load': {
-    ...OF_POOL,
+    ...POOL_ALERT,
     ...LABELS,
     summary: ({ pool }) => say`The weights in pool ${pool} have little effect`,
     description: ({ pool }) =>
@@ -251,8 +253,8 @@ export const ROUTE_ALERTS: AlertTypes<RouteAlert> = {
   },
 }
 
-export const routeSentence = sentenceMaker<RouteAlert>({ code: { ...ROUTE_ALERTS } })
+export const routeSentence = createSentenceFormatter<RouteAlert>({ code: { ...ROUTE_ALERTS } })
 
-function quoted(output: string | undefined): string {
+function formatOutputSuffix(output: string | undefined): string {
   return output ? ifKnown`: ${quoteLine(output)}` : ''
 }

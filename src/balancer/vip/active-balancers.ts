@@ -2,7 +2,13 @@
  * Determines which load balancers are active for one virtual IP, based on reports that may be delayed
  * or lost. Does no I/O.
  */
-import { NAME_CHARS_MAX, type Transfer, type Other, OTHERS_MAX, type VipReport } from './report.ts'
+import {
+  NAME_CHARS_MAX,
+  type Transfer,
+  type OtherBalancer,
+  OTHERS_MAX,
+  type VipReport,
+} from './report.ts'
 import type { AddressProblem, Move, MoveCause } from './status.ts'
 
 /** A load balancer's announcement that it is active for the virtual IP. */
@@ -32,7 +38,7 @@ export class ActiveBalancers {
   readonly #ip: string
   #names: readonly string[] = []
   /**
-   * The load balancers that claimed the virtual IP in the last call to `look` (as a JSON list), and the
+   * The load balancers that claimed the virtual IP in the last call to `update` (as a JSON list), and the
    * time at which that list last changed.
    */
   #claimants = { key: '', sinceMs: 0 }
@@ -60,14 +66,14 @@ export class ActiveBalancers {
    * Updates the list of active load balancers from the current claims, and records any conflict.
    * @returns the move, if a different load balancer is now the only active one
    */
-  look(claims: readonly Claim[], others: readonly Other[], nowMs: number): Move | undefined {
-    const active = this.#believed(claims, nowMs)
+  update(claims: readonly Claim[], others: readonly OtherBalancer[], nowMs: number): Move | undefined {
+    const active = this.#selectValidClaims(claims, nowMs)
     this.#names = active.map(({ node }) => node).sort()
     if (active.length > 0) this.#lastSeenAtMs = nowMs
-    if (active.length > 1) this.noteConflict(this.#names, nowMs)
+    if (active.length > 1) this.recordConflict(this.#names, nowMs)
     for (const { conflict, heardAtMs } of others)
-      if (conflict !== undefined && this.#isNews(conflict.active, heardAtMs - conflict.agoMs))
-        this.noteConflict(conflict.active, heardAtMs - conflict.agoMs)
+      if (conflict !== undefined && this.#isNewerConflict(conflict.active, heardAtMs - conflict.agoMs))
+        this.recordConflict(conflict.active, heardAtMs - conflict.agoMs)
     const [only] = active
     if (only === undefined || active.length > 1 || only.node === this.#last) return undefined
     const move = { ip: this.#ip, from: this.#last, to: only.node, cause: only.cause }
@@ -75,7 +81,7 @@ export class ActiveBalancers {
     return move
   }
 
-  noteConflict(active: readonly string[], atMs: number): void {
+  recordConflict(active: readonly string[], atMs: number): void {
     // Limit the number and length of the names, because any member can add names through gossip, and
     // other load balancers would reject a report that exceeds the limits.
     const names = active.slice(0, OTHERS_MAX + 1).map(name => name.slice(0, NAME_CHARS_MAX))
@@ -100,12 +106,12 @@ export class ActiveBalancers {
 
   /**
    * Returns the problems `vip-none-active` and `vip-two-active`, if they apply.
-   * @param mayMissOne true if this load balancer cannot see all the others, so that an unseen load
+   * @param mayHaveUnseenBalancers true if this load balancer cannot see all the others, so that an unseen load
    *   balancer may be active
    */
-  problems(mayMissOne: boolean, nowMs: number): AddressProblem[] {
+  problems(mayHaveUnseenBalancers: boolean, nowMs: number): AddressProblem[] {
     const [ip, conflict] = [this.#ip, this.conflict(nowMs)]
-    const isVacant = !mayMissOne && this.vacantMs(nowMs) >= NONE_ACTIVE_AFTER_MS
+    const isVacant = !mayHaveUnseenBalancers && this.vacantMs(nowMs) >= NONE_ACTIVE_AFTER_MS
     return [
       ...(isVacant ? [{ code: 'vip-none-active', ip } as const] : []),
       ...(conflict === undefined ? [] : [{ code: 'vip-two-active', ip, ...conflict } as const]),
@@ -117,7 +123,7 @@ export class ActiveBalancers {
    * supersedes the older ones. If several load balancers are still repeating their claims after
    * `CONFIRM_MS`, the conflict is real, and all of their claims are returned.
    */
-  #believed(claims: readonly Claim[], nowMs: number): Claim[] {
+  #selectValidClaims(claims: readonly Claim[], nowMs: number): Claim[] {
     const key = JSON.stringify(claims.map(({ node }) => node).sort())
     if (key !== this.#claimants.key) this.#claimants = { key, sinceMs: nowMs }
     const isPlanned = claims.some(({ transfer }) => claims.some(({ node }) => node === transfer?.to))
@@ -133,7 +139,7 @@ export class ActiveBalancers {
    * reported time look slightly later, so without this margin the load balancers would keep renewing a
    * conflict from each other's reports forever.
    */
-  #isNews(active: readonly string[], atMs: number): boolean {
+  #isNewerConflict(active: readonly string[], atMs: number): boolean {
     if (this.#conflict === undefined) return true
     const isSame = active.join() === this.#conflict.active.join()
     return atMs > this.#conflict.atMs + (isSame ? 5_000 : 0)

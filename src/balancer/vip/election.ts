@@ -23,21 +23,21 @@ import { PlannedMove } from './planned-move.ts'
 import { HEALTH } from './health.ts'
 import {
   ACTIVE,
-  backupPriority,
+  computeStandbyPriority,
   FAULT,
-  LAST_WORD,
+  PARTITION_WINNER,
   LISTENING,
   priorityAbove,
   yieldingPriority,
 } from './priority.ts'
 import {
   type VipReport,
-  bestFirst,
+  compareCandidates,
   isCandidate,
   type Transfer,
   transfer as transferSchema,
-  type Other,
-  type Standing,
+  type OtherBalancer,
+  type BalancerState,
 } from './report.ts'
 import {
   MOVE_CAUSES,
@@ -46,7 +46,7 @@ import {
   type MoveTarget,
   type VipRole,
 } from './status.ts'
-import { targetOf } from './successor.ts'
+import { chooseMoveTarget } from './successor.ts'
 import type { ElectionView, WantedVip } from './view.ts'
 import { VrrpPeers } from './vrrp-peers.ts'
 
@@ -88,14 +88,14 @@ export type Memory = z.output<typeof memory>
  * A transfer of the virtual IP that this load balancer is accepting. The transfer was first seen at
  * `sinceMs` and last seen at `seenAtMs`.
  */
-interface Taking {
+interface IncomingTransfer {
   readonly from: string
   readonly transfer: Transfer
   readonly sinceMs: number
   readonly seenAtMs: number
 }
 
-const NEW: Memory = { isVerified: false, isListening: true, isDraining: false }
+const INITIAL_MEMORY: Memory = { isVerified: false, isListening: true, isDraining: false }
 /**
  * The longest time that a move waits for the stick tables to reach the successor. It must be shorter
  * than the transfer's lifetime, because if the transfer expired first, a stopping load balancer would
@@ -129,7 +129,7 @@ const DRAIN_MS_MAX = 3_600_000
  * How long a load balancer keeps counting its connections after it lost the virtual IP. Routers with an
  * outdated ARP cache may still send it new connections during this time.
  */
-const COUNT_MS = 60_000
+const COUNT_AFTER_LOSS_MS = 60_000
 /**
  * Load balancers in the role `listening` take turns to claim a virtual IP that nobody holds, because
  * they may not receive each other's VRRP packets. This is the length of one turn.
@@ -145,7 +145,7 @@ const OVERLAP_MS_MIN = 1_000
  * that is cut off receives no VRRP packets, and so becomes active by mistake. For this long after an
  * unplanned takeover, it therefore yields if the previously active load balancer reappears.
  */
-const CUT_NOTICED_MS = 10_000
+const PARTITION_DETECTION_MS = 10_000
 
 export class Election {
   readonly ip: string
@@ -164,19 +164,19 @@ export class Election {
    * already been checked for a conflict.
    */
   #loss: { readonly atMs: number; isExplained: boolean } | undefined
-  #taking: Taking | undefined
-  #isDeaf = false
+  #incomingTransfer: IncomingTransfer | undefined
+  #isMissingVrrpPackets = false
   /** The input and the output of the last pass. */
-  #last: { readonly view: ElectionView; readonly wanted: WantedVip } | undefined
+  #lastPass: { readonly view: ElectionView; readonly wanted: WantedVip } | undefined
 
   constructor(ip: string, saved: Memory | undefined, nowMs: number) {
     this.ip = ip
-    this.memory = structuredClone(saved ?? NEW)
+    this.memory = structuredClone(saved ?? INITIAL_MEMORY)
     this.active = new ActiveBalancers(ip, saved?.lastActive, nowMs)
     this.#activeSinceMs = nowMs
     this.#waitsSinceMs = nowMs
     if (this.memory.isDraining) this.#loss = { atMs: nowMs, isExplained: true }
-    this.#taking = saved?.taking && {
+    this.#incomingTransfer = saved?.taking && {
       from: saved.taking.from,
       transfer: saved.taking.offer,
       sinceMs: nowMs,
@@ -201,10 +201,10 @@ export class Election {
   isMovingAway(nowMs: number): boolean {
     // Reports can arrive late on a busy host, so count a load balancer as a possible successor as long
     // as the cluster considers it alive.
-    const hasSuccessor = this.#last?.view.others.some(
+    const hasSuccessor = this.#lastPass?.view.others.some(
       other => isCandidate({ ...other, isFresh: other.isPresent }) && other.health !== 'leaving',
     )
-    const isMoving = this.transfer !== undefined || this.#taking !== undefined
+    const isMoving = this.transfer !== undefined || this.#incomingTransfer !== undefined
     return (
       this.#plannedMove.hasTimeLeft(nowMs) && (isMoving || (this.isActive && hasSuccessor === true))
     )
@@ -215,17 +215,17 @@ export class Election {
    * Returns false once no load balancer has been active for `SUCCESSOR_REPORT_MS_MAX`, because the
    * packets of those connections are then no longer forwarded.
    */
-  isFinishing(nowMs: number): boolean {
+  isFinishingConnections(nowMs: number): boolean {
     return this.memory.isDraining && this.active.vacantMs(nowMs) < SUCCESSOR_REPORT_MS_MAX
   }
 
   checkMove(request: MoveRequest): MoveTarget | MoveRefusal {
     const { ip, transfer } = this
-    if (this.#last === undefined || !this.isActive)
+    if (this.#lastPass === undefined || !this.isActive)
       return { code: 'move-not-active', ip, active: this.active.names }
-    const { view } = this.#last
+    const { view } = this.#lastPass
     if (transfer === undefined)
-      return targetOf(request, { ...view, former: this.#drainingFormer(view) })
+      return chooseMoveTarget(request, { ...view, former: this.#findDrainingPredecessor(view) })
     // A transfer that is in progress cannot be redirected to another load balancer.
     const { to } = transfer
     return (request.to ?? to) === to ? { to } : { code: 'move-running', ip, from: view.self.node, to }
@@ -237,8 +237,8 @@ export class Election {
    */
   beginMove(request: MoveRequest, nowMs: number): MoveTarget | MoveRefusal {
     const target = this.checkMove(request)
-    if ('code' in target || this.transfer !== undefined || this.#last === undefined) return target
-    const { view } = this.#last
+    if ('code' in target || this.transfer !== undefined || this.#lastPass === undefined) return target
+    const { view } = this.#lastPass
     const { to, waitsFor } = target
     if (waitsFor !== undefined)
       return { code: 'move-running', ip: this.ip, from: waitsFor, to: view.self.node }
@@ -248,31 +248,34 @@ export class Election {
 
   decide(view: ElectionView, nowMs: number): WantedVip {
     const { memory } = this
-    memory.isVerified ||= isOurs(view)
+    memory.isVerified ||= isSafeToManageAddress(view)
     this.#peers.learn(view.others, nowMs)
-    this.#plannedMove.followStop(view, nowMs)
-    this.#followAddress(view, nowMs)
-    const move = this.active.look(this.#claims(view, nowMs), view.others, nowMs)
+    this.#plannedMove.updateStopDeadline(view, nowMs)
+    this.#syncActiveState(view, nowMs)
+    const move = this.active.update(this.#collectClaims(view, nowMs), view.others, nowMs)
     memory.lastActive = this.active.last
     if (memory.active === undefined) this.#standBy(view, nowMs)
     else this.#stayActive(memory.active, view, nowMs)
-    memory.taking = this.#taking && { from: this.#taking.from, offer: this.#taking.transfer }
+    memory.taking = this.#incomingTransfer && {
+      from: this.#incomingTransfer.from,
+      offer: this.#incomingTransfer.transfer,
+    }
     const wanted = {
-      priority: this.#priorityOf(view, nowMs),
+      priority: this.#computePriority(view, nowMs),
       isArmed: !memory.isListening,
       isAnnounced: !(this.isActive && isCutOff(view)),
-      peers: this.#peersOf(view),
-      forwardTo: this.#forwardTargetOf(view),
-      needsCount: memory.isDraining || nowMs - (this.#loss?.atMs ?? -Infinity) < COUNT_MS,
+      peers: this.#chooseUnicastPeers(view),
+      forwardTo: this.#findForwardTarget(view),
+      needsCount: memory.isDraining || nowMs - (this.#loss?.atMs ?? -Infinity) < COUNT_AFTER_LOSS_MS,
       move,
     }
-    this.#last = { view, wanted }
+    this.#lastPass = { view, wanted }
     return wanted
   }
 
   report(nowMs: number): VipReport {
     const { isDraining, active } = this.memory
-    const { view, wanted } = this.#last ?? {}
+    const { view, wanted } = this.#lastPass ?? {}
     const connections = isDraining ? this.#countAfterLoss(view, 0) : 0
     const oldestSinceMs = connections ? view?.oldestSinceMs : undefined
     const routedForMs =
@@ -284,7 +287,7 @@ export class Election {
       role: this.#role(),
       priority: wanted?.priority ?? FAULT,
       isRemoved: view?.isRemoved ?? false,
-      isDeaf: this.#isDeaf,
+      isDeaf: this.#isMissingVrrpPackets,
       isDraining,
       connections,
       oldestMs: oldestSinceMs === undefined ? undefined : Math.round(nowMs - oldestSinceMs),
@@ -300,7 +303,7 @@ export class Election {
   }
 
   /** Updates the role if keepalived has added or removed the virtual IP. */
-  #followAddress(view: ElectionView, nowMs: number): void {
+  #syncActiveState(view: ElectionView, nowMs: number): void {
     const { memory } = this
     const isActive = memory.isVerified && view.hasAddress && view.vrrp !== undefined
     if (isActive === this.isActive) return
@@ -312,7 +315,7 @@ export class Election {
   }
 
   #becomeActive({ self, others }: ElectionView, nowMs: number): void {
-    const taking = this.#taking
+    const taking = this.#incomingTransfer
     const former = others.find(({ node }) => node === (taking?.from ?? this.active.last))
     const cause = taking?.transfer.cause ?? (this.active.last === undefined ? 'start' : 'failover')
     this.memory.active = {
@@ -322,17 +325,17 @@ export class Election {
     }
     this.memory.isDraining = false
     this.#activeSinceMs = nowMs
-    this.#isDeaf = false
+    this.#isMissingVrrpPackets = false
     this.#loss = undefined
-    this.#taking = undefined
+    this.#incomingTransfer = undefined
   }
 
-  #claims({ self, others, gossipClaims, vrrp }: ElectionView, nowMs: number): Claim[] {
-    const claimOf = ({ node, active, heardAtMs, offer: transfer }: Other) =>
+  #collectClaims({ self, others, gossipClaims, vrrp }: ElectionView, nowMs: number): Claim[] {
+    const toClaim = ({ node, active, heardAtMs, offer: transfer }: OtherBalancer) =>
       active === undefined
         ? []
         : { node, sinceMs: heardAtMs - active.forMs, cause: active.cause, heardAtMs, transfer }
-    const fresh = others.filter(({ isFresh }) => isFresh).flatMap(claimOf)
+    const fresh = others.filter(({ isFresh }) => isFresh).flatMap(toClaim)
     if (this.memory.active !== undefined) {
       const own = {
         cause: this.memory.active.cause,
@@ -350,7 +353,7 @@ export class Election {
     const isHeard = vrrp?.state === 'BACKUP'
     return others
       .filter(({ node, isPresent }) => node === this.active.last && (isPresent || isHeard))
-      .flatMap(claimOf)
+      .flatMap(toClaim)
   }
 
   #stayActive(active: NonNullable<Memory['active']>, view: ElectionView, nowMs: number): void {
@@ -360,32 +363,43 @@ export class Election {
     if (self.health !== active.chosenAs) active.chosenAs = undefined
     // VRRP would normally resolve a conflict, so a lasting conflict means that VRRP packets are being
     // lost. The agents then resolve it as VRRP would: the higher priority wins.
-    const own = this.#last?.wanted.priority ?? ACTIVE
-    const wins = ({ node, priority, isFresh }: Other) =>
+    const ownPriority = this.#lastPass?.wanted.priority ?? ACTIVE
+    const wins = ({ node, priority, isFresh }: OtherBalancer) =>
       isFresh &&
       this.active.names.includes(node) &&
-      (priority > own || (priority === own && node < self.node))
+      (priority > ownPriority || (priority === ownPriority && node < self.node))
     if (this.active.names.length > 1 && others.some(wins)) this.memory.isListening = true
-    this.#plannedMove.decide(view, this.#drainingFormer(view), active.chosenAs !== undefined, nowMs)
+    this.#plannedMove.decide(
+      view,
+      this.#findDrainingPredecessor(view),
+      active.chosenAs !== undefined,
+      nowMs,
+    )
   }
 
   #standBy(view: ElectionView, nowMs: number): void {
     const active = view.others.find(({ isFresh, role }) => isFresh && role === 'active')
-    this.#followTransfer(view, nowMs)
-    this.#followDrain(view, active, nowMs)
-    this.#lookForOverlap(view, active, nowMs)
-    this.#listen(view, active, nowMs)
+    this.#trackIncomingTransfer(view, nowMs)
+    this.#updateDrainState(view, active, nowMs)
+    this.#detectOverlap(view, active, nowMs)
+    this.#updateListeningState(view, active, nowMs)
   }
 
-  #followTransfer({ self, others, isLeaving }: ElectionView, nowMs: number): void {
+  #trackIncomingTransfer({ self, others, isLeaving }: ElectionView, nowMs: number): void {
     const { node: from, offer: transfer } =
       others.find(other => other.isFresh && other.offer?.to === self.node) ?? {}
     if (from !== undefined && transfer !== undefined && this.memory.isVerified && !isLeaving)
-      this.#taking = { from, transfer, sinceMs: this.#taking?.sinceMs ?? nowMs, seenAtMs: nowMs }
-    if (nowMs - (this.#taking?.seenAtMs ?? nowMs) > TAKING_LINGER_MS) this.#taking = undefined
+      this.#incomingTransfer = {
+        from,
+        transfer,
+        sinceMs: this.#incomingTransfer?.sinceMs ?? nowMs,
+        seenAtMs: nowMs,
+      }
+    if (nowMs - (this.#incomingTransfer?.seenAtMs ?? nowMs) > TAKING_LINGER_MS)
+      this.#incomingTransfer = undefined
   }
 
-  #followDrain(view: ElectionView, active: Other | undefined, nowMs: number): void {
+  #updateDrainState(view: ElectionView, active: OtherBalancer | undefined, nowMs: number): void {
     const isOver = nowMs - (this.#loss?.atMs ?? nowMs) >= DRAIN_MS_MAX
     const open = canDrain(view.self) && !isOver ? this.#countAfterLoss(view, DRAIN_MS_MIN) : 0
     // If the active load balancer forwards packets to a different host, the connections on this host
@@ -407,13 +421,13 @@ export class Election {
    * Records a conflict if another load balancer was already active before this one lost the virtual IP.
    * After a freeze or a network partition, the overlap only becomes visible in a later report.
    */
-  #lookForOverlap({ self }: ElectionView, other: Other | undefined, nowMs: number): void {
+  #detectOverlap({ self }: ElectionView, other: OtherBalancer | undefined, nowMs: number): void {
     const loss = this.#loss
     if (loss?.isExplained !== false || other?.active === undefined || other.heardAtMs < loss.atMs)
       return
     loss.isExplained = true
     const overlapMs = loss.atMs - Math.max(this.#activeSinceMs, other.heardAtMs - other.active.forMs)
-    if (overlapMs >= OVERLAP_MS_MIN) this.active.noteConflict([self.node, other.node], nowMs)
+    if (overlapMs >= OVERLAP_MS_MIN) this.active.recordConflict([self.node, other.node], nowMs)
   }
 
   /**
@@ -423,7 +437,7 @@ export class Election {
    * - No load balancer holds the virtual IP.
    * - This load balancer may take over the virtual IP in a planned move.
    */
-  #listen(view: ElectionView, active: Other | undefined, nowMs: number): void {
+  #updateListeningState(view: ElectionView, active: OtherBalancer | undefined, nowMs: number): void {
     const { memory } = this
     const { self, others, vrrp } = view
     // After this much time, keepalived would have become the master if it were receiving no VRRP
@@ -432,13 +446,13 @@ export class Election {
     const hearsActive = hasSettled && vrrp.state === 'BACKUP' && !vrrp.isArmed
     if (view.isStarting || !memory.isVerified) this.#waitsSinceMs = nowMs
     const turn = others.filter(({ isFresh, node }) => isFresh && node < self.node).length
-    const hasBackup = others.some(({ isFresh, role }) => isFresh && role === 'standby')
+    const hasStandby = others.some(({ isFresh, role }) => isFresh && role === 'standby')
     const waitedMs = Math.min(this.active.vacantMs(nowMs), nowMs - this.#waitsSinceMs)
-    const isVacant = waitedMs > TURN_MS * (turn + (hasBackup ? 1 : 0))
-    if (memory.isVerified && (hearsActive || isVacant || this.#mayTake(view)))
+    const isVacant = waitedMs > TURN_MS * (turn + (hasStandby ? 1 : 0))
+    if (memory.isVerified && (hearsActive || isVacant || this.#mayTakeOver(view)))
       memory.isListening = false
     const isUnheard = hasSettled && vrrp.state === 'MASTER' && nowMs - vrrp.sinceMs >= 2_000
-    this.#isDeaf = memory.isListening && active !== undefined && isUnheard
+    this.#isMissingVrrpPackets = memory.isListening && active !== undefined && isUnheard
   }
 
   /**
@@ -446,24 +460,26 @@ export class Election {
    * transfer. It must have set up packet forwarding (step 2 at the top of this file), and must not be
    * waiting for stick tables.
    */
-  #mayTake({ forwarding, learningFrom }: ElectionView): boolean {
-    const taking = this.#taking
+  #mayTakeOver({ forwarding, learningFrom }: ElectionView): boolean {
+    const taking = this.#incomingTransfer
     if (taking === undefined || forwarding?.to !== taking.from) return false
     if (learningFrom.includes(taking.from) && taking.seenAtMs - taking.sinceMs < LEARNING_MS_MAX)
       return false
     return forwarding.works || taking.transfer.isForced
   }
 
-  #priorityOf(view: ElectionView, nowMs: number): number {
+  #computePriority(view: ElectionView, nowMs: number): number {
     const { isVerified, isListening } = this.memory
     if (!isVerified || !view.hasSource || view.self.health === 'down') return FAULT
     if (isListening || view.vrrp?.isArmed !== true) return LISTENING
-    return this.isActive ? this.#activePriority(view, nowMs) : this.#backupPriority(view, nowMs)
+    return this.isActive
+      ? this.#computeActivePriority(view, nowMs)
+      : this.#computeStandbyPriority(view, nowMs)
   }
 
-  #activePriority(view: ElectionView, nowMs: number): number {
+  #computeActivePriority(view: ElectionView, nowMs: number): number {
     const { self, others, isStarting, failover, routedSinceMs } = view
-    if (view.hasLastWord) return LAST_WORD
+    if (view.hasLastWord) return PARTITION_WINNER
     const isOutOfReach = !isStarting && !others.some(({ isFresh }) => isFresh)
     if (isOutOfReach && (self.health === 'alone' || self.health === 'unresponsive'))
       return yieldingPriority(self.health)
@@ -474,31 +490,33 @@ export class Election {
     // down. If it reappears while this load balancer could be the one that was cut off, let it win.
     const mayBeCutOff =
       failover.hook === null
-        ? nowMs - this.#activeSinceMs < CUT_NOTICED_MS || self.livePools === 0
+        ? nowMs - this.#activeSinceMs < PARTITION_DETECTION_MS || self.livePools === 0
         : routedSinceMs === undefined
     return !former.isPlanned && mayBeCutOff ? ACTIVE - 1 : priorityAbove(former.priority)
   }
 
-  #backupPriority(view: ElectionView, nowMs: number): number {
+  #computeStandbyPriority(view: ElectionView, nowMs: number): number {
     const { self, others, failover } = view
     const active = others.filter(({ isFresh, role }) => isFresh && role === 'active')
     const priorities = active.map(({ priority }) => priority)
-    if (this.#mayTake(view)) return priorityAbove(Math.max(0, ...priorities))
+    if (this.#mayTakeOver(view)) return priorityAbove(Math.max(0, ...priorities))
     // Keep the priority low just after losing the virtual IP. HAProxy may recover before the successor
     // has raised its priority, and this load balancer would then ignore the successor's VRRP packets.
     const lostMs = nowMs - (this.#loss?.atMs ?? -Infinity)
     if (lostMs < SUCCESSOR_PRIORITY_MS + 4 * failover.interval) return LISTENING + 1
-    const position = others.filter(other => isCandidate(other) && bestFirst(other, self) < 0).length
+    const position = others.filter(
+      other => isCandidate(other) && compareCandidates(other, self) < 0,
+    ).length
     const belowActive = priorities.map(priority => Math.max(LISTENING, priority - 1))
-    return Math.min(backupPriority(self, position), ...belowActive)
+    return Math.min(computeStandbyPriority(self, position), ...belowActive)
   }
 
   #role(): VipRole {
     if (this.isActive) return 'active'
-    const { view, wanted } = this.#last ?? {}
+    const { view, wanted } = this.#lastPass ?? {}
     if (view?.vrrp === undefined || view.vrrp.state === 'FAULT' || wanted?.priority === FAULT)
       return 'fault'
-    if (this.#taking !== undefined) return 'taking'
+    if (this.#incomingTransfer !== undefined) return 'taking'
     return this.memory.isListening ? 'listening' : 'standby'
   }
 
@@ -508,8 +526,8 @@ export class Election {
    * balancers are omitted, because their packets would be mistaken for those of the active load
    * balancer.
    */
-  #peersOf({ others }: ElectionView): string[] {
-    const isActive = ({ node }: Other) => this.active.names.includes(node)
+  #chooseUnicastPeers({ others }: ElectionView): string[] {
+    const isActive = ({ node }: OtherBalancer) => this.active.names.includes(node)
     if (!this.memory.isListening || !others.some(isActive)) return this.#peers.sources()
     return others
       .filter(other => isActive(other) || (isCandidate(other) && other.role !== 'listening'))
@@ -517,13 +535,13 @@ export class Election {
       .sort()
   }
 
-  #forwardTargetOf({ others }: ElectionView): Other | undefined {
+  #findForwardTarget({ others }: ElectionView): OtherBalancer | undefined {
     const reachable = others.filter(({ isPresent, source }) => isPresent && source !== undefined)
-    if (!this.isActive) return reachable.find(({ node }) => node === this.#taking?.from)
+    if (!this.isActive) return reachable.find(({ node }) => node === this.#incomingTransfer?.from)
     const former = this.memory.active?.former
     // After a failover, forward packets to the previously active load balancer only if it is known to
     // be alive. If it is dead, its clients must get a reset instead.
-    const isAliveFormer = ({ node, heardAtMs }: Other) =>
+    const isAliveFormer = ({ node, heardAtMs }: OtherBalancer) =>
       node === former?.node && (former.isPlanned || heardAtMs > this.#activeSinceMs)
     return reachable.find(isAliveFormer) ?? reachable.find(({ isDraining }) => isDraining)
   }
@@ -532,8 +550,8 @@ export class Election {
    * Returns the name of the previously active load balancer, as long as this load balancer is
    * forwarding packets to it. A move to a third load balancer would break the forwarded connections.
    */
-  #drainingFormer(view: ElectionView): string | undefined {
-    const node = this.#forwardTargetOf(view)?.node
+  #findDrainingPredecessor(view: ElectionView): string | undefined {
+    const node = this.#findForwardTarget(view)?.node
     const { forwarding } = view
     return forwarding?.to === node && forwarding?.works === false ? undefined : node
   }
@@ -545,7 +563,12 @@ export class Election {
  * - Another load balancer is active for the virtual IP.
  * - Nothing responded to the ARP probe.
  */
-function isOurs({ hasAddress, others, isUnanswered, isStarting }: ElectionView): boolean {
+function isSafeToManageAddress({
+  hasAddress,
+  others,
+  isUnanswered,
+  isStarting,
+}: ElectionView): boolean {
   if (hasAddress) return false
   const isActiveElsewhere = others.some(({ isFresh, role }) => isFresh && role === 'active')
   // Ignore probes during startup, because their result would be outdated by the time this load balancer
@@ -568,6 +591,6 @@ function isCutOff({ self, others, isStarting }: ElectionView): boolean {
  * `lo`, because the move would otherwise break the connections, and it needs `ss` to count the
  * connections.
  */
-function canDrain({ obstacle }: Standing): boolean {
+function canDrain({ obstacle }: BalancerState): boolean {
   return obstacle !== 'arp-settings' && obstacle !== 'no-ss'
 }

@@ -1,6 +1,6 @@
 /** Generates keepalived's configuration and the `nft` commands for packet forwarding. Does no I/O. */
 import { type ProcessIdentity } from '../../base/tools/index.ts'
-import { isIpv6, type VipPlace } from './place.ts'
+import { isIpv6, type VipInterface } from './place.ts'
 import { FAULT } from './priority.ts'
 
 /**
@@ -10,7 +10,7 @@ import { FAULT } from './priority.ts'
 const FORWARDED_TTL = 4
 
 /** The settings of keepalived's `vrrp_instance` for one virtual IP. */
-export interface VrrpInstance extends VipPlace {
+export interface VrrpInstance extends VipInterface {
   readonly ip: string
   readonly routerId: number
   readonly peers: readonly string[]
@@ -36,7 +36,7 @@ export interface KeepalivedSettings {
  * Returns the name that is used for a virtual IP's VRRP instance, priority file and nftables table,
  * such as `muster_10_0_0_50`.
  */
-export function nameOf(ip: string): string {
+export function toInstanceName(ip: string): string {
   return `muster_${ip.replaceAll(/[.:]/g, '_')}`
 }
 
@@ -83,7 +83,7 @@ ${scriptText(settings)}${settings.instances.map(instance => instanceText(instanc
  * rather than HAProxy's sockets, because those are closed during a reload, and because any user can
  * make a socket with the same name appear in `/proc/net/unix`.
  */
-export function checkText({ pid, startTime }: ProcessIdentity): string {
+export function processCheckScriptText({ pid, startTime }: ProcessIdentity): string {
   return `read -r stat </proc/${pid}/stat && set -f -- \${stat##*) } && [ "$1" != Z ] && [ "\${20}" = ${startTime} ]\n`
 }
 
@@ -114,14 +114,14 @@ function instanceText(
   { directory, intervalMs, haproxyCheck }: KeepalivedSettings,
 ): string {
   const { ip, routerId, peers } = instance
-  const name = nameOf(ip)
+  const name = toInstanceName(ip)
   // Require a TTL of 255, because a VRRP packet that has passed through a router must be forged (RFC
   // 5798, 5.1.1.3).
   const limit = ' min_ttl 255'
   const placeholder = isIpv6(ip) ? `fe80::112:${routerId}` : `127.112.0.${routerId}`
   const address = `
   virtual_ipaddress_excluded {
-    ${hostPrefixOf(ip)} dev ${instance.interface}
+    ${toHostCidr(ip)} dev ${instance.interface}
   }`
   const script = `
   track_script {
@@ -146,7 +146,7 @@ vrrp_instance ${name} {
     ${(peers.length > 0 ? peers : [ip]).map(peer => `${peer}${limit}`).join('\n    ')}
   }
   virtual_ipaddress {
-    ${hostPrefixOf(placeholder)} dev lo
+    ${toHostCidr(placeholder)} dev lo
   }${instance.isArmed ? address : ''}
   track_file {
     ${name}
@@ -156,21 +156,21 @@ vrrp_instance ${name} {
 }
 
 /** Returns the CIDR notation for a single IP address: `ip/32`, or `ip/128` for IPv6. */
-export function hostPrefixOf(ip: string): string {
+export function toHostCidr(ip: string): string {
   return `${ip}/${isIpv6(ip) ? 128 : 32}`
 }
 
 /** Returns the family and name of a virtual IP's nftables table, such as `ip muster_10_0_0_50`. */
-export function tableOf(ip: string): string {
-  return `${isIpv6(ip) ? 'ip6' : 'ip'} ${nameOf(ip)}`
+export function toNftTableName(ip: string): string {
+  return `${isIpv6(ip) ? 'ip6' : 'ip'} ${toInstanceName(ip)}`
 }
 
 /**
  * Returns the `nft` commands that delete a virtual IP's forwarding table. They also succeed if the
  * table doesn't exist.
  */
-export function noTableText(ip: string): string {
-  return `add table ${tableOf(ip)}\ndelete table ${tableOf(ip)}\n`
+export function deleteTableText(ip: string): string {
+  return `add table ${toNftTableName(ip)}\ndelete table ${toNftTableName(ip)}\n`
 }
 
 /**
@@ -188,12 +188,12 @@ export function noTableText(ip: string): string {
  * - Both load balancers receive the ICMP error "packet too big", because either of them may have sent
  *   the oversized packet.
  */
-export function tableText(ip: string, via: VipPlace): string {
+export function forwardingTableText(ip: string, via: VipInterface): string {
   const [family, type, ttl, tooLarge] = isIpv6(ip)
     ? ['ip6', 'ipv6_addr', 'ip6 hoplimit', 'icmpv6 type packet-too-big']
     : ['ip', 'ipv4_addr', 'ip ttl', 'icmp type destination-unreachable']
   const client = `${family} saddr . tcp sport . tcp dport`
-  return `${noTableText(ip)}table ${tableOf(ip)} {
+  return `${deleteTableText(ip)}table ${toNftTableName(ip)} {
   set opened {
     type ${type} . inet_service . inet_service; size 65535; flags dynamic, timeout; timeout 30s;
   }

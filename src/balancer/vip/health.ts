@@ -106,7 +106,7 @@ export class HealthMeter {
     }
     if (facts.livePools >= livePoolsElsewhere) this.#livePoolsBefore = facts.livePools
     const isLagging = facts.doesMoveBreak === true && facts.livePools >= this.#livePoolsBefore
-    const condition = this.#holdDown(conditionOf(facts, livePoolsElsewhere), isLagging, nowMs)
+    const condition = this.#holdDown(computeObservedHealth(facts, livePoolsElsewhere), isLagging, nowMs)
     const unlessLeaving = facts.isDrained ? 'drained' : condition
     return {
       health: isLeaving ? 'leaving' : unlessLeaving,
@@ -115,19 +115,19 @@ export class HealthMeter {
     }
   }
 
-  #holdDown(present: Health, isLagging: boolean, nowMs: number): Health {
+  #holdDown(observed: Health, isLagging: boolean, nowMs: number): Health {
     for (const health of HEALTH)
-      if (compareHealth(health, present) > 0) this.#sinceMs.delete(health)
+      if (compareHealth(health, observed) > 0) this.#sinceMs.delete(health)
       else if (!this.#sinceMs.has(health)) this.#sinceMs.set(health, nowMs)
-    const before = this.#condition ?? present
-    const lastedMs = nowMs - (this.#sinceMs.get(present) ?? nowMs)
-    const holdDownMs = POOLS_HOLD_DOWN_MS[present]?.[isLagging ? 'lagging' : 'usual'] ?? HOLD_DOWN_MS
-    this.#condition = compareHealth(present, before) > 0 && lastedMs < holdDownMs ? before : present
+    const before = this.#condition ?? observed
+    const lastedMs = nowMs - (this.#sinceMs.get(observed) ?? nowMs)
+    const holdDownMs = POOLS_HOLD_DOWN_MS[observed]?.[isLagging ? 'lagging' : 'usual'] ?? HOLD_DOWN_MS
+    this.#condition = compareHealth(observed, before) > 0 && lastedMs < holdDownMs ? before : observed
     return this.#condition
   }
 }
 
-function conditionOf(
+function computeObservedHealth(
   { haproxy, livePools, isAlone, isUnreachable }: HealthFacts,
   livePoolsElsewhere: number,
 ): Health {

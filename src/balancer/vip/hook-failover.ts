@@ -9,10 +9,10 @@
 import type { Election } from './election.ts'
 import { FailoverHook, type HookDeps, type HookInput } from './hook.ts'
 import type { LocalBalancer } from './local-balancer.ts'
-import type { Other } from './report.ts'
+import type { OtherBalancer } from './report.ts'
 import { ReportedVrrp } from './reported-vrrp.ts'
 import { DNS } from './schema.ts'
-import type { Found, Split } from './split.ts'
+import type { PartitionFindings, Partition } from './split.ts'
 import type { Arrival, HookAlert, MoveCause } from './status.ts'
 import type { AddressFacts, WantedVip } from './view.ts'
 
@@ -25,7 +25,7 @@ export interface HookFailoverDeps extends Omit<HookDeps, 'onEnd'> {
 }
 
 /** The time allowed for a hosting or DNS provider to propagate a change after the hook has exited. */
-export const SPREAD_MS = 10_000
+export const PROPAGATION_MS = 10_000
 /**
  * A load balancer that sends no reports, but was still responding at its public address, is considered
  * dead once it has stopped responding there for this long.
@@ -38,14 +38,14 @@ export class HookFailover {
   readonly #deps: HookFailoverDeps
   readonly #vrrp: ReportedVrrp
   #wanted: WantedVip | undefined
-  #split: Split | undefined
+  #partition: Partition | undefined
   /**
    * Everything that the hook can direct to this load balancer: the address, plus all domains if
    * failover uses DNS.
    */
-  #all: readonly string[] = []
-  /** The entries of `#all` that may currently point to another load balancer. */
-  #away: {
+  #allNames: readonly string[] = []
+  /** The entries of `#allNames` that may currently point to another load balancer. */
+  #routedElsewhere: {
     readonly names: readonly string[]
     readonly from?: string | undefined
     readonly cause?: MoveCause
@@ -59,7 +59,7 @@ export class HookFailover {
    * Set if an operator moved the address to this load balancer. It is cleared when the network
    * partition changes, or when another load balancer reports that it is active.
    */
-  #chosen: { readonly isForced: boolean } | undefined
+  #operatorMove: { readonly isForced: boolean } | undefined
   #answeredAtMs: number | undefined
   #hasLastWord = false
 
@@ -78,11 +78,11 @@ export class HookFailover {
     const { forwardTo } = this.#wanted ?? {}
     const { ip } = this.#election
     const isDns = ip === DNS
-    const haveVisitorsMoved = this.#deps.balancer.others
-      .of(ip, nowMs)
+    const haveClientsMoved = this.#deps.balancer.others
+      .listForAddress(ip, nowMs)
       .some(
         ({ isFresh, active }) =>
-          isFresh && (active?.routedForMs ?? -1) >= SPREAD_MS + (isDns ? ttlMs : 0),
+          isFresh && (active?.routedForMs ?? -1) >= PROPAGATION_MS + (isDns ? ttlMs : 0),
       )
     return {
       vrrp: this.#vrrp.facts,
@@ -93,7 +93,7 @@ export class HookFailover {
       // With DNS, existing connections survive without forwarding. With a floating IP, the provider
       // would drop forwarded packets.
       forwarding: forwardTo && { to: forwardTo.node, works: isDns },
-      counted: haveVisitorsMoved ? { open: 0, atMs: nowMs } : undefined,
+      counted: haveClientsMoved ? { open: 0, atMs: nowMs } : undefined,
       oldestSinceMs: undefined,
       obstacle: isDns ? undefined : 'hook',
       routedSinceMs: this.hook.routedSinceMs,
@@ -107,45 +107,49 @@ export class HookFailover {
    */
   apply(
     wanted: WantedVip,
-    split: Split | undefined,
+    partition: Partition | undefined,
     input: HookInput | undefined,
     nowMs: number,
   ): void {
     const { balancer, clock, wake } = this.#deps
     const { ip, isActive } = this.#election
-    const others = balancer.others.of(ip, nowMs)
+    const others = balancer.others.listForAddress(ip, nowMs)
     const rival = others.find(({ isFresh, role }) => isFresh && role === 'active')
-    this.#all = ip === DNS ? [ip, ...(input?.domains ?? [])] : [ip]
-    this.#followSplit(split)
-    this.#followVisitors(rival)
-    const former = this.#silentFormer(others)
-    const claimed = this.#mustLeaveTo(former) ? [] : this.#servable(this.#chosen?.isForced)
+    this.#allNames = ip === DNS ? [ip, ...(input?.domains ?? [])] : [ip]
+    this.#trackPartition(partition)
+    this.#trackTrafficLocation(rival)
+    const former = this.#findSilentPredecessor(others)
+    const claimed = this.#mustLeaveTrafficWith(former)
+      ? []
+      : this.#listServableNames(this.#operatorMove?.isForced)
     const hasChanged = this.#vrrp.step(wanted, others, former !== undefined && !claimed?.length, nowMs)
     if (hasChanged || wanted.forwardTo?.node !== this.#wanted?.forwardTo?.node) clock.after(0, wake)
     this.#wanted = wanted
-    const found = this.#isSplit ? split?.found : undefined
+    const found = this.#isPartitioned ? partition?.found : undefined
     const unansweredAtMs = found?.answering.length === 0 ? found.atMs : undefined
     const mayBeDead = former !== undefined && unansweredAtMs !== undefined
-    this.#withheld = mayBeDead ? this.#away.names.filter(name => !claimed?.includes(name)) : []
+    this.#withheld = mayBeDead
+      ? this.#routedElsewhere.names.filter(name => !claimed?.includes(name))
+      : []
     if (input === undefined) return
     const isContested = isActive && (balancer.isStarting || rival !== undefined)
     if (isContested) this.hook.forgetCalls()
-    this.hook.follow(input, {
+    this.hook.callIfDue(input, {
       isActive,
-      isSplit: this.#isSplit,
+      isPartitioned: this.#isPartitioned,
       claimed: isContested ? undefined : claimed,
-      repeated: found === undefined ? this.#all : this.#repeatedIn(found),
+      repeated: found === undefined ? this.#allNames : this.#listNamesToRepeat(found),
       unansweredAtMs,
     })
   }
 
   /**
-   * Returns the domains that `take` would not move to this load balancer. Returns undefined if `take`
+   * Returns the domains that `takeOver` would not move to this load balancer. Returns undefined if `takeOver`
    * would move nothing at all.
    */
-  leftBy(isForced: boolean): string[] | undefined {
-    const claimed = this.#servable(isForced)
-    return claimed?.length ? this.#all.filter(name => !claimed.includes(name)) : undefined
+  listNamesLeftBehind(isForced: boolean): string[] | undefined {
+    const claimed = this.#listServableNames(isForced)
+    return claimed?.length ? this.#allNames.filter(name => !claimed.includes(name)) : undefined
   }
 
   /**
@@ -153,17 +157,17 @@ export class HookFailover {
    * already be arriving here.
    * @param isForced if true, also takes over the domains that this load balancer cannot serve
    */
-  take(isForced: boolean): void {
-    this.#chosen = { isForced }
-    this.#away = { names: this.#all, cause: 'operator' }
+  takeOver(isForced: boolean): void {
+    this.#operatorMove = { isForced }
+    this.#routedElsewhere = { names: this.#allNames, cause: 'operator' }
     this.hook.restart()
   }
 
   alerts(): HookAlert[] {
     const { ip, isActive } = this.#election
     const { problem: detail } = this.hook
-    const isMoving = isActive && this.#away.names.includes(ip)
-    const names = this.#namesIn(this.#withheld)
+    const isMoving = isActive && this.#routedElsewhere.names.includes(ip)
+    const names = this.#omitDnsPlaceholder(this.#withheld)
     return [
       ...(detail === undefined
         ? []
@@ -180,15 +184,15 @@ export class HookFailover {
     ]
   }
 
-  get #isSplit(): boolean {
-    return (this.#split?.silent.length ?? 0) > 0
+  get #isPartitioned(): boolean {
+    return (this.#partition?.silent.length ?? 0) > 0
   }
 
-  #followSplit(split: Split | undefined): void {
-    if (split?.silent.join() !== this.#split?.silent.join())
-      this.#chosen = this.#answeredAtMs = undefined
-    this.#split = split
-    const found = split?.found
+  #trackPartition(partition: Partition | undefined): void {
+    if (partition?.silent.join() !== this.#partition?.silent.join())
+      this.#operatorMove = this.#answeredAtMs = undefined
+    this.#partition = partition
+    const found = partition?.found
     if (found?.answering.length) this.#answeredAtMs = found.atMs
     if (found === undefined || found.atMs - (this.#answeredAtMs ?? Infinity) < DEAD_AFTER_MS) return
     const wasRouted = (this.hook.routedSinceMs ?? Infinity) < (this.#answeredAtMs ?? 0)
@@ -197,25 +201,26 @@ export class HookFailover {
     // The other load balancer may have taken over the traffic before it died, so call the hook again.
     this.hook.forgetCalls()
     if (found.lacking.length > 0)
-      this.#away = { names: this.#all, from: split?.silent[0], cause: 'failover' }
+      this.#routedElsewhere = { names: this.#allNames, from: partition?.silent[0], cause: 'failover' }
   }
 
-  #followVisitors(rival: Other | undefined): void {
+  #trackTrafficLocation(rival: OtherBalancer | undefined): void {
     const { isActive, active } = this.#election
     const routedAtMs =
       rival === undefined ? -Infinity : rival.heardAtMs - (rival.active?.routedForMs ?? Infinity)
-    if (rival !== undefined) this.#chosen = undefined
-    if (!isActive && active.last !== undefined && this.#chosen === undefined)
-      this.#away = { names: this.#all, from: active.last }
-    else if (routedAtMs > (this.hook.routedSinceMs ?? Infinity)) this.#away = { names: this.#all }
-    if (!isActive || (!this.#isSplit && rival === undefined)) this.#hasLastWord = false
+    if (rival !== undefined) this.#operatorMove = undefined
+    if (!isActive && active.last !== undefined && this.#operatorMove === undefined)
+      this.#routedElsewhere = { names: this.#allNames, from: active.last }
+    else if (routedAtMs > (this.hook.routedSinceMs ?? Infinity))
+      this.#routedElsewhere = { names: this.#allNames }
+    if (!isActive || (!this.#isPartitioned && rival === undefined)) this.#hasLastWord = false
   }
 
   /**
    * Returns the previously active load balancer if it stopped sending reports while it was still
    * active.
    */
-  #silentFormer(others: readonly Other[]): Other | undefined {
+  #findSilentPredecessor(others: readonly OtherBalancer[]): OtherBalancer | undefined {
     const { memory, active } = this.#election
     const name = memory.active === undefined ? active.last : memory.active.former?.node
     return others.find(({ node, isFresh, role }) => node === name && !isFresh && role === 'active')
@@ -226,52 +231,53 @@ export class HookFailover {
    * HAProxy still responds. Only its agent or the tunnel may be down, so it keeps the traffic unless
    * clients would benefit from a move.
    */
-  #mustLeaveTo(former: Other | undefined): boolean {
-    const found = this.#split?.found
+  #mustLeaveTrafficWith(former: OtherBalancer | undefined): boolean {
+    const found = this.#partition?.found
     if (former === undefined || !found?.answering.includes(former.node)) return false
-    if (this.#chosen !== undefined || this.hook.routedSinceMs !== undefined) return false
+    if (this.#operatorMove !== undefined || this.hook.routedSinceMs !== undefined) return false
     return this.#election.ip === DNS ? found.exclusive.length === 0 : found.lead <= 0
   }
 
   /**
-   * Returns the entries of `#all` that this load balancer may take over. Returns undefined while the
+   * Returns the entries of `#allNames` that this load balancer may take over. Returns undefined while the
    * probes that determine this are still running.
    */
-  #servable(isForced = false): readonly string[] | undefined {
+  #listServableNames(isForced = false): readonly string[] | undefined {
     const { ip } = this.#election
-    if (isForced || this.#split === undefined || (ip !== DNS && !this.#isSplit)) return this.#all
-    const served = this.#split.found?.served
+    if (isForced || this.#partition === undefined || (ip !== DNS && !this.#isPartitioned))
+      return this.#allNames
+    const served = this.#partition.found?.served
     if (served === undefined) return undefined
-    if (served.length === 0 || (this.#isSplit && this.#deps.balancer.isUnreachable)) return []
-    return this.#all.filter(name => name === ip || served.includes(name))
+    if (served.length === 0 || (this.#isPartitioned && this.#deps.balancer.isUnreachable)) return []
+    return this.#allNames.filter(name => name === ip || served.includes(name))
   }
 
   /**
    * Returns the entries for which this side of a network partition keeps repeating its hook call. Only
    * one side repeats its calls, even with DNS, because a hook may move all domains at once.
    */
-  #repeatedIn({ lead, hasMajority, exclusive }: Found): readonly string[] {
-    if (hasMajority && lead >= 0) return this.#all
+  #listNamesToRepeat({ lead, hasMajority, exclusive }: PartitionFindings): readonly string[] {
+    if (hasMajority && lead >= 0) return this.#allNames
     return lead > 0 ? [this.#election.ip, ...exclusive] : []
   }
 
   #afterCall(routed: readonly string[]): void {
     const { ip, memory } = this.#election
     const { node, onArrival, wake } = this.#deps
-    const found = this.#isSplit ? this.#split?.found : undefined
+    const found = this.#isPartitioned ? this.#partition?.found : undefined
     if (found !== undefined && routed.length > 0) {
-      const repeated = this.#repeatedIn(found)
+      const repeated = this.#listNamesToRepeat(found)
       this.#hasLastWord ||=
-        this.#chosen !== undefined || this.#all.every(name => repeated.includes(name))
+        this.#operatorMove !== undefined || this.#allNames.every(name => repeated.includes(name))
     }
     const {
       names: away,
       from,
       cause = from === undefined ? undefined : memory.active?.cause,
-    } = this.#away
-    const names = this.#namesIn(away.filter(name => routed.includes(name)))
+    } = this.#routedElsewhere
+    const names = this.#omitDnsPlaceholder(away.filter(name => routed.includes(name)))
     if (names.length > 0) {
-      this.#away = { names: away.filter(name => !routed.includes(name)) }
+      this.#routedElsewhere = { names: away.filter(name => !routed.includes(name)) }
       const lacking = found?.lacking ?? []
       onArrival({
         ip,
@@ -286,7 +292,7 @@ export class HookFailover {
     wake()
   }
 
-  #namesIn(all: readonly string[]): readonly string[] {
+  #omitDnsPlaceholder(all: readonly string[]): readonly string[] {
     return all.length > 1 ? all.filter(name => name !== DNS) : all
   }
 }

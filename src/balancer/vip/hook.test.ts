@@ -6,8 +6,8 @@ import { VirtualClock } from '../../../test/simulator/virtual-clock.ts'
 import { deferred, silentLog, systemClock } from '../../base/tools/index.ts'
 import { callHook, FailoverHook, type HookRole } from './hook.ts'
 
-const ACTIVE = { isActive: true, isSplit: false, claimed: ['DNS'], repeated: ['DNS'] }
-const SPLIT = { ...ACTIVE, isSplit: true, repeated: [] }
+const ACTIVE = { isActive: true, isPartitioned: false, claimed: ['DNS'], repeated: ['DNS'] }
+const SPLIT = { ...ACTIVE, isPartitioned: true, repeated: [] }
 const BACKUP = { ...ACTIVE, isActive: false }
 
 /**
@@ -26,7 +26,7 @@ function startHook(domains = ['shop.example.org']) {
   return {
     hook,
     last,
-    follow: (role: HookRole) => hook.follow(input, role),
+    follow: (role: HookRole) => hook.callIfDue(input, role),
     set: (file: string, isThere: boolean) =>
       isThere ? writeFileSync(join(folder, file), '') : rmSync(join(folder, file)),
     /**
@@ -36,7 +36,7 @@ function startHook(domains = ['shop.example.org']) {
     next: async (role: HookRole): Promise<string> => {
       ended = deferred()
       let seconds = 0
-      for (; !hook.follow(input, role); seconds++) clock.advance(1_000)
+      for (; !hook.callIfDue(input, role); seconds++) clock.advance(1_000)
       await ended.promise
       return `${seconds} ${last()}`
     },

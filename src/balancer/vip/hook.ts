@@ -34,7 +34,7 @@ export interface HookRole {
    * True while another load balancer sends no reports. That load balancer may be active on the other
    * side of a network partition.
    */
-  readonly isSplit: boolean
+  readonly isPartitioned: boolean
   /**
    * The addresses and domains that should point to this load balancer. The hook is called once for
    * each. Undefined while they haven't been determined yet.
@@ -98,13 +98,13 @@ const REPEAT_MS = 10_000
  * Cloudflare allows only four requests per second. With many domains, a call therefore has a longer
  * timeout and is repeated less often.
  */
-const PER_NAME_MS = 1_000
+const PER_DOMAIN_MS = 1_000
 const TIMEOUT_MS = 60_000
 /**
  * How often a standby runs the hook's `check` action, in addition to running it after each change. The
  * check finds an expired token before the token is needed.
  */
-const BACKUP_CHECK_MS = 3_600_000
+const STANDBY_CHECK_MS = 3_600_000
 
 /**
  * Runs the hook once. Never rejects.
@@ -127,7 +127,10 @@ export function callHook(
     MUSTER_DOMAINS: domains.join(' '),
   }
   const secrets = Object.values(input.env)
-  return runHook({ command, env, secrets, signal, timeoutMs: TIMEOUT_MS + namesMsOf(input) }, clock)
+  return runHook(
+    { command, env, secrets, signal, timeoutMs: TIMEOUT_MS + computeDomainAllowanceMs(input) },
+    clock,
+  )
 }
 
 /**
@@ -154,7 +157,7 @@ export class FailoverHook {
    * check doesn't show that this host is offline.
    */
   #isCheckBroken = false
-  #wasSplit = false
+  #wasPartitioned = false
   #call:
     | {
         readonly action: HookAction
@@ -172,15 +175,15 @@ export class FailoverHook {
    * Starts a hook call if one is due. Call this method in every pass.
    * @returns true if a call was started
    */
-  follow(input: HookInput, role: HookRole): boolean {
-    const task = this.#taskFor(input, role.isActive)
+  callIfDue(input: HookInput, role: HookRole): boolean {
+    const task = this.#getOrCreateTask(input, role.isActive)
     const nowMs = this.#deps.clock.nowMs()
-    if (role.isActive && role.isSplit !== this.#wasSplit)
-      task.dueMs = role.isSplit ? nowMs + TAKEOVER_MS : 0
-    this.#wasSplit = role.isSplit
-    if (role.isActive) return this.#followAsActive(task, input, role, nowMs)
+    if (role.isActive && role.isPartitioned !== this.#wasPartitioned)
+      task.dueMs = role.isPartitioned ? nowMs + TAKEOVER_MS : 0
+    this.#wasPartitioned = role.isPartitioned
+    if (role.isActive) return this.#callIfDueAsActive(task, input, role, nowMs)
     if (this.#call !== undefined || task.dueMs > nowMs) return false
-    void this.#start(task.done.length > 0 ? 'check' : 'deactivate', task, input, [input.ip])
+    void this.#startCall(task.done.length > 0 ? 'check' : 'deactivate', task, input, [input.ip])
     return true
   }
 
@@ -208,10 +211,10 @@ export class FailoverHook {
    */
   async release(): Promise<void> {
     if (this.#task === undefined) return
-    const task = this.#taskFor(this.#task.input, false)
+    const task = this.#getOrCreateTask(this.#task.input, false)
     if (this.#call?.action === 'check') this.#call.kill()
     await this.#call?.ended
-    if (task.done.length === 0) await this.#start('deactivate', task, task.input, [task.input.ip])
+    if (task.done.length === 0) await this.#startCall('deactivate', task, task.input, [task.input.ip])
   }
 
   /** Kills the running call, if there is one. The next agent calls the hook again. */
@@ -221,28 +224,28 @@ export class FailoverHook {
     await this.#call?.ended
   }
 
-  #followAsActive(task: Task, input: HookInput, role: HookRole, nowMs: number): boolean {
-    const { claimed, repeated, isSplit, unansweredAtMs = -Infinity } = role
+  #callIfDueAsActive(task: Task, input: HookInput, role: HookRole, nowMs: number): boolean {
+    const { claimed, repeated, isPartitioned, unansweredAtMs = -Infinity } = role
     const { names: running = [] } = this.#call ?? {}
-    if (isSplit && claimed !== undefined && running.some(name => !claimed.includes(name)))
+    if (isPartitioned && claimed !== undefined && running.some(name => !claimed.includes(name)))
       this.#call?.kill()
     if (claimed === undefined || this.#call !== undefined) return false
     task.done = task.done.filter(name => claimed.includes(name))
-    const isNews = claimed.length > task.done.length && task.failed === undefined
+    const hasNewNames = claimed.length > task.done.length && task.failed === undefined
     const { onlineAtMs = -Infinity } = task
-    const awaitsOthers = isSplit && nowMs - onlineAtMs < REJOIN_MS && unansweredAtMs < onlineAtMs
-    if (awaitsOthers || (task.dueMs > nowMs && !isNews)) return false
+    const awaitsOthers = isPartitioned && nowMs - onlineAtMs < REJOIN_MS && unansweredAtMs < onlineAtMs
+    if (awaitsOthers || (task.dueMs > nowMs && !hasNewNames)) return false
     const names = claimed.filter(name => !task.done.includes(name) || repeated.includes(name))
     // If a call fails during a network partition, this host may be the one that is offline. Run `check`
     // until it succeeds, which shows that the host is back online.
-    const mayBeOffline = isSplit && task.failed !== undefined && !this.#isCheckBroken
+    const mayBeOffline = isPartitioned && task.failed !== undefined && !this.#isCheckBroken
     const domains = input.domains.filter(name => input.ip !== DNS || names.includes(name))
-    if (names.length === 0 || mayBeOffline) void this.#start('check', task, input, [])
-    else void this.#start('activate', task, { ...input, domains }, names)
+    if (names.length === 0 || mayBeOffline) void this.#startCall('check', task, input, [])
+    else void this.#startCall('activate', task, { ...input, domains }, names)
     return true
   }
 
-  #taskFor(input: HookInput, isActive: boolean): Task {
+  #getOrCreateTask(input: HookInput, isActive: boolean): Task {
     // On the active load balancer, leave the domains out of the key, so that adding a domain doesn't
     // repeat the calls for the existing ones.
     const key = JSON.stringify(isActive ? { ...input, domains: undefined } : input)
@@ -256,7 +259,12 @@ export class FailoverHook {
     return this.#task
   }
 
-  #start(action: HookAction, task: Task, input: HookInput, names: readonly string[]): Promise<void> {
+  #startCall(
+    action: HookAction,
+    task: Task,
+    input: HookInput,
+    names: readonly string[],
+  ): Promise<void> {
     const { call, clock, onEnd } = this.#deps
     const abort = new AbortController()
     const ended = call(action, input, clock, abort.signal).then(problem => {
@@ -264,15 +272,15 @@ export class FailoverHook {
       if (this.#task !== task || abort.signal.aborted) return onEnd([])
       if (action === 'check' && !task.isActive) this.#isCheckBroken = problem !== undefined
       if (action === 'activate') this.activations++
-      if (problem === undefined) this.#noteSuccess(action, task, names)
-      else this.#noteFailure(action, task, problem)
+      if (problem === undefined) this.#recordSuccess(action, task, names)
+      else this.#recordFailure(action, task, problem)
       onEnd(action === 'activate' && problem === undefined ? names : [])
     })
     this.#call = { action, names, ended, kill: () => abort.abort() }
     return ended
   }
 
-  #noteSuccess(action: HookAction, task: Task, names: readonly string[]): void {
+  #recordSuccess(action: HookAction, task: Task, names: readonly string[]): void {
     const { clock, log } = this.#deps
     const nowMs = clock.nowMs()
     const { input, isActive, failed } = task
@@ -281,7 +289,8 @@ export class FailoverHook {
     const added = names.filter(name => !task.done.includes(name))
     if (action === 'activate' && added.includes(input.ip)) this.routedSinceMs = nowMs
     if (added.length > 0) log.info({ ip: input.ip, action }, 'failover.hook succeeded')
-    const pauseMs = isCheck && !isActive ? BACKUP_CHECK_MS : Math.max(REPEAT_MS, namesMsOf(input))
+    const pauseMs =
+      isCheck && !isActive ? STANDBY_CHECK_MS : Math.max(REPEAT_MS, computeDomainAllowanceMs(input))
     Object.assign(task, { done: [...task.done, ...added], failed: undefined, dueMs: nowMs + pauseMs })
     // Keep the problem, because `activate` may still fail.
     if (isCheck && isActive && failed !== undefined) return
@@ -289,7 +298,7 @@ export class FailoverHook {
     this.problem = undefined
   }
 
-  #noteFailure(action: HookAction, task: Task, detail: string): void {
+  #recordFailure(action: HookAction, task: Task, detail: string): void {
     const { clock, log } = this.#deps
     const { input, isActive } = task
     if (task.failures === 0) log.error({ ip: input.ip, action, detail }, 'failover.hook failed')
@@ -297,12 +306,15 @@ export class FailoverHook {
     // the calls must be repeated.
     if (action !== 'check' || !this.#isCheckBroken) this.forgetCalls()
     task.failed = action
-    const maxMs = Math.max(isActive ? RETRY_MS.activeMax : RETRY_MS.backupMax, namesMsOf(input))
+    const maxMs = Math.max(
+      isActive ? RETRY_MS.activeMax : RETRY_MS.backupMax,
+      computeDomainAllowanceMs(input),
+    )
     task.dueMs = clock.nowMs() + backoffMs({ minMs: RETRY_MS.min, maxMs }, task.failures++)
     this.problem = detail
   }
 }
 
-function namesMsOf({ ip, domains }: HookInput): number {
-  return ip === DNS ? domains.length * PER_NAME_MS : 0
+function computeDomainAllowanceMs({ ip, domains }: HookInput): number {
+  return ip === DNS ? domains.length * PER_DOMAIN_MS : 0
 }

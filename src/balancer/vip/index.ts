@@ -9,17 +9,17 @@
  * If `failover.hook` is set, the same election runs without keepalived, and the hook moves a floating
  * IP or updates DNS.
  */
-export { releaseLeftovers, Sharing } from './drivers/shared-addresses.ts'
+export { releaseLeftovers, VirtualIpController } from './drivers/shared-addresses.ts'
 export type { Election } from './election.ts'
 export type { Health, HealthFacts } from './health.ts'
 export { callHook } from './hook.ts'
 export { HookFailover } from './hook-failover.ts'
-export { GOSSIP_CLAIM_EVERY_MS, LocalBalancer, withoutDurations } from './local-balancer.ts'
+export { GOSSIP_CLAIM_EVERY_MS, LocalBalancer, toJsonWithoutDurations } from './local-balancer.ts'
 export { PortChecks } from './port-checks.ts'
 export type { Report } from './report.ts'
 export type { AddressSettings } from './schema.ts'
 export type { PoolHosts } from './sides.ts'
-export { type ClusterHost, type Probes, SplitDetector } from './split.ts'
+export { type ClusterHost, type Probes, PartitionDetector } from './split.ts'
 export {
   type AddressProblem,
   type AddressStatus,

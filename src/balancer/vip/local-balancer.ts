@@ -5,9 +5,15 @@
 import { Election, type Memory } from './election.ts'
 import { type HealthFacts, HealthMeter } from './health.ts'
 import { type BalancerMembers, OtherBalancers } from './other-balancers.ts'
-import { closedPortsOf } from './port-checks.ts'
-import { OTHERS_MAX, type PortReport, type Report, type Standing, type VipReport } from './report.ts'
-import type { Split } from './split.ts'
+import { findClosedPorts } from './port-checks.ts'
+import {
+  OTHERS_MAX,
+  type PortReport,
+  type Report,
+  type BalancerState,
+  type VipReport,
+} from './report.ts'
+import type { Partition } from './split.ts'
 import type { AddressProblem, AddressStatus, Participant } from './status.ts'
 import type { AddressFacts, ElectionView, WantedVip } from './view.ts'
 
@@ -24,7 +30,7 @@ export interface VipFacts {
   /** The observed state of each virtual IP that was registered with `add`. */
   readonly addresses: ReadonlyMap<string, AddressFacts>
   readonly ports?: PortReport
-  readonly split?: Split | undefined
+  readonly split?: Partition | undefined
 }
 
 /** A gossip message that tells the nodes in `to` that this load balancer is active for `ips`. */
@@ -45,7 +51,7 @@ export class LocalBalancer {
   readonly others: OtherBalancers
   readonly #elections = new Map<string, Election>()
   readonly #meter = new HealthMeter()
-  #self: Standing
+  #self: BalancerState
   #ports: PortReport | undefined
   #startedAtMs: number
   #isStarting = true
@@ -100,7 +106,7 @@ export class LocalBalancer {
    * Allows the virtual IPs to move to any load balancer from now on, even to one that can reach fewer
    * servers.
    */
-  hurry(): void {
+  acceptAnySuccessor(): void {
     this.#isHurried = true
   }
 
@@ -109,19 +115,19 @@ export class LocalBalancer {
    * the result, it is no longer in use, and the host must release it.
    */
   decide(facts: VipFacts, nowMs: number): Map<string, WantedVip> {
-    this.others.follow(facts.members, nowMs)
+    this.others.updateMembers(facts.members, nowMs)
     this.#ports = facts.ports
-    this.#followStart(facts, nowMs)
-    const canServe = this.#measure(facts, nowMs)
+    this.#updateStartupState(facts, nowMs)
+    const canServe = this.#updateHealth(facts, nowMs)
     const wanted = new Map<string, WantedVip>()
     for (const [ip, address] of facts.addresses) {
       const election = this.#elections.get(ip)
       if (election === undefined) continue
-      const view = { canServe, ...address, ...this.#viewOf(ip, facts, nowMs) }
+      const view = { canServe, ...address, ...this.#buildElectionView(ip, facts, nowMs) }
       const decided = election.decide(view, nowMs)
       // A virtual IP that was removed from the configuration is kept until its planned move has
       // finished.
-      const isMoving = election.isMovingAway(nowMs) || election.isFinishing(nowMs)
+      const isMoving = election.isMovingAway(nowMs) || election.isFinishingConnections(nowMs)
       if (!view.isRemoved || view.isStarting || isMoving) wanted.set(ip, decided)
       else this.#elections.delete(ip)
     }
@@ -150,7 +156,7 @@ export class LocalBalancer {
   status(nowMs: number): AddressStatus[] {
     return [...this.#elections.values()].map(election => {
       const active = election.active.names
-      const all = this.#participantsOf(election, nowMs).filter(
+      const all = this.#listParticipants(election, nowMs).filter(
         ({ node, isFresh }) => isFresh || active.includes(node) || this.others.isMember(node),
       )
       const movingTo = all.find(({ node }) => active.includes(node))?.offer?.to
@@ -164,36 +170,37 @@ export class LocalBalancer {
    * @param onHost the problems that were found on this host, for example that another machine is using
    *   the virtual IP
    */
-  problemsOf(election: Election, onHost: readonly AddressProblem[], nowMs: number): AddressProblem[] {
+  listProblems(election: Election, onHost: readonly AddressProblem[], nowMs: number): AddressProblem[] {
     const { ip } = election
     const isStarting = this.#isStarting || nowMs - this.#startedAtMs < START_MS_MAX.arp
     // The virtual IP may belong to a load balancer that hasn't responded yet.
-    const own = isStarting ? [] : onHost
-    const all = this.#participantsOf(election, nowMs)
+    const hostProblems = isStarting ? [] : onHost
+    const all = this.#listParticipants(election, nowMs)
     const { role } = election.report(nowMs)
     const silent = all.filter(({ isFresh }) => !isFresh)
     // There are two cases in which an active load balancer may exist although this one has no report
     // from it. If this host's link is down (role `fault`), it receives neither VRRP packets nor
     // reports. And after a network partition, a standby receives VRRP packets before the agents
     // reconnect.
-    const isBlind =
+    const hasIncompleteView =
       (role === 'fault' && silent.some(({ node }) => this.others.isMember(node))) ||
       (role === 'standby' && silent.length > 0)
-    const mayMissOne = isStarting || isBlind || own.some(({ code }) => code === 'vip-taken')
+    const mayHaveUnseenBalancers =
+      isStarting || hasIncompleteView || hostProblems.some(({ code }) => code === 'vip-taken')
     const [active] = election.active.names
     const blocked = all.flatMap(({ node: balancer, isDeaf, isFresh }) =>
       isDeaf && isFresh && active !== undefined
         ? ({ code: 'vip-vrrp-blocked', ip, balancer, active } as const)
         : [],
     )
-    return [...election.active.problems(mayMissOne, nowMs), ...own, ...blocked]
+    return [...election.active.problems(mayHaveUnseenBalancers, nowMs), ...hostProblems, ...blocked]
   }
 
   /**
    * Returns a problem for each load balancer on which a planned move would break connections. The
    * obstacle `hook` isn't reported, because the operator chose to use a hook.
    */
-  obstacles(nowMs: number): AddressProblem[] {
+  listMoveObstacles(nowMs: number): AddressProblem[] {
     return [this.#self, ...this.others.freshReports(nowMs)].flatMap(({ node: balancer, obstacle }) =>
       obstacle === undefined || obstacle === 'hook'
         ? []
@@ -212,14 +219,14 @@ export class LocalBalancer {
    * balancer that has gone silent counts too.
    */
   #closedPorts({ withLost = false } = {}): number[] {
-    return closedPortsOf(
+    return findClosedPorts(
       this.#self.node,
       this.others.reports().filter(({ node }) => this.others.isMember(node)),
       withLost,
     )
   }
 
-  #followStart({ failover, isJoining, members }: VipFacts, nowMs: number): void {
+  #updateStartupState({ failover, isJoining, members }: VipFacts, nowMs: number): void {
     const hasHook = failover.hook !== null
     const mayMissSome = isJoining || (hasHook && members.size === 0)
     const hasHeardAll = !mayMissSome && this.others.haveAllAnswered()
@@ -231,7 +238,7 @@ export class LocalBalancer {
    * Measures this load balancer's health, and stores it in `#self`.
    * @returns true if this load balancer can serve traffic
    */
-  #measure(facts: VipFacts, nowMs: number): boolean {
+  #updateHealth(facts: VipFacts, nowMs: number): boolean {
     const sharing = this.others.freshReports(nowMs).filter(({ addresses }) => addresses.length > 0)
     const livePoolsElsewhere = Math.max(0, ...sharing.map(({ livePools }) => livePools))
     const withData = Math.min(facts.health.livePools, facts.split?.found?.livePools ?? Infinity)
@@ -247,12 +254,12 @@ export class LocalBalancer {
     return canServe
   }
 
-  #viewOf(ip: string, { configured, learningFrom, failover }: VipFacts, nowMs: number) {
+  #buildElectionView(ip: string, { configured, learningFrom, failover }: VipFacts, nowMs: number) {
     const isRemoved = !configured.includes(ip)
     return {
       self: this.#self,
-      others: this.others.of(ip, nowMs),
-      gossipClaims: this.others.gossipClaimsFor(ip),
+      others: this.others.listForAddress(ip, nowMs),
+      gossipClaims: this.others.listGossipClaims(ip),
       isStarting: this.#isStarting,
       isRemoved,
       isLeaving: this.#isLeaving || isRemoved,
@@ -262,13 +269,13 @@ export class LocalBalancer {
     }
   }
 
-  #participantsOf(election: Election, nowMs: number): Reported[] {
+  #listParticipants(election: Election, nowMs: number): Reported[] {
     const own = { ...this.#self, ...election.report(nowMs), isFresh: true }
-    return [own, ...this.others.of(election.ip, nowMs)]
+    return [own, ...this.others.listForAddress(election.ip, nowMs)]
   }
 }
 
-type Reported = Standing & VipReport & { readonly isFresh: boolean }
+type Reported = BalancerState & VipReport & { readonly isFresh: boolean }
 
 function toParticipant(balancer: Reported): Participant {
   const { node: name, role, health, isFresh, isDraining, connections, oldestMs, obstacle } = balancer
@@ -279,6 +286,6 @@ function toParticipant(balancer: Reported): Participant {
  * Converts a report or saved state to JSON that can be compared to detect changes. Fields whose names
  * end in `Ms` are omitted, because they change constantly.
  */
-export function withoutDurations(value: unknown): string {
+export function toJsonWithoutDurations(value: unknown): string {
   return JSON.stringify(value, (key, field: unknown) => (key.endsWith('Ms') ? undefined : field))
 }

@@ -1,7 +1,7 @@
 /**
  * Stores the reports and gossiped claims that were received from the other load balancers. Does no I/O.
  */
-import { FORGET_AFTER_MS, OTHERS_MAX, type Other, type Report } from './report.ts'
+import { FORGET_AFTER_MS, OTHERS_MAX, type OtherBalancer, type Report } from './report.ts'
 import type { ElectionView } from './view.ts'
 
 /**
@@ -44,7 +44,7 @@ export class OtherBalancers {
   }
 
   /** Stores the cluster's current list of load balancers, and drops expired reports and claims. */
-  follow(members: BalancerMembers, nowMs: number): void {
+  updateMembers(members: BalancerMembers, nowMs: number): void {
     this.#members = members
     for (const [node, { heardAtMs }] of this.#known)
       if (nowMs - heardAtMs > FORGET_AFTER_MS && members.get(node) !== 'alive') this.#known.delete(node)
@@ -54,12 +54,12 @@ export class OtherBalancers {
 
   /**
    * Stores another load balancer's report.
-   * @param isUnasked true if the other load balancer pushed the report, rather than this one polling
+   * @param isPushed true if the other load balancer pushed the report, rather than this one polling
    *   for it
    * @returns true if the report's version differs from the stored one
    * @throws if there are too many load balancers
    */
-  takeReport(report: Report, nowMs: number, isUnasked = false): boolean {
+  receiveReport(report: Report, nowMs: number, isPushed = false): boolean {
     if (!this.#known.has(report.node) && this.#known.size >= OTHERS_MAX) {
       const [oldest] = [...this.#known].sort(([, a], [, b]) => a.heardAtMs - b.heardAtMs)
       if (oldest === undefined || nowMs - oldest[1].heardAtMs < SILENT_AFTER_MS)
@@ -68,7 +68,7 @@ export class OtherBalancers {
     }
     const before = this.#known.get(report.node)
     const isNew = before?.report.version !== report.version
-    const reachedAtMs = isUnasked ? before?.reachedAtMs : nowMs
+    const reachedAtMs = isPushed ? before?.reachedAtMs : nowMs
     this.#known.set(report.node, { report, heardAtMs: nowMs, reachedAtMs })
     this.#gossipClaims.delete(report.node)
     return isNew
@@ -79,11 +79,11 @@ export class OtherBalancers {
    * ignored unless that load balancer is `silent`, because its report would otherwise provide the same
    * information.
    */
-  takeGossipClaim(node: string, ips: readonly string[], nowMs: number): void {
+  receiveGossipClaim(node: string, ips: readonly string[], nowMs: number): void {
     if (this.silent(nowMs).includes(node)) this.#gossipClaims.set(node, { ips, atMs: nowMs })
   }
 
-  gossipClaimsFor(ip: string): ElectionView['gossipClaims'] {
+  listGossipClaims(ip: string): ElectionView['gossipClaims'] {
     return [...this.#gossipClaims].flatMap(([node, { ips, atMs }]) =>
       ips.includes(ip) ? { node, heardAtMs: atMs } : [],
     )
@@ -98,7 +98,7 @@ export class OtherBalancers {
   }
 
   /** Lists the other load balancers whose last report includes the given virtual IP. */
-  of(ip: string, nowMs: number): Other[] {
+  listForAddress(ip: string, nowMs: number): OtherBalancer[] {
     const isAdopting = nowMs - this.#startedAtMs < ADOPTED_MS
     return [...this.#known.values()].flatMap(({ report, heardAtMs }) => {
       const { node, health, livePools, obstacle } = report

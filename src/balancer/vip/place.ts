@@ -9,7 +9,7 @@ export interface HostAddress {
   readonly prefixLength: number
 }
 
-export interface VipPlace {
+export interface VipInterface {
   readonly interface: string
   /**
    * This host's own IP address on the interface. Other load balancers send VRRP packets and forwarded
@@ -25,27 +25,29 @@ export function isIpv6(ip: string): boolean {
 /**
  * Chooses the network interface for a virtual IP, and this host's own IP address on that interface.
  * Returns undefined if no interface is suitable.
- * @param own this host's addresses, excluding virtual IPs and addresses on `lo`
- * @param chosen the `failover.interface` setting, or null to choose the interface by subnet
+ * @param hostAddresses this host's addresses, excluding virtual IPs and addresses on `lo`
+ * @param configuredInterface the `failover.interface` setting, or null to choose the interface by subnet
  * @param options.former the previous result. It is kept as long as it is valid, because a change
  *   reloads keepalived on all load balancers
  */
-export function placeOf(
+export function chooseInterface(
   ip: string,
-  own: readonly HostAddress[],
-  chosen: string | null,
-  options: { readonly clusterIp: string; readonly former: VipPlace | undefined },
-): VipPlace | undefined {
-  const usable = own.filter(
-    address => isIpv6(address.ip) === isIpv6(ip) && (chosen === null || address.interface === chosen),
+  hostAddresses: readonly HostAddress[],
+  configuredInterface: string | null,
+  options: { readonly clusterIp: string; readonly former: VipInterface | undefined },
+): VipInterface | undefined {
+  const usable = hostAddresses.filter(
+    address =>
+      isIpv6(address.ip) === isIpv6(ip) &&
+      (configuredInterface === null || address.interface === configuredInterface),
   )
-  const near = usable.filter(address => isInSubnet(ip, address))
-  const fitting = near.length > 0 || chosen === null ? near : usable
+  const inSameSubnet = usable.filter(address => isInSubnet(ip, address))
+  const candidates = inSameSubnet.length > 0 || configuredInterface === null ? inSameSubnet : usable
   const found =
-    fitting.find(address => address.ip === options.former?.source) ??
-    fitting.find(address => address.ip === options.clusterIp) ??
-    fitting.find(address => !address.ip.startsWith('fe80:')) ??
-    fitting[0]
+    candidates.find(address => address.ip === options.former?.source) ??
+    candidates.find(address => address.ip === options.clusterIp) ??
+    candidates.find(address => !address.ip.startsWith('fe80:')) ??
+    candidates[0]
   return found && { interface: found.interface, source: found.ip }
 }
 
@@ -53,7 +55,7 @@ export function placeOf(
  * Assigns a `virtual_router_id` to each virtual IP. The result doesn't depend on the order of `ips`.
  * @param first the first ID to use, or null to derive each ID from the last byte of the virtual IP
  */
-export function routerIdsOf(ips: readonly string[], first: number | null): Map<string, number> {
+export function assignRouterIds(ips: readonly string[], first: number | null): Map<string, number> {
   const bytesOf = (ip: string) => Buffer.from(ipToBytes(ip) ?? [])
   const ids = new Map<string, number>()
   const taken = new Set<string>() // IPv4 and IPv6 have separate ID spaces

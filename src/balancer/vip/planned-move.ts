@@ -4,7 +4,7 @@
  */
 import type { Transfer } from './report.ts'
 import type { MoveCause } from './status.ts'
-import { successorOf } from './successor.ts'
+import { chooseSuccessor } from './successor.ts'
 import type { ElectionView } from './view.ts'
 
 /** The time within which a successor must accept a transfer, not including VRRP's own takeover time. */
@@ -52,7 +52,7 @@ export class PlannedMove {
    * Starts the move's time limits when this load balancer begins to stop. Call this in every pass, even
    * on a standby, because a standby can still become active.
    */
-  followStop({ isLeaving, isHurried }: ElectionView, nowMs: number): void {
+  updateStopDeadline({ isLeaving, isHurried }: ElectionView, nowMs: number): void {
     if (!isLeaving) this.#leaving = undefined
     else this.#leaving ??= { sinceMs: nowMs, urgentAtMs: nowMs + GOOD_SUCCESSOR_MS }
     if (this.#leaving !== undefined && isHurried)
@@ -69,13 +69,13 @@ export class PlannedMove {
       this.#transfer = undefined
       this.#failedTransfers++
     }
-    const cause = causeToLeave(view, isChosen)
+    const cause = findMoveCause(view, isChosen)
     if (this.#transfer !== undefined || cause === undefined) return
     const leaving = this.#leaving
     const { self, others, canServe } = view
     const isUrgent = leaving !== undefined && nowMs >= leaving.urgentAtMs
     const failedTransfers = this.#failedTransfers
-    const target = successorOf({ self, others, former }, { canServe, isUrgent, failedTransfers })
+    const target = chooseSuccessor({ self, others, former }, { canServe, isUrgent, failedTransfers })
     if (target === undefined) return
     if (target.waitsFor === undefined)
       return this.beginTransfer({ to: target.to, cause, isForced: true }, view, nowMs)
@@ -90,7 +90,7 @@ export class PlannedMove {
  * Returns the reason why the active load balancer should give up the virtual IP, or undefined if there
  * is none. A standby with better health is not a reason by itself.
  */
-function causeToLeave(view: ElectionView, isChosen: boolean): MoveCause | undefined {
+function findMoveCause(view: ElectionView, isChosen: boolean): MoveCause | undefined {
   const { health } = view.self
   if (health === 'down') return undefined // keepalived releases the virtual IP immediately
   if (view.isLeaving) return 'leaving'

@@ -9,7 +9,7 @@
  */
 import type { OtherBalancers } from './other-balancers.ts'
 import type { PortReport, Report } from './report.ts'
-import type { SplitDeps } from './split.ts'
+import type { PartitionDetectorDeps } from './split.ts'
 
 const PAUSE_MS = { open: 30_000, failing: 3_000 }
 const FAILURES_MIN = 3
@@ -30,7 +30,7 @@ interface Check {
   result?: { readonly open: ReadonlyMap<number, boolean>; seenAtMs?: number } | undefined
 }
 
-type Deps = Pick<SplitDeps, 'node' | 'probes' | 'ports'>
+type Deps = Pick<PartitionDetectorDeps, 'node' | 'probes' | 'ports'>
 
 export class PortChecks {
   readonly #others: OtherBalancers
@@ -48,17 +48,17 @@ export class PortChecks {
    * Starts the probes that are due. Call this in every pass.
    * @returns the probe results so far, for this load balancer's report
    */
-  follow(nowMs: number): PortReport {
+  update(nowMs: number): PortReport {
     const sharing = this.#others.reports().filter(({ addresses }) => addresses.length > 0)
     for (const name of this.#checks.keys())
       if (sharing.every(({ node }) => node !== name)) {
         this.#checks.delete(name)
         this.#wereOpen.delete(name)
       }
-    return { ...this.#deps.ports(), others: sharing.map(report => this.#followOne(report, nowMs)) }
+    return { ...this.#deps.ports(), others: sharing.map(report => this.#updateBalancer(report, nowMs)) }
   }
 
-  #followOne(report: Report, nowMs: number): PortReport['others'][number] {
+  #updateBalancer(report: Report, nowMs: number): PortReport['others'][number] {
     const { node, health, ports, addresses } = report
     const check: Check = this.#checks.get(node) ?? { failures: new Map(), key: '', dueMs: 0 }
     this.#checks.set(node, check)
@@ -67,7 +67,8 @@ export class PortChecks {
     const isRunning = !['down', 'unresponsive', 'leaving'].includes(health)
     if (!isRunning || !this.#others.reached(nowMs).includes(node))
       this.#checks.set(node, { failures: check.failures, key, dueMs: 0 })
-    else if (check.result !== undefined) this.#count(check, this.#others.heardAtMs(node), nowMs)
+    else if (check.result !== undefined)
+      this.#applyProbeResult(check, this.#others.heardAtMs(node), nowMs)
     else if (nowMs >= check.dueMs || (key !== check.key && check.dueMs < Infinity))
       void this.#probe(Object.assign(check, { key, dueMs: Infinity }), report)
     const portsWith = (test: (failures: number) => boolean) =>
@@ -94,7 +95,7 @@ export class PortChecks {
     check.result = { open: new Map(await Promise.all(tries)) }
   }
 
-  #count(check: Check, heardAtMs: number, nowMs: number): void {
+  #applyProbeResult(check: Check, heardAtMs: number, nowMs: number): void {
     const { result, failures } = check
     if (result === undefined || heardAtMs <= (result.seenAtMs ??= nowMs)) return
     check.failures = new Map(
@@ -110,7 +111,7 @@ export class PortChecks {
  * lists as open.
  * @param withLost if true, lost ports count as closed too
  */
-export function closedPortsOf(
+export function findClosedPorts(
   node: string,
   reports: readonly Pick<Report, 'ports'>[],
   withLost = false,

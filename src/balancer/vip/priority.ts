@@ -4,7 +4,7 @@
  * planned move, the successor raises its priority above that of the active load balancer.
  */
 import type { Health } from './health.ts'
-import type { Standing } from './report.ts'
+import type { BalancerState } from './report.ts'
 
 /**
  * The priority at which keepalived releases the virtual IP immediately and stops taking part in VRRP.
@@ -13,13 +13,13 @@ export const FAULT = 0
 export const LISTENING = 1
 export const ACTIVE = 200
 /** A priority that beats a load balancer that took over during a network partition. */
-export const LAST_WORD = 220
+export const PARTITION_WINNER = 220
 /**
  * The highest priority that Muster uses. 255 is reserved for the owner of an address (RFC 5798, 5.2.4).
  */
 const PRIORITY_MAX = 254
 
-const BACKUP: Readonly<Record<Health, number>> = {
+const STANDBY_PRIORITIES: Readonly<Record<Health, number>> = {
   ready: 190,
   alone: 100,
   'some-pools-empty': 80,
@@ -40,17 +40,17 @@ const STEP = 40
  * The bonus that `yieldingPriority` gives the active load balancer, so that a standby with the same
  * health doesn't take over the virtual IP.
  */
-const ACTIVE_POINTS = 10
+const ACTIVE_BONUS = 10
 
 /**
  * Returns the VRRP priority of a standby, based on its health and its rank.
  * @param position the number of standbys that should take over before this one
  */
-export function backupPriority({ health, livePools }: Standing, position: number): number {
+export function computeStandbyPriority({ health, livePools }: BalancerState, position: number): number {
   // Cap the priority of a standby that has no live servers. Its health can still be `ready` if it
   // cannot reach the active load balancer to compare pools.
-  const limit = livePools > 0 ? ACTIVE : BACKUP['all-pools-empty']
-  return Math.max(LISTENING + 1, Math.min(BACKUP[health], limit) - STEP * position)
+  const limit = livePools > 0 ? ACTIVE : STANDBY_PRIORITIES['all-pools-empty']
+  return Math.max(LISTENING + 1, Math.min(STANDBY_PRIORITIES[health], limit) - STEP * position)
 }
 
 /**
@@ -58,7 +58,7 @@ export function backupPriority({ health, livePools }: Standing, position: number
  * agent to plan a move. A healthier standby then takes over through VRRP.
  */
 export function yieldingPriority(health: Health): number {
-  return BACKUP[health] + ACTIVE_POINTS
+  return STANDBY_PRIORITIES[health] + ACTIVE_BONUS
 }
 
 /** Returns a priority that beats another active load balancer with the given priority. */

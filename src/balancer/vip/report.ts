@@ -115,10 +115,10 @@ export const report = z.object({
 export type Report = z.output<typeof report>
 
 /** The part of a report that describes the load balancer itself, rather than one of its virtual IPs. */
-export type Standing = Omit<Report, 'version' | 'addresses' | 'ports' | 'reached'>
+export type BalancerState = Omit<Report, 'version' | 'addresses' | 'ports' | 'reached'>
 
 /** Another load balancer's last report, narrowed to one virtual IP. */
-export interface Other extends Standing, VipReport {
+export interface OtherBalancer extends BalancerState, VipReport {
   readonly heardAtMs: number
   /** True if a report arrived from the load balancer in the last second. */
   readonly isFresh: boolean
@@ -133,11 +133,11 @@ export interface Other extends Standing, VipReport {
  * Compares two load balancers, so that the best candidate for a virtual IP sorts first. All load
  * balancers compute the same order.
  */
-export function bestFirst(a: Standing, b: Standing): number {
+export function compareCandidates(a: BalancerState, b: BalancerState): number {
   return compareHealth(a.health, b.health) || b.livePools - a.livePools || (a.node < b.node ? -1 : 1)
 }
 
 /** Returns true if the load balancer could take over the virtual IP now. */
-export function isCandidate({ isFresh, isRemoved, role }: Other): boolean {
+export function isCandidate({ isFresh, isRemoved, role }: OtherBalancer): boolean {
   return isFresh && !isRemoved && role !== 'fault' && role !== 'active'
 }

@@ -4,7 +4,7 @@
  * segment. Does no I/O.
  */
 import { ACTIVE, FAULT } from './priority.ts'
-import type { Other } from './report.ts'
+import type { OtherBalancer } from './report.ts'
 import type { AddressFacts, VrrpState, WantedVip } from './view.ts'
 
 /**
@@ -41,30 +41,35 @@ export class ReportedVrrp {
    */
   step(
     { priority, isArmed }: Pick<WantedVip, 'priority' | 'isArmed'>,
-    others: readonly Other[],
+    others: readonly OtherBalancer[],
     mustWait: boolean,
     nowMs: number,
   ): boolean {
     this.#faultSinceMs = priority === FAULT ? (this.#faultSinceMs ?? nowMs) : undefined
     const fresh = others.filter(({ isFresh }) => isFresh)
-    const state = this.#stateFor(priority, fresh, mustWait, nowMs)
+    const state = this.#computeState(priority, fresh, mustWait, nowMs)
     if (state === this.#facts.state && isArmed === this.#facts.isArmed) return false
     this.#facts = { state, sinceMs: nowMs, isArmed }
     return true
   }
 
-  #stateFor(priority: number, fresh: readonly Other[], mustWait: boolean, nowMs: number): VrrpState {
+  #computeState(
+    priority: number,
+    fresh: readonly OtherBalancer[],
+    mustWait: boolean,
+    nowMs: number,
+  ): VrrpState {
     const isMaster = this.#facts.state === 'MASTER'
     if (this.#faultSinceMs !== undefined)
       return isMaster && nowMs - this.#faultSinceMs < FAULT_AFTER_MS ? 'MASTER' : 'FAULT'
-    const isAbove = (other: Other) =>
+    const isAbove = (other: OtherBalancer) =>
       other.priority > priority || (other.priority === priority && other.node < this.#node)
     const active = fresh.filter(({ role }) => role === 'active')
     if (active.some(isAbove)) return 'BACKUP'
     // A working load balancer is only displaced by the successor in a planned move, whose priority is
     // above `ACTIVE`.
     if (isMaster || priority > ACTIVE) return 'MASTER'
-    const hasBetterBackup = fresh.some(other => other.role !== 'listening' && isAbove(other))
-    return active.length > 0 || mustWait || hasBetterBackup ? 'BACKUP' : 'MASTER'
+    const hasBetterStandby = fresh.some(other => other.role !== 'listening' && isAbove(other))
+    return active.length > 0 || mustWait || hasBetterStandby ? 'BACKUP' : 'MASTER'
   }
 }

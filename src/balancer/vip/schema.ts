@@ -79,7 +79,7 @@ export const failover = section({
  * Lists the addresses for which the load balancers elect an active one. These are the configured
  * virtual IPs, or just `DNS` if there is a hook but no virtual IP.
  */
-export function electedAddressesOf(settings: AddressSettings): readonly string[] {
+export function listElectedAddresses(settings: AddressSettings): readonly string[] {
   return settings.address.length === 0 && settings.failover.hook !== null ? [DNS] : settings.address
 }
 

@@ -10,7 +10,7 @@ import {
   type NextStep,
   quoteLine,
   say,
-  sentenceMaker,
+  createSentenceFormatter,
   type Sentences,
   shell,
 } from '../../base/tools/index.ts'
@@ -79,7 +79,10 @@ export const ADDRESS_ALERTS: AlertTypes<AddressProblem | HookAlert> = {
         ? say`${active} hold ${ip} at the same time, so connections can break`
         : say`${active} held ${ip} at the same time${typeof agoMs === 'number' && agoMs < 1_000 ? '' : say` until ${age(agoMs)} ago`}, so connections may have broken. The usual cause is a frozen load balancer or a network partition`,
     next: ({ ip }) =>
-      arping(`Check the network between the load balancers, which must allow ${FIREWALL}`, ip),
+      withArpingCommand(
+        `Check the network between the load balancers, which must allow ${FIREWALL}`,
+        ip,
+      ),
   },
   'vip-none-active': {
     topic: 'host',
@@ -90,7 +93,7 @@ export const ADDRESS_ALERTS: AlertTypes<AddressProblem | HookAlert> = {
     next: ({ ip }) =>
       ip === 'DNS'
         ? 'Run `muster doctor` on every load balancer'
-        : arping('Run `muster doctor` on every load balancer', ip),
+        : withArpingCommand('Run `muster doctor` on every load balancer', ip),
   },
   'vip-vrrp-blocked': {
     ...BLOCKED,
@@ -198,7 +201,7 @@ export const ADDRESS_ALERTS: AlertTypes<AddressProblem | HookAlert> = {
 
 export const MOVE_SENTENCES: Sentences<MoveMessage> = {
   'vip-moved': ({ ip, from, to, cause }) =>
-    say`${ifKnown`${ip} moved from ${from} to ${to}` || say`${to} holds ${ip}`}${ifKnown`, because ${moveCause({ from, cause })}`}`,
+    say`${ifKnown`${ip} moved from ${from} to ${to}` || say`${to} holds ${ip}`}${ifKnown`, because ${moveCauseText({ from, cause })}`}`,
   'move-not-active': ({ ip, active }) =>
     say`this load balancer does not hold ${ip}${ifKnown`; it is on ${active}`}`,
   'move-no-target': ({ ip, to }) =>
@@ -216,7 +219,7 @@ export const MOVE_SENTENCES: Sentences<MoveMessage> = {
     'balancer.failover.hook is still running. muster status will show the result',
 }
 
-export const addressSentence = sentenceMaker<AddressMessage>({
+export const addressSentence = createSentenceFormatter<AddressMessage>({
   code: { ...ADDRESS_ALERTS, ...MOVE_SENTENCES },
 })
 
@@ -263,7 +266,7 @@ export function arrivalText({ names, to, from, cause, lacking, mayReturn }: Arri
   const back = mayReturn
     ? ' If the other load balancer is still running, it will take the address back.'
     : ''
-  return say`Requests for ${names} now go to ${to}${ifKnown`, because ${moveCause({ from, cause })}`}.${ifKnown` ${to} cannot serve ${lacking}.`}${back}`
+  return say`Requests for ${names} now go to ${to}${ifKnown`, because ${moveCauseText({ from, cause })}`}.${ifKnown` ${to} cannot serve ${lacking}.`}${back}`
 }
 
 /**
@@ -275,7 +278,9 @@ export function addressSummary(address: Address): string {
   const isActive = ({ name }: Balancer) => active.includes(name)
   const parts = [...balancers.filter(isActive), ...balancers.filter(other => !isActive(other))].map(
     balancer => {
-      const role = isActive(balancer) ? say`holds ${ip}` : textIn(ROLES, addressRole(address, balancer))
+      const role = isActive(balancer)
+        ? say`holds ${ip}`
+        : lookUpText(ROLES, addressRole(address, balancer))
       return say`${balancer.name} ${role} (${addressBalancerText(address, balancer)})`
     },
   )
@@ -320,25 +325,25 @@ export function connectionsText(left: Pick<Balancer, 'connections' | 'oldestMs'>
   return say`still has ${count(left.connections, 'connection')}${ifKnown`, oldest ${age(left.oldestMs)}`}`
 }
 
-function arping(advice: string, ip: string): NextStep {
+function withArpingCommand(advice: string, ip: string): NextStep {
   const isIpv6 = typeof ip === 'string' && ip.includes(':')
   const command = isIpv6 ? shell`ndisc6 -m ${ip} INTERFACE` : shell`arping -c 2 ${ip}`
   return [`${advice}. To see which machines answer for the address, run this on another host`, command]
 }
 
 function healthText(health: string): string | undefined {
-  return textIn(HEALTH, health)
+  return lookUpText(HEALTH, health)
 }
 
 function obstacleText(balancer: string, obstacle: string): string {
-  return say`on ${balancer}, ${textIn(OBSTACLES, obstacle)}`
+  return say`on ${balancer}, ${lookUpText(OBSTACLES, obstacle)}`
 }
 
-function textIn(table: Readonly<Record<string, string>>, code: unknown): string | undefined {
+function lookUpText(table: Readonly<Record<string, string>>, code: unknown): string | undefined {
   return typeof code === 'string' && Object.hasOwn(table, code) ? table[code] : undefined
 }
 
-function moveCause({ from, cause }: Pick<Arrival, 'from' | 'cause'>): string | undefined {
+function moveCauseText({ from, cause }: Pick<Arrival, 'from' | 'cause'>): string | undefined {
   switch (cause) {
     case 'failover':
       return ifKnown`${from} stopped responding or released the address`

@@ -56,14 +56,14 @@ type Reach = (ip: string) => boolean
  * @param isHere returns true for each host that this side can reach
  * @param mayBeThere returns true for each host that the other side may be able to reach
  */
-export function sidesOf(pools: readonly PoolHosts[], isHere: Reach, mayBeThere: Reach): Sides {
+export function compareSides(pools: readonly PoolHosts[], isHere: Reach, mayBeThere: Reach): Sides {
   const routes = pools.flatMap(pool =>
     (pool.names.length > 0 ? pool.names : [`pool ${pool.pool}`]).map(name => ({ name, pool })),
   )
-  const all = [...groupBy(routes, ({ name }) => name)].map(([name, own]) => {
-    const states = own.map(({ pool }) => stateOf(pool, isHere))
+  const all = [...groupBy(routes, ({ name }) => name)].map(([name, domainRoutes]) => {
+    const states = domainRoutes.map(({ pool }) => classifyPool(pool, isHere))
     const isLacking = states.includes('lacking')
-    const isThere = own.every(({ pool }) => couldRun(pool, mayBeThere))
+    const isThere = domainRoutes.every(({ pool }) => couldRun(pool, mayBeThere))
     return { name, isLacking, isServed: !isLacking && states.includes('served'), isThere }
   })
   const namesWith = (test: (each: (typeof all)[number]) => boolean) =>
@@ -74,7 +74,7 @@ export function sidesOf(pools: readonly PoolHosts[], isHere: Reach, mayBeThere: 
     exclusive,
     lacking: namesWith(({ isLacking }) => isLacking),
     lead: exclusive.length - namesWith(({ isLacking, isThere }) => isLacking && isThere).length,
-    livePools: pools.filter(pool => stateOf(pool, isHere) === 'served').length,
+    livePools: pools.filter(pool => classifyPool(pool, isHere) === 'served').length,
   }
 }
 
@@ -83,7 +83,7 @@ export function sidesOf(pools: readonly PoolHosts[], isHere: Reach, mayBeThere: 
  * has no ready server here and no server on the other side. An empty pool must not keep the other pools
  * of its domain from being served.
  */
-function stateOf(pool: PoolHosts, isHere: Reach): 'served' | 'lacking' | 'empty' {
+function classifyPool(pool: PoolHosts, isHere: Reach): 'served' | 'lacking' | 'empty' {
   const { servers, wakesOn } = pool
   if (!couldRun(pool, isHere)) return 'lacking'
   if (servers.some(({ ip, isReady }) => isReady && isHere(ip)) || wakesOn.some(isHere)) return 'served'

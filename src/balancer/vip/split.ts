@@ -5,7 +5,7 @@
  */
 import type { Address } from '../../base/tools/index.ts'
 import type { OtherBalancers } from './other-balancers.ts'
-import { type PoolHosts, type Sides, sidesOf } from './sides.ts'
+import { type PoolHosts, type Sides, compareSides } from './sides.ts'
 
 /** A member of the cluster, or a host that is only known because a release lists it. */
 export interface ClusterHost extends Address {
@@ -21,7 +21,7 @@ export interface ClusterHost extends Address {
 /** Network probes. They never reject, and each one has a timeout. */
 export interface Probes {
   /** Resolves to true if HAProxy responds at the address. */
-  answersVisitors(address: Address): Promise<boolean>
+  isHaproxyResponding(address: Address): Promise<boolean>
   isOpen(address: Address, isHttp: boolean): Promise<boolean>
 }
 
@@ -31,7 +31,7 @@ export interface PublicPorts {
   readonly httpsPort?: number | undefined
 }
 
-export interface SplitDeps {
+export interface PartitionDetectorDeps {
   readonly node: { readonly name: string; readonly ip: string }
   readonly probes: Probes
   readonly hosts: () => readonly ClusterHost[]
@@ -41,17 +41,17 @@ export interface SplitDeps {
   readonly wake: () => void
 }
 
-export interface Split {
+export interface Partition {
   /**
    * The load balancers from which no reports arrive. The list is empty if connections fail in only one
    * direction, and just after a network partition has healed.
    */
   readonly silent: readonly string[]
   /** The results of the probes. Undefined until the first round of probes has finished. */
-  readonly found: Found | undefined
+  readonly found: PartitionFindings | undefined
 }
 
-export interface Found extends Sides {
+export interface PartitionFindings extends Sides {
   /** The time at which the probes began. */
   readonly atMs: number
   /** The silent load balancers whose HAProxy still responds. */
@@ -63,14 +63,14 @@ export interface Found extends Sides {
   readonly hasMajority: boolean
 }
 
-interface Unreached {
+interface UnreachedBalancer {
   readonly name: string
   readonly host: ClusterHost | undefined
   readonly source: string | undefined
   readonly isSilent: boolean
 }
 
-interface Round {
+interface ProbeRound {
   readonly atMs: number
   readonly cut: ReadonlySet<string>
   readonly answering: readonly string[]
@@ -93,19 +93,19 @@ const HOSTS_MAX = 300
  */
 const RECOVERY_MS = 20_000
 
-export class SplitDetector {
+export class PartitionDetector {
   readonly #others: OtherBalancers
-  readonly #deps: SplitDeps
+  readonly #deps: PartitionDetectorDeps
   /**
    * The probe state for the current set of unreachable load balancers, which `key` identifies. When the
    * set changes, earlier probe results are discarded.
    */
-  #state: { readonly key: string; isProbing?: boolean; last?: Round } = { key: '' }
+  #state: { readonly key: string; isProbing?: boolean; last?: ProbeRound } = { key: '' }
   #cutAtMs = -Infinity
   /** For each host, the start time of the last probe to which it didn't respond. */
   #missedAtMs = new Map<string, number>()
 
-  constructor(others: OtherBalancers, deps: SplitDeps) {
+  constructor(others: OtherBalancers, deps: PartitionDetectorDeps) {
     this.#others = others
     this.#deps = deps
   }
@@ -115,16 +115,16 @@ export class SplitDetector {
    * @returns the current partition, or undefined if all load balancers are reachable and no partition
    *   has healed recently
    */
-  follow(nowMs: number): Split | undefined {
+  update(nowMs: number): Partition | undefined {
     const hosts = this.#deps.hosts()
-    const unreached = this.#unreached(hosts, nowMs)
+    const unreached = this.#listUnreachedBalancers(hosts, nowMs)
     const key = unreached.map(({ name, isSilent }) => `${name} ${isSilent}`).join()
     if (key !== this.#state.key) this.#state = { key }
     if (unreached.length === 0) {
       if (nowMs - this.#cutAtMs > RECOVERY_MS) return undefined
       return {
         silent: [],
-        found: this.#judge({ atMs: nowMs, cut: new Set(), answering: [] }, [], hosts),
+        found: this.#evaluateRound({ atMs: nowMs, cut: new Set(), answering: [] }, [], hosts),
       }
     }
     const { isProbing, last } = this.#state
@@ -133,10 +133,13 @@ export class SplitDetector {
       void this.#probe(unreached, hosts, nowMs)
     if (last?.cut.size) this.#cutAtMs = nowMs
     const silent = unreached.filter(({ isSilent }) => isSilent)
-    return { silent: silent.map(({ name }) => name), found: last && this.#judge(last, silent, hosts) }
+    return {
+      silent: silent.map(({ name }) => name),
+      found: last && this.#evaluateRound(last, silent, hosts),
+    }
   }
 
-  #unreached(hosts: readonly ClusterHost[], nowMs: number): Unreached[] {
+  #listUnreachedBalancers(hosts: readonly ClusterHost[], nowMs: number): UnreachedBalancer[] {
     const others = this.#others
     const [fresh, reached] = [others.freshReports(nowMs), others.reached(nowMs)]
     const sharing = others
@@ -161,13 +164,13 @@ export class SplitDetector {
     return [...known, ...absent]
   }
 
-  async #probe(unreached: readonly Unreached[], hosts: readonly ClusterHost[], atMs: number) {
+  async #probe(unreached: readonly UnreachedBalancer[], hosts: readonly ClusterHost[], atMs: number) {
     const { probes, node, ports, wake } = this.#deps
     const state = this.#state
     const port = ports().httpPort ?? ports().httpsPort
     const asked = hosts.filter(({ ip }) => ip !== node.ip).slice(0, HOSTS_MAX)
     const answersAt = async (ip: string | undefined) =>
-      ip !== undefined && port !== undefined && (await probes.answersVisitors({ ip, port }))
+      ip !== undefined && port !== undefined && (await probes.isHaproxyResponding({ ip, port }))
     state.isProbing = true
     // A host counts as reachable only if it accepts a connection, because a refusal can come from a
     // firewall. Probe HAProxy as well as the agent, because HAProxy keeps responding while its agent
@@ -197,11 +200,11 @@ export class SplitDetector {
     wake()
   }
 
-  #judge(
-    { atMs, cut, answering }: Round,
-    silent: readonly Unreached[],
+  #evaluateRound(
+    { atMs, cut, answering }: ProbeRound,
+    silent: readonly UnreachedBalancer[],
     hosts: readonly ClusterHost[],
-  ): Found {
+  ): PartitionFindings {
     const { node, pools } = this.#deps
     const isHere = (ip: string) => !cut.has(ip)
     const here = new Set(hosts.flatMap(({ ip, isAlive }) => (isAlive && isHere(ip) ? ip : [])))
@@ -211,6 +214,6 @@ export class SplitDetector {
     const hasFailed = silent.every(({ host }) => !host?.isAlive)
     const mayBeThere = (ip: string) => isOnlyAgent || (hasFailed ? !here.has(ip) : ip !== node.ip)
     const hasMajority = hasFailed && 2 * here.size > hosts.length
-    return { ...sidesOf(pools(), isHere, mayBeThere), atMs, answering, hasMajority }
+    return { ...compareSides(pools(), isHere, mayBeThere), atMs, answering, hasMajority }
   }
 }

@@ -1,12 +1,12 @@
 /** Chooses the load balancer to which the active one transfers a virtual IP. Does no I/O. */
 import { compareHealth } from './health.ts'
-import { bestFirst, isCandidate, type Other, type Standing } from './report.ts'
+import { compareCandidates, isCandidate, type OtherBalancer, type BalancerState } from './report.ts'
 import type { MoveRefusal, MoveRequest, MoveTarget } from './status.ts'
 
 /** The load balancers that share one virtual IP, as the active load balancer sees them. */
 export interface Balancers {
-  readonly self: Standing
-  readonly others: readonly Other[]
+  readonly self: BalancerState
+  readonly others: readonly OtherBalancer[]
   /**
    * The previously active load balancer, as long as it still has open connections. The previous move
    * isn't finished until they have closed.
@@ -18,9 +18,12 @@ export interface Balancers {
  * Chooses the target of a move that an operator requested, or returns the reason why the move is
  * refused.
  */
-export function targetOf({ ip, to, isForced }: MoveRequest, all: Balancers): MoveTarget | MoveRefusal {
-  const candidates = ranked(all).filter(({ node }) => to === undefined || node === to)
-  const [good] = replacementsAmong(candidates, all)
+export function chooseMoveTarget(
+  { ip, to, isForced }: MoveRequest,
+  balancers: Balancers,
+): MoveTarget | MoveRefusal {
+  const candidates = rankCandidates(balancers).filter(({ node }) => to === undefined || node === to)
+  const [good] = listSuitableCandidates(candidates, balancers)
   const target = good ?? candidates[0]
   if (target === undefined) return { code: 'move-no-target', ip, to }
   if (isForced) return { to: target.node }
@@ -30,9 +33,9 @@ export function targetOf({ ip, to, isForced }: MoveRequest, all: Balancers): Mov
     const health = lacksServers ? 'some-pools-empty' : target.health
     return { code: 'move-to-worse', ip, to: target.node, health }
   }
-  for (const { node, obstacle } of [all.self, target])
+  for (const { node, obstacle } of [balancers.self, target])
     if (obstacle !== undefined) return { code: 'move-breaks', ip, balancer: node, obstacle }
-  return afterRunningMove(target, all)
+  return toMoveTarget(target, balancers)
 }
 
 /**
@@ -45,26 +48,26 @@ export function targetOf({ ip, to, isForced }: MoveRequest, all: Balancers): Mov
  * @param options.failedTransfers the number of transfers that were not accepted. Each failure advances
  *   to the next candidate
  */
-export function successorOf(
-  all: Balancers,
+export function chooseSuccessor(
+  balancers: Balancers,
   options: { readonly canServe: boolean; readonly isUrgent: boolean; readonly failedTransfers: number },
 ): MoveTarget | undefined {
-  const { self, former } = all
-  const candidates = ranked(all)
+  const { self, former } = balancers
+  const candidates = rankCandidates(balancers)
   const lacksServers = self.health === 'some-pools-empty' || self.health === 'all-pools-empty'
-  const good = replacementsAmong(candidates, all).filter(
+  const good = listSuitableCandidates(candidates, balancers).filter(
     ({ livePools }) => !lacksServers || livePools > self.livePools,
   )
   const next = good[options.failedTransfers % good.length]
   if (!options.isUrgent)
-    return next && (options.canServe ? afterRunningMove(next, all) : { to: next.node })
+    return next && (options.canServe ? toMoveTarget(next, balancers) : { to: next.node })
   // Prefer the previously active load balancer even though it is drained, because moving back breaks no
   // connections. It passes the virtual IP on as soon as it can.
-  const back = candidates.find(
+  const drainedPredecessor = candidates.find(
     ({ node, health, livePools }) =>
       node === former && health === 'drained' && livePools >= self.livePools,
   )
-  const target = back ?? next ?? candidates.find(({ health }) => health !== 'leaving')
+  const target = drainedPredecessor ?? next ?? candidates.find(({ health }) => health !== 'leaving')
   return target && { to: target.node }
 }
 
@@ -73,20 +76,23 @@ export function successorOf(
  * names it, because packets can be forwarded to only one load balancer. A move back to that load
  * balancer doesn't have to wait.
  */
-function afterRunningMove({ node }: Other, { former }: Balancers): MoveTarget {
+function toMoveTarget({ node }: OtherBalancer, { former }: Balancers): MoveTarget {
   return { to: node, waitsFor: node === former ? undefined : former }
 }
 
-function ranked({ others }: Balancers): Other[] {
-  return others.filter(isCandidate).sort(bestFirst)
+function rankCandidates({ others }: Balancers): OtherBalancer[] {
+  return others.filter(isCandidate).sort(compareCandidates)
 }
 
 /**
  * Returns the candidates that can serve clients as well as this load balancer can. Candidates sort
  * first if moving to them breaks no connections and requires no wait.
  */
-function replacementsAmong(candidates: readonly Other[], { self, former }: Balancers): Other[] {
-  const costOf = ({ node, obstacle }: Other) => (obstacle ? 2 : 0) + (node === former ? 0 : 1)
+function listSuitableCandidates(
+  candidates: readonly OtherBalancer[],
+  { self, former }: Balancers,
+): OtherBalancer[] {
+  const costOf = ({ node, obstacle }: OtherBalancer) => (obstacle ? 2 : 0) + (node === former ? 0 : 1)
   return candidates
     .filter(
       other => compareHealth(other.health, 'unresponsive') < 0 && other.livePools >= self.livePools,

@@ -1,5 +1,5 @@
 /** The input and output of the election for one virtual IP. All times come from `Clock.nowMs`. */
-import type { Other, Standing } from './report.ts'
+import type { OtherBalancer, BalancerState } from './report.ts'
 import type { AddressSettings } from './schema.ts'
 import type { Move, Obstacle } from './status.ts'
 
@@ -43,13 +43,13 @@ export interface AddressFacts {
 
 /** The complete input of one call to `Election.decide`. */
 export interface ElectionView extends AddressFacts {
-  readonly self: Standing
+  readonly self: BalancerState
   /**
    * False if HAProxy isn't responding, or if another load balancer has live servers in more pools. See
    * `MeasuredHealth`.
    */
   readonly canServe: boolean
-  readonly others: readonly Other[]
+  readonly others: readonly OtherBalancer[]
   /** The load balancers that send no reports, but claim through gossip that they are active. */
   readonly gossipClaims: readonly { readonly node: string; readonly heardAtMs: number }[]
   /**
@@ -83,7 +83,7 @@ export interface WantedVip {
    * The load balancer to which this host should forward the packets of unknown connections. That load
    * balancer either held the virtual IP before, or is transferring it now.
    */
-  readonly forwardTo: Other | undefined
+  readonly forwardTo: OtherBalancer | undefined
   readonly needsCount: boolean
   /** Set if this pass detected that a different load balancer is now active. */
   readonly move: Move | undefined

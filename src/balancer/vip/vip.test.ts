@@ -2,19 +2,19 @@ import { expect, test } from 'vitest'
 import { Election } from './election.ts'
 import { keepalivedText } from './files.ts'
 import { type HealthFacts, HealthMeter } from './health.ts'
-import { placeOf, routerIdsOf } from './place.ts'
+import { chooseInterface, assignRouterIds } from './place.ts'
 import { ACTIVE } from './priority.ts'
-import { type Other, report, type Standing } from './report.ts'
+import { type OtherBalancer, report, type BalancerState } from './report.ts'
 import { failover } from './schema.ts'
-import { successorOf, targetOf } from './successor.ts'
+import { chooseSuccessor, chooseMoveTarget } from './successor.ts'
 import type { ElectionView } from './view.ts'
 
 const IP = '10.0.0.50'
-const READY: Standing = { node: 'lb-1', health: 'ready', livePools: 2 }
+const READY: BalancerState = { node: 'lb-1', health: 'ready', livePools: 2 }
 const HEALTHY: HealthFacts = { haproxy: 'running', isDrained: false, livePools: 2, isAlone: false }
 const HELD = { role: 'active', priority: ACTIVE, active: { forMs: 60_000, cause: 'start' } } as const
 
-function other(number: number, more: Partial<Other> = {}): Other {
+function other(number: number, more: Partial<OtherBalancer> = {}): OtherBalancer {
   return {
     ...READY,
     node: `lb-${number}`,
@@ -33,7 +33,7 @@ function other(number: number, more: Partial<Other> = {}): Other {
   }
 }
 
-function view(others: readonly Other[], more: Partial<ElectionView> = {}): ElectionView {
+function view(others: readonly OtherBalancer[], more: Partial<ElectionView> = {}): ElectionView {
   return {
     self: READY,
     canServe: true,
@@ -62,7 +62,7 @@ function backup(): Election {
   return new Election(IP, { isVerified: true, isListening: false, isDraining: false }, 0)
 }
 
-function among(others: readonly Other[], self: Partial<Standing> = {}) {
+function among(others: readonly OtherBalancer[], self: Partial<BalancerState> = {}) {
   return { self: { ...READY, ...self }, others, former: undefined }
 }
 
@@ -110,13 +110,15 @@ test('a load balancer that lacks servers only transfers the virtual IP to one th
   const lacking = { health: 'some-pools-empty', livePools: 1 } as const
   const options = { canServe: false, isUrgent: false, failedTransfers: 0 }
   const equal = other(2, lacking)
-  expect(successorOf(among([equal, other(3, { isFresh: false })], lacking), options)).toBeUndefined()
-  expect(successorOf(among([equal, other(3)], lacking), options)).toEqual({ to: 'lb-3' })
+  expect(
+    chooseSuccessor(among([equal, other(3, { isFresh: false })], lacking), options),
+  ).toBeUndefined()
+  expect(chooseSuccessor(among([equal, other(3)], lacking), options)).toEqual({ to: 'lb-3' })
 })
 
 test("a stopping load balancer waits for a successor that has servers, until it can't wait any longer", () => {
-  const successor = (candidate: Other, isUrgent: boolean) =>
-    successorOf(among([candidate], { health: 'leaving' }), {
+  const successor = (candidate: OtherBalancer, isUrgent: boolean) =>
+    chooseSuccessor(among([candidate], { health: 'leaving' }), {
       canServe: true,
       isUrgent,
       failedTransfers: 0,
@@ -141,7 +143,7 @@ test("a transfer that isn't accepted is offered to the next successor", () => {
 
 test('a drained load balancer that an operator chose keeps the virtual IP until its health changes', () => {
   const election = backup()
-  const transferAt = (nowMs: number, health: Standing['health']) => {
+  const transferAt = (nowMs: number, health: BalancerState['health']) => {
     election.decide(view([other(2)], { hasAddress: true, self: { ...READY, health } }), nowMs)
     return election.transfer?.to
   }
@@ -154,10 +156,13 @@ test('a drained load balancer that an operator chose keeps the virtual IP until 
 test('a manual move prefers a load balancer that can take over the connections, and otherwise has to be forced', () => {
   const request = { ip: IP, isForced: false }
   const limited = other(2, { obstacle: 'no-nft' })
-  expect(targetOf(request, among([limited, other(3)]))).toEqual({ to: 'lb-3' })
-  expect(targetOf(request, among([limited]))).toMatchObject({ code: 'move-breaks', balancer: 'lb-2' })
-  expect(targetOf({ ...request, isForced: true }, among([limited]))).toEqual({ to: 'lb-2' })
-  expect(targetOf(request, among([other(2, { health: 'drained' })]))).toMatchObject({
+  expect(chooseMoveTarget(request, among([limited, other(3)]))).toEqual({ to: 'lb-3' })
+  expect(chooseMoveTarget(request, among([limited]))).toMatchObject({
+    code: 'move-breaks',
+    balancer: 'lb-2',
+  })
+  expect(chooseMoveTarget({ ...request, isForced: true }, among([limited]))).toEqual({ to: 'lb-2' })
+  expect(chooseMoveTarget(request, among([other(2, { health: 'drained' })]))).toMatchObject({
     code: 'move-to-worse',
   })
 })
@@ -243,7 +248,7 @@ test('a virtual IP is placed on the interface of its subnet, or on the configure
     { interface: 'eth1', ip: 'fd00::1', prefixLength: 64 },
   ]
   const find = (ip: string, chosen: string | null = null) =>
-    placeOf(ip, own, chosen, { clusterIp: '192.168.1.5', former: undefined })
+    chooseInterface(ip, own, chosen, { clusterIp: '192.168.1.5', former: undefined })
   expect(find(IP)).toEqual({ interface: 'eth1', source: '10.0.3.1' })
   expect(find('fd00::50')).toEqual({ interface: 'eth1', source: 'fd00::1' })
   expect(find('10.0.4.50')).toBeUndefined()
@@ -253,8 +258,8 @@ test('a virtual IP is placed on the interface of its subnet, or on the configure
 test('router IDs are distinct and valid, regardless of the order of the virtual IPs', () => {
   const ips = ['10.0.1.255', '10.0.0.255', '10.0.2.0', 'fd00::ff']
   const expected = { '10.0.0.255': 255, '10.0.1.255': 1, '10.0.2.0': 2, 'fd00::ff': 255 }
-  expect(Object.fromEntries(routerIdsOf(ips, null))).toEqual(expected)
-  expect(Object.fromEntries(routerIdsOf(ips.reverse(), null))).toEqual(expected)
+  expect(Object.fromEntries(assignRouterIds(ips, null))).toEqual(expected)
+  expect(Object.fromEntries(assignRouterIds(ips.reverse(), null))).toEqual(expected)
 })
 
 test("a report cannot inject text into keepalived's configuration", () => {

@@ -1,5 +1,5 @@
 /** Tracks the peers to which keepalived must send VRRP packets for one virtual IP. Does no I/O. */
-import { type VipReport, FORGET_AFTER_MS, OTHERS_MAX, type Other } from './report.ts'
+import { type VipReport, FORGET_AFTER_MS, OTHERS_MAX, type OtherBalancer } from './report.ts'
 
 export class VrrpPeers {
   /** When any load balancer last heard from each peer's agent, keyed by the peer's own IP address. */
@@ -10,7 +10,7 @@ export class VrrpPeers {
    * the peers that the sender knows. After a boot, these lists are the only way to learn about a load
    * balancer whose agent is down.
    */
-  learn(others: readonly Other[], nowMs: number): void {
+  learn(others: readonly OtherBalancer[], nowMs: number): void {
     const heard = others.flatMap(({ source, peers, heardAtMs }) => [
       ...(source === undefined ? [] : [[source, heardAtMs] as const]),
       ...peers.map(peer => [peer.source, heardAtMs - peer.silentMs] as const),

@@ -21,7 +21,7 @@ export class Watchdog {
   #vrrp: AddressFacts['vrrp']
   #mismatchSinceMs: number | undefined
   /** The last time at which there was a known reason for keepalived to be in the FAULT state. */
-  #excusedAtMs = 0
+  #faultExplainedAtMs = 0
   #removedAtMs = -Infinity
 
   /**
@@ -30,14 +30,14 @@ export class Watchdog {
    *   interface for it
    * @returns true if the virtual IP must be removed from the interface
    */
-  look(
+  compareWithInterface(
     { vrrp, hasAddress }: AddressFacts,
     wanted: WantedVip,
     isWatched: boolean,
     nowMs: number,
   ): boolean {
     this.#vrrp = vrrp
-    if (wanted.priority === FAULT || !isWatched) this.#excusedAtMs = nowMs
+    if (wanted.priority === FAULT || !isWatched) this.#faultExplainedAtMs = nowMs
     const isExpected = vrrp?.state === 'MASTER' && wanted.isArmed
     const differs = isWatched && vrrp?.state !== undefined && isExpected !== hasAddress
     this.#mismatchSinceMs = differs ? (this.#mismatchSinceMs ?? nowMs) : undefined
@@ -58,7 +58,7 @@ export class Watchdog {
    * known reason.
    */
   isFaultUnexplained(nowMs: number): boolean {
-    const sinceMs = Math.max(this.#vrrp?.sinceMs ?? nowMs, this.#excusedAtMs)
+    const sinceMs = Math.max(this.#vrrp?.sinceMs ?? nowMs, this.#faultExplainedAtMs)
     return this.#vrrp?.state === 'FAULT' && nowMs - sinceMs > MISMATCH_MS_MAX
   }
 

@@ -21,7 +21,7 @@ export class NeedMoreError extends CodecError {
 }
 
 /** Returns the result of `decode`, or undefined if `decode` throws a `CodecError`. */
-export function ifValid<T>(decode: () => T): T | undefined {
+export function tryDecode<T>(decode: () => T): T | undefined {
   try {
     return decode()
   } catch (failure) {

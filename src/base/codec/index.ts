@@ -8,7 +8,7 @@
  * Decoders throw a `CodecError` for invalid input. They limit the nesting depth, the length and the
  * number of values.
  */
-export { CodecError, ifValid, NeedMoreError } from './codec-error.ts'
+export { CodecError, tryDecode, NeedMoreError } from './codec-error.ts'
 export { lzwCompress, lzwDecompress } from './lzw.ts'
 export { decodeMsgpack } from './msgpack-reader.ts'
 export { encodeMsgpack } from './msgpack-writer.ts'

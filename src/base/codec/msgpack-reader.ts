@@ -68,8 +68,8 @@ export class MsgpackReader {
   #readScalar(head: number): Decoded {
     if (head === 0xc0) return null
     if (head === 0xc2 || head === 0xc3) return head === 0xc3
-    if (head === 0xca) return new Float64(this.#bytes.readFloatBE(this.#take(4)))
-    if (head === 0xcb) return new Float64(this.#bytes.readDoubleBE(this.#take(8)))
+    if (head === 0xca) return new Float64(this.#bytes.readFloatBE(this.#advance(4)))
+    if (head === 0xcb) return new Float64(this.#bytes.readDoubleBE(this.#advance(8)))
     const length = this.#readStringLength(head)
     if (length < 0) return this.#readInteger(head)
     const bytes = this.#readBytes(length)
@@ -81,7 +81,7 @@ export class MsgpackReader {
     const head = this.#readByte()
     const length = this.#readStringLength(head)
     if (length < 0) return String(this.#readInteger(head))
-    const start = this.#take(length)
+    const start = this.#advance(length)
     const key = this.#bytes.toString('utf8', start, this.position)
     // U+FFFD indicates an invalid byte. Only then use `textFromBytes`, which preserves such bytes but
     // is slower.
@@ -95,8 +95,8 @@ export class MsgpackReader {
   #readStringLength(head: number): number {
     if ((head & 0xe0) === 0xa0) return head & 0x1f
     if (head === 0xd9 || head === 0xc4) return this.#readByte()
-    if (head === 0xda || head === 0xc5) return this.#bytes.readUInt16BE(this.#take(2))
-    if (head === 0xdb || head === 0xc6) return this.#bytes.readUInt32BE(this.#take(4))
+    if (head === 0xda || head === 0xc5) return this.#bytes.readUInt16BE(this.#advance(2))
+    if (head === 0xdb || head === 0xc6) return this.#bytes.readUInt32BE(this.#advance(4))
     return -1
   }
 
@@ -106,8 +106,8 @@ export class MsgpackReader {
    */
   #readChildCount(head: number): number {
     let size = head & 0x0f
-    if (head === 0xdc || head === 0xde) size = this.#bytes.readUInt16BE(this.#take(2))
-    else if (head === 0xdd || head === 0xdf) size = this.#bytes.readUInt32BE(this.#take(4))
+    if (head === 0xdc || head === 0xde) size = this.#bytes.readUInt16BE(this.#advance(2))
+    else if (head === 0xdd || head === 0xdf) size = this.#bytes.readUInt32BE(this.#advance(4))
     else if (head < 0x80 || head > 0x9f) return -1
     const children = isMap(head) ? 2 * size : size
     this.#requireBytes(children) // each value has at least one byte
@@ -118,25 +118,25 @@ export class MsgpackReader {
     const bytes = this.#bytes
     if (head < 0x80) return head
     if (head >= 0xe0) return head - 0x100
-    if (head === 0xcf) return toNumberIfSafe(bytes.readBigUInt64BE(this.#take(8)))
-    if (head === 0xd3) return toNumberIfSafe(bytes.readBigInt64BE(this.#take(8)))
+    if (head === 0xcf) return toNumberIfSafe(bytes.readBigUInt64BE(this.#advance(8)))
+    if (head === 0xd3) return toNumberIfSafe(bytes.readBigInt64BE(this.#advance(8)))
     const width = 1 << (head & 3) // 1, 2 or 4 bytes
-    if (head >= 0xcc && head <= 0xce) return bytes.readUIntBE(this.#take(width), width)
-    if (head >= 0xd0 && head <= 0xd2) return bytes.readIntBE(this.#take(width), width)
+    if (head >= 0xcc && head <= 0xce) return bytes.readUIntBE(this.#advance(width), width)
+    if (head >= 0xd0 && head <= 0xd2) return bytes.readIntBE(this.#advance(width), width)
     throw new CodecError(`unexpected msgpack byte 0x${head.toString(16)}`)
   }
 
   #readByte(): number {
-    return this.#bytes[this.#take(1)] as number
+    return this.#bytes[this.#advance(1)] as number
   }
 
   #readBytes(length: number): Uint8Array {
-    const start = this.#take(length)
+    const start = this.#advance(length)
     return new Uint8Array(this.#bytes.buffer, this.#bytes.byteOffset + start, length)
   }
 
   /** Advances past the next `length` bytes, and returns the position at which they start. */
-  #take(length: number): number {
+  #advance(length: number): number {
     this.#requireBytes(length)
     const start = this.position
     this.position += length

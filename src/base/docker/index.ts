@@ -6,12 +6,12 @@ export * from './responses.ts'
 export { DockerClient } from './drivers/client.ts'
 export {
   ignoreMissing,
-  inspect,
+  inspectContainer,
   isMissing,
   listContainers,
   startedAtMs,
 } from './drivers/containers.ts'
-export { checkFailureOf, runHealthCheck } from './drivers/health-check.ts'
+export { analyzeHealthCheckFailure, runHealthCheck } from './drivers/health-check.ts'
 export { pullImage } from './drivers/images.ts'
-export { EngineError, EngineUnreachableError } from './errors.ts'
+export { DockerError, DockerUnreachableError } from './errors.ts'
 export { LogDecoder, type LogFrame } from './log-decoder.ts'

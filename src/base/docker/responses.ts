@@ -123,7 +123,7 @@ export const ListedService = z.object({
 
 export const InspectedExec = z.object({ ExitCode: z.int().nullable() })
 
-export const EngineEvent = z.object({
+export const DockerEvent = z.object({
   Action: z.string(),
   Actor: z.object({ ID: z.string() }),
   /** Seconds since 1970. */

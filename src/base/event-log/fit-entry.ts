@@ -39,11 +39,11 @@ const CUTS_MAX = 16
  * across several records.
  */
 export function fitEntry(entry: EventLogEntry): object[] {
-  if (bytesOf(entry) <= BODY_BYTES_MAX) return [entry]
-  return entry.kind === 'receipt' ? receiptParts(entry) : [shorten(entry, BODY_BYTES_MAX)]
+  if (countJsonBytes(entry) <= BODY_BYTES_MAX) return [entry]
+  return entry.kind === 'receipt' ? splitReceipt(entry) : [shorten(entry, BODY_BYTES_MAX)]
 }
 
-function receiptParts(entry: ReceiptEntry): object[] {
+function splitReceipt(entry: ReceiptEntry): object[] {
   const { changes, ...others } = entry
   const otherFields = shorten(others, OTHERS_BYTES_MAX)
   const withoutLists = { ...otherFields, causes: [], reasons: [], commands: [] }
@@ -70,7 +70,7 @@ function splitItems(items: readonly object[], bytesMax: number): object[][] {
   let groupBytes = 0
   for (const item of items) {
     const short = shorten(item, ITEM_BYTES_MAX)
-    const bytes = bytesOf(short) + 1 // + 1 for the comma
+    const bytes = countJsonBytes(short) + 1 // + 1 for the comma
     if (groupBytes + bytes > bytesMax) {
       groups.push([])
       groupBytes = 0
@@ -83,14 +83,14 @@ function splitItems(items: readonly object[], bytesMax: number): object[][] {
 
 /** Truncates long lists and strings if the JSON form of `value` is larger than `bytesMax` bytes. */
 function shorten(value: object, bytesMax: number): object {
-  if (bytesOf(value) <= bytesMax) return value
+  if (countJsonBytes(value) <= bytesMax) return value
   for (const [items, characters] of LIMITS) {
     const cut: Record<string, number> = {}
     const trimmed = trim(value, { items, characters, cut }, '', 0) as object
     const result = { ...trimmed, cut }
-    if (bytesOf(result) <= bytesMax) return result
+    if (countJsonBytes(result) <= bytesMax) return result
   }
-  return { cut: { everything: bytesOf(value) } } // still too large, so drop all fields
+  return { cut: { everything: countJsonBytes(value) } } // still too large, so drop all fields
 }
 
 interface TrimLimits {
@@ -105,13 +105,13 @@ interface TrimLimits {
 function trim(value: unknown, limits: TrimLimits, path: string, depth: number): unknown {
   if (typeof value === 'string') {
     if (value.length <= limits.characters) return value
-    noteCut(limits, path, value.length)
+    recordTruncation(limits, path, value.length)
     return `${value.slice(0, limits.characters)}…`
   }
   if (typeof value !== 'object' || value === null) return value
   if (depth >= DEPTH_MAX) return '…'
   const keys = Object.keys(value)
-  if (keys.length > limits.items) noteCut(limits, path, keys.length)
+  if (keys.length > limits.items) recordTruncation(limits, path, keys.length)
   const kept = keys.slice(0, limits.items)
   const trimItem = (key: string) =>
     trim(
@@ -124,10 +124,10 @@ function trim(value: unknown, limits: TrimLimits, path: string, depth: number): 
   return Object.fromEntries(kept.map(key => [key.slice(0, limits.characters), trimItem(key)]))
 }
 
-function noteCut({ cut }: TrimLimits, path: string, length: number): void {
+function recordTruncation({ cut }: TrimLimits, path: string, length: number): void {
   if (Object.keys(cut).length < CUTS_MAX) cut[path.slice(0, 32)] = length
 }
 
-function bytesOf(value: object): number {
+function countJsonBytes(value: object): number {
   return Buffer.byteLength(JSON.stringify(value))
 }

@@ -75,7 +75,7 @@ export class Pools {
   }
 
   #applyCheck({ pool, address, after, reason, at }: CheckEntry & { readonly at: number }): void {
-    const key = keyOf(pool, address)
+    const key = toServerKey(pool, address)
     const server = this.#servers.get(key)
     const isValid = (after === 'ready' || after === 'down') && typeof reason === 'string'
     if (server !== undefined && isValid)
@@ -83,7 +83,7 @@ export class Pools {
   }
 
   #applyChange({ pool, server, address, after, reason }: ReceiptChange, at: number): void {
-    const key = keyOf(pool, address)
+    const key = toServerKey(pool, address)
     if (after === null) {
       this.#servers.delete(key)
       if (!this.#isComplete && this.#removed.size < SERVERS_MAX) this.#removed.add(key)
@@ -103,7 +103,7 @@ export class Pools {
     this.#partsRead = record.part
     for (const server of record.servers) {
       if (!isServer(server) || this.#snapshotServers.size >= SERVERS_MAX) continue
-      this.#snapshotServers.set(keyOf(server.pool, server.address), server)
+      this.#snapshotServers.set(toServerKey(server.pool, server.address), server)
     }
     if (record.part !== record.parts) return
     this.#servers = this.#snapshotServers
@@ -117,7 +117,7 @@ export class Pools {
  * Returns the map key of a server. The key uses the address rather than the name, because the name can
  * change, for example from `web-1` to `web-1:80`.
  */
-function keyOf(pool: string, address: string): string {
+function toServerKey(pool: string, address: string): string {
   return `${pool}\0${address}`
 }
 
@@ -125,19 +125,19 @@ function isObject(value: unknown): value is Record<string, unknown> {
   return typeof value === 'object' && value !== null
 }
 
-function hasTexts(value: Record<string, unknown>, keys: readonly string[]): boolean {
+function hasStringFields(value: Record<string, unknown>, keys: readonly string[]): boolean {
   return keys.every(key => typeof value[key] === 'string')
 }
 
 function isChange(value: unknown): value is ReceiptChange {
-  if (!isObject(value) || !hasTexts(value, ['pool', 'server', 'address', 'reason'])) return false
+  if (!isObject(value) || !hasStringFields(value, ['pool', 'server', 'address', 'reason'])) return false
   const { after } = value
   if (after === null) return true
   return isObject(after) && typeof after['state'] === 'string' && typeof after['weight'] === 'number'
 }
 
 function isServer(value: unknown): value is PoolServer {
-  if (!isObject(value) || !hasTexts(value, ['pool', 'server', 'address', 'state', 'reason']))
+  if (!isObject(value) || !hasStringFields(value, ['pool', 'server', 'address', 'state', 'reason']))
     return false
   return typeof value['weight'] === 'number' && typeof value['since'] === 'number'
 }

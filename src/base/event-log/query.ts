@@ -115,8 +115,8 @@ function isEventLogRecord(record: ReturnType<typeof decodeLine>): record is Even
  * port.
  */
 export function mentions(record: EventLogRecord, subject: string): boolean {
-  for (const found of subjectsOf(record, 0))
-    if (found === subject || hostOf(found) === subject) return true
+  for (const found of findSubjects(record, 0))
+    if (found === subject || parseHost(found) === subject) return true
   return false
 }
 
@@ -139,13 +139,13 @@ const SUBJECT_KEYS = [
 const DEPTH_MAX = 4
 
 /** Yields all names and addresses in a record, except those in tags. */
-function* subjectsOf(value: object, depth: number): Generator<string> {
+function* findSubjects(value: object, depth: number): Generator<string> {
   for (const [key, inner] of Object.entries(value) as [string, unknown][]) {
     if (typeof inner === 'string') {
       if (SUBJECT_KEYS.includes(key)) yield inner
       else if (key === 'command') yield* inner.split(/\s+/)
     } else if (typeof inner === 'object' && inner !== null && key !== 'tags' && depth < DEPTH_MAX) {
-      yield* subjectsOf(inner, depth + 1)
+      yield* findSubjects(inner, depth + 1)
     }
   }
 }
@@ -154,7 +154,7 @@ function* subjectsOf(value: object, depth: number): Generator<string> {
  * Returns the host part of an address such as `10.0.0.1:80` or `[::1]:80`, or undefined for any other
  * string.
  */
-function hostOf(address: string): string | undefined {
+function parseHost(address: string): string | undefined {
   const match = /^(?:\[([^\]]+)\]|([^:]+)):\d+$/.exec(address)
   return match?.[1] ?? match?.[2]
 }

@@ -8,19 +8,19 @@
  * Import this module only from code that is loaded lazily.
  */
 export {
-  asksForTls,
+  hasTlsSettings,
   type Connection,
   type RemoteAddress,
   type Credentials,
-  networkProblem,
-  readFlag,
+  describeNetworkError,
+  readBooleanEnv,
   readLogin,
   readSmallFile,
   readTls,
   readToken,
   type Tls,
-  tlsOptionsOf,
-  toEndpoint,
+  toTlsOptions,
+  parseRemoteAddress,
 } from './drivers/connection.ts'
 export { HttpClient, type HttpRequest, StatusError } from './drivers/http-client.ts'
-export { localPortProblem, type Secret } from './drivers/local-port.ts'
+export { findLocalPortProblem, type SecretRecipients } from './drivers/local-port.ts'

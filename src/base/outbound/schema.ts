@@ -35,7 +35,7 @@ export const tokenFile = secret(path)
   .describe('A file that contains the access token. Muster rereads it for every request.')
 
 /** Maps a setting to the other setting that it requires. */
-const NEEDS = {
+const REQUIRED_COMPANIONS = {
   user: 'password_file',
   password_file: 'user',
   cert_file: 'key_file',
@@ -47,8 +47,8 @@ const NEEDS = {
  * Returns a validation issue for each setting that requires another setting that is missing, such as
  * `user` without `password_file`.
  */
-export function missingHalves(given: Readonly<Record<string, unknown>>) {
-  return Object.entries(NEEDS)
-    .filter(([key, other]) => given[key] !== undefined && given[other] === undefined)
+export function findMissingCompanionSettings(settings: Readonly<Record<string, unknown>>) {
+  return Object.entries(REQUIRED_COMPANIONS)
+    .filter(([key, other]) => settings[key] !== undefined && settings[other] === undefined)
     .map(([key, other]) => conflict([key], `needs ${other}`))
 }

@@ -62,26 +62,28 @@ export function isPrivate(ip: string): boolean {
  * @param networks valid IP addresses or CIDR networks, such as `10.0.0.0/8`. If it is null or
  *   undefined, every address matches
  */
-export function networkTest(networks: readonly string[] | null | undefined): (ip: string) => boolean {
+export function createNetworkMatcher(
+  networks: readonly string[] | null | undefined,
+): (ip: string) => boolean {
   if (networks === null || networks === undefined) return () => true
   // Cache the matcher and its results, because many pools (50, for example) may allow the same hosts,
   // and every pass checks them again. Node's check takes 8 µs, whereas a cache lookup takes 0.02 µs.
-  return remembered(NETWORK_TESTS, networks.join(), () => {
-    const [isInside, results] = [blockListTest(networks), new Map<string, boolean>()]
-    return (ip: string) => remembered(results, ip, () => isInside(ip))
+  return getOrCompute(NETWORK_MATCHERS, networks.join(), () => {
+    const [isInside, results] = [createBlockListMatcher(networks), new Map<string, boolean>()]
+    return (ip: string) => getOrCompute(results, ip, () => isInside(ip))
   })
 }
 
-const NETWORK_TESTS = new Map<string, (ip: string) => boolean>()
-const REMEMBERED_MAX = 256
+const NETWORK_MATCHERS = new Map<string, (ip: string) => boolean>()
+const CACHE_ENTRIES_MAX = 256
 
-function remembered<Value>(cache: Map<string, Value>, key: string, compute: () => Value): Value {
-  if (cache.size >= REMEMBERED_MAX && !cache.has(key)) cache.clear()
+function getOrCompute<Value>(cache: Map<string, Value>, key: string, compute: () => Value): Value {
+  if (cache.size >= CACHE_ENTRIES_MAX && !cache.has(key)) cache.clear()
   if (!cache.has(key)) cache.set(key, compute())
   return cache.get(key) as Value
 }
 
-function blockListTest(networks: readonly string[]): (ip: string) => boolean {
+function createBlockListMatcher(networks: readonly string[]): (ip: string) => boolean {
   const familyOf = (ip: string) => (ip.includes(':') ? 'ipv6' : 'ipv4')
   const list = new BlockList()
   for (const [ip = '', bits] of networks.map(network => network.split('/')))

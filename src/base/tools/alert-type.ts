@@ -70,7 +70,7 @@ export type ByFields<T, Fields> = T | ((fields: Fields) => T)
 export type NextStep = string | readonly [advice: string, command: string]
 
 /** The `forMs` for conditions that also occur briefly during every normal start or stop. */
-export const USUAL_START_MS = 10_000
+export const NORMAL_START_MS = 10_000
 
 /** The properties that all alerts about a full or read-only disk have in common. */
 export const UNWRITABLE_DISK = {
@@ -82,7 +82,7 @@ export const UNWRITABLE_DISK = {
 } as const
 
 /** The properties that all alerts about a pool have in common. */
-export const OF_POOL = {
+export const POOL_ALERT = {
   topic: 'pool',
   subject: ({ pool }: { readonly pool: string }) => pool,
 } as const
@@ -101,15 +101,21 @@ export function bySeverity(
 }
 
 /** Builds an alert's description and next step from its type and its field values. */
-export function textsOf<Fields>(type: Pick<AlertType<Fields>, 'description' | 'next'>, fields: Fields) {
-  const next = valueFor(type.next, fields)
+export function renderAlertTexts<Fields>(
+  type: Pick<AlertType<Fields>, 'description' | 'next'>,
+  fields: Fields,
+) {
+  const next = resolveByFields(type.next, fields)
   return {
-    description: valueFor(type.description, fields),
+    description: resolveByFields(type.description, fields),
     next: typeof next === 'string' ? { advice: next } : { advice: next[0], command: next[1] },
   }
 }
 
-export function valueFor<T extends NextStep, Fields>(column: ByFields<T, Fields>, fields: Fields): T {
+export function resolveByFields<T extends NextStep, Fields>(
+  column: ByFields<T, Fields>,
+  fields: Fields,
+): T {
   return typeof column === 'function' ? column(fields) : column
 }
 

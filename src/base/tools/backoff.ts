@@ -16,14 +16,14 @@ export function backoffMs({ minMs, maxMs }: Backoff, earlierPauses: number): num
  * Muster is designed for 200 servers plus their load balancers. In a larger cluster, each extra member
  * adds a delay, because a member may have announced fake members.
  */
-const CROWD = { membersMin: 250, pauseMsEach: 6 }
+const LARGE_CLUSTER = { membersMin: 250, pauseMsEach: 6 }
 
 /**
  * Returns the extra delay between two rounds of a task whose cost grows with the number of members. In
  * an oversized cluster, the agent then reacts more slowly, but still has time to respond to requests.
  * @returns milliseconds: 0 for up to 250 alive members, and 1,500 for 500
  */
-export function crowdPauseMs(members: readonly { readonly status: string }[]): number {
+export function computeLargeClusterDelayMs(members: readonly { readonly status: string }[]): number {
   const aliveCount = members.filter(({ status }) => status === 'alive' || status === 'leaving').length
-  return Math.max(0, aliveCount - CROWD.membersMin) * CROWD.pauseMsEach
+  return Math.max(0, aliveCount - LARGE_CLUSTER.membersMin) * LARGE_CLUSTER.pauseMsEach
 }

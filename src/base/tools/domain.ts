@@ -1,7 +1,7 @@
 /** Parses and validates the entries of the `domains` setting. */
 
 /** A domain with this prefix is served over plain HTTP and gets no certificate, as in a Caddyfile. */
-export const PLAIN = 'http://'
+export const PLAIN_HTTP_PREFIX = 'http://'
 
 /** Matches a public DNS name. The last label must begin with a letter, which rules out IP addresses. */
 export const PUBLIC_HOST =
@@ -12,7 +12,9 @@ const PATH = /^(?=.{0,250}$)(\/(?!\.\.?(\/|$))[\w.~-]+)*$/
 
 /** Returns true if `name` is a valid host name without a path. It may have the prefix `http://`. */
 export function isDomain(name: string): boolean {
-  return name.startsWith(PLAIN) ? HOST.test(name.slice(PLAIN.length)) : PUBLIC_HOST.test(name)
+  return name.startsWith(PLAIN_HTTP_PREFIX)
+    ? HOST.test(name.slice(PLAIN_HTTP_PREFIX.length))
+    : PUBLIC_HOST.test(name)
 }
 
 /**
@@ -23,7 +25,8 @@ export function isDomainWithPath(domain: string): boolean {
   const { host, path } = splitDomain(domain)
   return (
     PATH.test(path) &&
-    (/^\*(\/|$)/.test(domain) || isDomain(domain.startsWith(PLAIN) ? PLAIN + host : host))
+    (/^\*(\/|$)/.test(domain) ||
+      isDomain(domain.startsWith(PLAIN_HTTP_PREFIX) ? PLAIN_HTTP_PREFIX + host : host))
   )
 }
 
@@ -44,9 +47,9 @@ export function splitDomain(domain: string): { host: string; path: string; isHtt
  * Returns the canonical form of a domain, with a lowercase host name and no trailing slash. The path
  * keeps its case, because paths are case-sensitive.
  */
-export function normalDomain(domain: string): string {
+export function normalizeDomain(domain: string): string {
   const { host, path } = splitDomain(domain)
-  return (domain.toLowerCase().startsWith(PLAIN) ? PLAIN : '') + host + path
+  return (domain.toLowerCase().startsWith(PLAIN_HTTP_PREFIX) ? PLAIN_HTTP_PREFIX : '') + host + path
 }
 
 export function hostOf(domain: string): string {

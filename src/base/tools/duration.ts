@@ -30,7 +30,7 @@ export function parseDuration(text: string): number | undefined {
  * Formats a duration without rounding, in the syntax that `parseDuration` accepts: `1h10m`, `1.5s`,
  * `300ms`.
  */
-export function writeDuration(ms: number): string {
+export function formatGoDuration(ms: number): string {
   if (ms < 1000) return ms === 0 ? '0s' : `${ms}ms`
   const parts = [
     [Math.floor(ms / 3_600_000), 'h'],

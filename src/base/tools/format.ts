@@ -116,11 +116,11 @@ export function shell(
   parts: TemplateStringsArray,
   ...values: readonly (string | number | readonly string[] | undefined)[]
 ): string {
-  const wordOf = (value: unknown) => {
+  const toArgument = (value: unknown) => {
     const word = Number.isFinite(value) ? String(value) : value
     return typeof word === 'string' && !UNQUOTABLE.test(word) ? shellQuote(word) : 'NAME'
   }
-  return String.raw({ raw: parts }, ...values.map(value => [value].flat().map(wordOf).join(' ')))
+  return String.raw({ raw: parts }, ...values.map(value => [value].flat().map(toArgument).join(' ')))
 }
 
 /** Quotes a string, if necessary, so that a shell treats it as one literal argument. */

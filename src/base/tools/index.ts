@@ -13,7 +13,7 @@ export {
   METADATA_ADDRESSES,
   isPrivate,
   isWildcard,
-  networkTest,
+  createNetworkMatcher,
   parseHostPort,
   unmappedIp,
 } from './address.ts'
@@ -24,19 +24,25 @@ export {
   bySeverity,
   isFault,
   type NextStep,
-  OF_POOL,
+  POOL_ALERT,
   SEVERITIES,
   type Severity,
   stepText,
-  textsOf,
+  renderAlertTexts,
   type Topic,
   UNWRITABLE_DISK,
-  USUAL_START_MS,
-  valueFor,
+  NORMAL_START_MS,
+  resolveByFields,
 } from './alert-type.ts'
-export { type Backoff, backoffMs, crowdPauseMs } from './backoff.ts'
-export { newKey } from './drivers/new-key.ts'
-export { isRestartOfUnit, startUnit, stopOwnUnit, systemctl, unitState } from './drivers/systemd.ts'
+export { type Backoff, backoffMs, computeLargeClusterDelayMs } from './backoff.ts'
+export { generateKey } from './drivers/new-key.ts'
+export {
+  isUnitRestarting,
+  startUnit,
+  stopOwnUnit,
+  systemctl,
+  readUnitState,
+} from './drivers/systemd.ts'
 export { isPlausibleTime } from './plausible-time.ts'
 export { type Clock, sleep, systemClock, type Timer } from './clock.ts'
 export type { Deps } from './deps.ts'
@@ -45,12 +51,12 @@ export {
   hostOf,
   isDomain,
   isDomainWithPath,
-  normalDomain,
-  PLAIN,
+  normalizeDomain,
+  PLAIN_HTTP_PREFIX,
   PUBLIC_HOST,
   splitDomain,
 } from './domain.ts'
-export { parseDuration, writeDuration } from './duration.ts'
+export { parseDuration, formatGoDuration } from './duration.ts'
 export { parseEnvFile } from './env-file.ts'
 export { assert, hasCode, MusterError, messageOf, UsageError } from './errors.ts'
 export { Feed } from './feed.ts'
@@ -78,7 +84,7 @@ export { JobQueue } from './job-queue.ts'
 export { Listeners } from './listeners.ts'
 export { type Log, type LogFields, componentLog, silentLog } from './log.ts'
 export { memoize } from './memoize.ts'
-export { hintFor, nearest } from './nearest.ts'
+export { formatSpellingHint, findClosestMatch } from './nearest.ts'
 export { poll } from './poll.ts'
 export { Quota } from './quota.ts'
 export { type Random, seededRandom, shuffle, systemRandom } from './random.ts'
@@ -93,17 +99,17 @@ export {
   share,
   size,
   utc,
-  withoutQuoted,
+  removeRedundantSentences,
 } from './sentences.ts'
-export { sentenceMaker, type Sentences } from './sentence-maker.ts'
+export { createSentenceFormatter, type Sentences } from './sentence-maker.ts'
 export { Scope } from './scope.ts'
 export {
   hideSecrets,
   hideSecretsInJson,
-  hideSetting,
-  hideValues,
+  hideSecretsInChange,
+  hideKnownSecrets,
   isSecretSetting,
-  mayShowSecret,
+  mayContainSecret,
   withoutSecrets,
 } from './secrets.ts'
 export { sumOf } from './sum-of.ts'
@@ -112,12 +118,12 @@ export { deferred, withTimeout } from './timeout.ts'
 export { VERSION } from './version.ts'
 export {
   canChange,
-  commandAs,
+  buildRunAsPrefix,
   type Account,
   findAccount,
-  foreignEntriesOf,
+  listNonRootWritableEntries,
   type PathEntry,
-  systemProgram,
+  findSystemProgram,
 } from './drivers/account.ts'
 export {
   makeDirectory,
@@ -128,14 +134,14 @@ export {
 } from './drivers/atomic-file.ts'
 export { limitConnections } from './drivers/connection-limits.ts'
 export {
-  hasHostName,
-  isMainOfContainer,
+  isDerivedFromHostName,
+  isContainerMainProcess,
   isRoot,
   type TemporaryStorage,
-  temporaryStorageOf,
+  detectTemporaryStorage,
   uniqueHostName,
 } from './drivers/container.ts'
-export { isWorkingPrefix, OOM_SCORES, setOomScore, withOomScore } from './drivers/oom-score.ts'
+export { isWorkingPrefix, OOM_SCORES, setOomScore, buildOomScorePrefix } from './drivers/oom-score.ts'
 export { TimeShare } from './time-share.ts'
 export { runHook } from './drivers/hook.ts'
 export { hasProgram, runProgram } from './drivers/program.ts'
@@ -143,38 +149,43 @@ export { type RunningScript, runScript, type ScriptCall, type ScriptResult } fro
 export { StateFile } from './drivers/state-file.ts'
 export { readRegularFile } from './drivers/regular-file.ts'
 export {
-  freePort,
-  holderText,
+  allocateFreePort,
+  describeSocketOwner,
   isConflicting,
-  listenersBehind,
+  findListenerUids,
   listeningPorts,
   type ListeningSocket,
   listeningSockets,
-  listenProblem,
-  portHolder,
-  portHolders,
+  describeListenFailure,
+  describePortHolder,
+  listPortHolders,
   processName,
 } from './drivers/port-holder.ts'
 export { probe, PROBE_FAILURES, type ProbeResult, type ProbeTarget } from './drivers/probe.ts'
-export { FileLock, lockFile, lockHolders, waitForLock } from './drivers/lock.ts'
+export { FileLock, lockFile, findLockHolders, waitForLock } from './drivers/lock.ts'
 export {
   bootId,
-  familyOf,
-  identify,
+  listProcessTree,
+  identifyProcess,
   isAlive,
-  openFiles,
+  listOpenFiles,
   type ProcessIdentity,
   processIds,
   type ProcessStat,
-  readProc,
+  tryProcAccess,
   readProcess,
-  groupMembers,
+  listProcessGroup,
   signalGroup,
   signalProcess,
 } from './drivers/process-identity.ts'
-export { interfaceIps, ownAddressesText, stableIpv6s, watchAddress } from './drivers/own-address.ts'
-export { BASH, ownFolder, scriptCommand, scriptText } from './drivers/own-scripts.ts'
-export { ProgramError, run, type RunOptions, succeeds } from './drivers/run.ts'
+export {
+  listAllInterfaceIps,
+  formatLocalAddresses,
+  listStableIpv6Addresses,
+  watchAddress,
+} from './drivers/own-address.ts'
+export { BASH, findInstallDirectory, buildScriptCommand, readScript } from './drivers/own-scripts.ts'
+export { ProgramError, run, type RunOptions, commandSucceeds } from './drivers/run.ts'
 export { streamInput, streamOutput } from './drivers/streams.ts'
-export { diskUsageOf } from './drivers/disk-usage.ts'
+export { measureDiskUsage } from './drivers/disk-usage.ts'
 export { probePort } from './drivers/probe-port.ts'

@@ -1,7 +1,7 @@
 /**
  * Returns the candidate that is most similar to `word`; undefined if none is similar enough.
  */
-export function nearest(word: string, candidates: readonly string[]): string | undefined {
+export function findClosestMatch(word: string, candidates: readonly string[]): string | undefined {
   const scored = candidates.map(candidate => ({ candidate, edits: editDistance(word, candidate) }))
   const [best] = scored.sort((a, b) => a.edits - b.edits)
   if (best === undefined) return undefined
@@ -13,8 +13,8 @@ export function nearest(word: string, candidates: readonly string[]): string | u
  * Returns a spelling suggestion to append to an error message, such as `; did you mean "port"?`, or
  * `''` if no candidate is similar enough.
  */
-export function hintFor(word: string, candidates: readonly string[]): string {
-  const candidate = nearest(word, candidates)
+export function formatSpellingHint(word: string, candidates: readonly string[]): string {
+  const candidate = findClosestMatch(word, candidates)
   return candidate === undefined ? '' : `; did you mean "${candidate}"?`
 }
 

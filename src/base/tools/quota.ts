@@ -36,7 +36,7 @@ export class Quota {
    * Deducts `bytes` from a source's allowance. Returns false, and deducts nothing, if the allowance is
    * too small.
    */
-  take(source: string, bytes: number): boolean {
+  tryConsume(source: string, bytes: number): boolean {
     const atMs = this.#clock.nowMs()
     const before = this.#used.get(source) ?? { bytes: 0, atMs }
     const refilled = ((atMs - before.atMs) / this.#limit.perMs) * this.#limit.bytes

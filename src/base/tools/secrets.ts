@@ -11,10 +11,10 @@ const NEW_HIDDEN = '***new***'
  * A setting, environment variable, option or header is treated as secret if its name contains one of
  * these words.
  */
-const WORDS =
+const SECRET_WORDS =
   'passw(?:or)?d|passphrase|secret|token|credential|api[-_]?key|private[-_]?key|cookie[-_]?key|authorization|' +
   'encrypt|balancer[-_]?key|rpc[-_]?auth|basic_auth'
-const NAME = `[\\w.-]{0,40}(?:${WORDS})[\\w.-]{0,40}`
+const NAME = `[\\w.-]{0,40}(?:${SECRET_WORDS})[\\w.-]{0,40}`
 /** Matches one argument in HAProxy's configuration. It can have quotes and escaped spaces. */
 const VALUE = `(?:"(?:\\\\.|[^"\\\\])*"|'[^']*'|(?:\\\\.|[^\\s\\\\"'])+)`
 
@@ -42,7 +42,7 @@ const RULES: readonly RegExp[] = [
  * A fast prefilter for `RULES`. A string that doesn't match this pattern can't match any of the rules.
  */
 const MAY_HAVE_SECRET = new RegExp(
-  `${WORDS}|://[^\\s"]{1,300}@|[\\w+/]{22}=|stats +auth| AUTH|jwt_verify|hmac|aes_gcm`,
+  `${SECRET_WORDS}|://[^\\s"]{1,300}@|[\\w+/]{22}=|stats +auth| AUTH|jwt_verify|hmac|aes_gcm`,
   'i',
 )
 
@@ -90,10 +90,10 @@ export function withoutSecrets<T>(value: T, before?: string): T {
 /**
  * Matches the paths of secret settings: services' environment variables, users' passwords, sticky
  * session cookie keys, commands that often contain a token, and any setting whose name contains a word
- * from `WORDS`.
+ * from `SECRET_WORDS`.
  */
 const SECRET_SETTING = new RegExp(
-  `(?:^|\\.)(?:env|environment|basic_auth)(?:\\.|$)|\\.key$|^notify$|\\.failover\\.hook$|\\.from\\.command(?:\\.run)?$|(?:${WORDS})[^.]*$`,
+  `(?:^|\\.)(?:env|environment|basic_auth)(?:\\.|$)|\\.key$|^notify$|\\.failover\\.hook$|\\.from\\.command(?:\\.run)?$|(?:${SECRET_WORDS})[^.]*$`,
   'i',
 )
 
@@ -106,7 +106,7 @@ export function isSecretSetting(path: string): boolean {
 }
 
 /** Hides the secrets in the old and the new value of a setting. An undefined value stays undefined. */
-export function hideSetting<
+export function hideSecretsInChange<
   T extends { readonly path: string; readonly from?: unknown; readonly to?: unknown },
 >(change: T): T {
   const { path, from, to } = change
@@ -118,11 +118,11 @@ export function hideSetting<
 }
 
 /** Returns true if a line of a configuration file may contain a secret. */
-export function mayShowSecret(line: string): boolean {
+export function mayContainSecret(line: string): boolean {
   return SECRET_LINE.test(line) || hideSecrets(line) !== line
 }
 
-const SECRET_LINE = new RegExp(`${WORDS}|\\b(?:env|environment|key)\\b`, 'i')
+const SECRET_LINE = new RegExp(`${SECRET_WORDS}|\\b(?:env|environment|key)\\b`, 'i')
 
 /** The minimum length of a secret that is redacted. Shorter values would also match ordinary words. */
 const VALUE_LENGTH_MIN = 6
@@ -132,8 +132,8 @@ const VALUE_LENGTH_MIN = 6
  * their JSON-escaped forms. Call this as soon as a program's output is read, because truncating or
  * quoting the output can alter a secret so that it no longer matches.
  */
-export function hideValues(text: string, secrets: readonly string[] = NO_SECRETS): string {
-  return spellingsOf(secrets).reduce((rest, secret) => rest.replaceAll(secret, HIDDEN), text)
+export function hideKnownSecrets(text: string, secrets: readonly string[] = NO_SECRETS): string {
+  return listSecretVariants(secrets).reduce((rest, secret) => rest.replaceAll(secret, HIDDEN), text)
 }
 
 const NO_SECRETS: readonly string[] = []
@@ -142,7 +142,7 @@ const NO_SECRETS: readonly string[] = []
  * Returns the strings to search for in order to redact these secrets. The longest come first, because
  * redacting part of a secret would leave the rest visible.
  */
-const spellingsOf = memoize((secrets: readonly string[]) => {
+const listSecretVariants = memoize((secrets: readonly string[]) => {
   const lines = secrets
     .flatMap(secret => secret.split(/\p{Cc}/u))
     .map(line => line.trim())

@@ -2,7 +2,7 @@
  * Turns message codes into sentences for people. Programs never parse these sentences, so the wording
  * can change at any time.
  */
-import { alertText, type AlertType, textsOf } from './alert-type.ts'
+import { alertText, type AlertType, renderAlertTexts } from './alert-type.ts'
 import { quoteLine } from './format.ts'
 import { ifKnown } from './sentences.ts'
 
@@ -31,7 +31,7 @@ const CHAIN_LENGTH_MAX = 4
  * agent or from the event log.
  * @param tables the sentence tables, keyed by the name of the message field that holds the code
  */
-export function sentenceMaker<Message>(
+export function createSentenceFormatter<Message>(
   tables: Readonly<Record<string, Table>>,
 ): (message: Message) => string {
   return message => {
@@ -39,19 +39,19 @@ export function sentenceMaker<Message>(
     let next: unknown = message
     do {
       const fields = (typeof next === 'object' && next !== null ? next : {}) as Fields
-      sentences.push(sentenceFor(fields, tables))
+      sentences.push(renderSentence(fields, tables))
       next = fields['also']
     } while (next != null && sentences.length < CHAIN_LENGTH_MAX)
     return sentences.join('; ')
   }
 }
 
-function sentenceFor(fields: Fields, tables: Readonly<Record<string, Table>>): string {
+function renderSentence(fields: Fields, tables: Readonly<Record<string, Table>>): string {
   const [key = '', table = {}] =
     Object.entries(tables).find(([key]) => typeof fields[key] === 'string') ?? []
   const code = fields[key] as string
   const row = Object.hasOwn(table, code) ? table[code] : undefined
-  if (typeof row === 'object') return alertText(textsOf(row, fields as never))
+  if (typeof row === 'object') return alertText(renderAlertTexts(row, fields as never))
   if (typeof row === 'function') return row(fields as never)
   return row ?? `unknown reason${ifKnown` ${quoteLine(fields['code'] as string | undefined)}`}`
 }

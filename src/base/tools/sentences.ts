@@ -27,7 +27,7 @@ const SENTENCE_LENGTH_MAX = 4_000
 export function say(parts: TemplateStringsArray, ...fields: readonly SentenceField[]): string {
   return join(
     parts,
-    fields.map(field => textOf(field) ?? MISSING),
+    fields.map(field => formatField(field) ?? MISSING),
   )
 }
 
@@ -36,7 +36,7 @@ export function say(parts: TemplateStringsArray, ...fields: readonly SentenceFie
  * or empty.
  */
 export function ifKnown(parts: TemplateStringsArray, ...fields: readonly SentenceField[]): string {
-  const texts = fields.map(textOf)
+  const texts = fields.map(formatField)
   return texts.every(Boolean) ? join(parts, texts) : ''
 }
 
@@ -86,7 +86,7 @@ export function joinNames(names: readonly string[]): string {
  * Removes duplicate sentences, and sentences that are contained in a longer one. For example, the alert
  * about an empty pool includes the text of the alert about the pool's server.
  */
-export function withoutQuoted(sentences: readonly string[]): string[] {
+export function removeRedundantSentences(sentences: readonly string[]): string[] {
   const unique = [...new Set(sentences)]
   return unique.filter(
     sentence => !unique.some(other => other !== sentence && other.includes(sentence)),
@@ -100,15 +100,15 @@ function join(parts: TemplateStringsArray, texts: readonly (string | undefined)[
 /**
  * Formats a field as a string. Returns undefined for an empty list or a value of an unexpected type.
  */
-function textOf(field: unknown): string | undefined {
-  if (!Array.isArray(field)) return valueText(field)
+function formatField(field: unknown): string | undefined {
+  if (!Array.isArray(field)) return formatScalar(field)
   if (field.length === 0) return undefined
-  return joinNames(field.map(item => valueText(item) ?? MISSING))
+  return joinNames(field.map(item => formatScalar(item) ?? MISSING))
 }
 
-function valueText(value: unknown): string | undefined {
+function formatScalar(value: unknown): string | undefined {
   if (typeof value !== 'string') return isNumber(value) ? String(value) : undefined
-  const line = shorten(mainLine(value), FIELD_LENGTH_MAX)
+  const line = shorten(pickMainLine(value), FIELD_LENGTH_MAX)
   return line.replace(CONTROL_CHARACTERS, character => (/\s/.test(character) ? ' ' : '\ufffd'))
 }
 
@@ -117,7 +117,7 @@ function valueText(value: unknown): string | undefined {
  * else the first line. A long line is shortened in the middle, because its start gives the error's
  * location and its end may name the offending word.
  */
-function mainLine(text: string): string {
+function pickMainLine(text: string): string {
   if (!text.includes('\n')) return text
   const lines = text.split('\n')
   const alerts = lines.filter(line => line.includes('[ALERT]'))

@@ -6,7 +6,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { isMap, parseDocument } from 'yaml'
 import { APPLICATION_FILE, type ApplicationSpec } from '../../application/index.ts'
 import { choiceText, type Refusal } from '../../deploy/index.ts'
-import { agrees } from '../output/agrees.ts'
+import { askForConfirmation } from '../output/agrees.ts'
 import { ask, hasTerminal } from '../output/ask.ts'
 import { printMessage } from '../output/output.ts'
 
@@ -24,7 +24,7 @@ export function findImpliedTokens(refusals: readonly Refusal[]): string[] {
  * Returns true if a terminal is available, and the operator can resolve every one of these refusals by
  * answering a prompt.
  */
-export function canAsk(refusals: readonly Refusal[]): boolean {
+export function canPromptAbout(refusals: readonly Refusal[]): boolean {
   return (
     hasTerminal() &&
     refusals.length > 0 &&
@@ -63,13 +63,13 @@ export async function askForConsent(
  * Offers to pin the services to `host` by adding a `hosts` setting to `muster.yaml`.
  * @returns true if the file was updated
  */
-export async function offerHostsLine(
+export async function offerToPinHosts(
   services: readonly string[],
   host: string,
   application: ApplicationSpec,
 ): Promise<boolean> {
   const paths = services.map(service => ['services', service, 'hosts'])
-  return await offerLines(`hosts: [${host}] for ${services.join(', ')}`, paths, [host], application)
+  return await offerFileEdit(`hosts: [${host}] for ${services.join(', ')}`, paths, [host], application)
 }
 
 /**
@@ -97,17 +97,22 @@ async function askAbout(
   }
   if (
     refusal.code === 'volume-moves' &&
-    (await offerHostsLine(refusal.services, refusal.on, application))
+    (await offerToPinHosts(refusal.services, refusal.on, application))
   )
     return undefined
   if (
     refusal.code === 'backup-host-changes' &&
-    (await offerLines(`backup.host: ${refusal.from}`, [['backup', 'host']], refusal.from, application))
+    (await offerFileEdit(
+      `backup.host: ${refusal.from}`,
+      [['backup', 'host']],
+      refusal.from,
+      application,
+    ))
   )
     return undefined
   if (
     refusal.code === 'balancers-change' &&
-    (await offerLines(
+    (await offerFileEdit(
       `balancers: [${refusal.from.join(', ')}]`,
       [['balancers']],
       refusal.from,
@@ -115,13 +120,13 @@ async function askAbout(
     ))
   )
     return undefined
-  return token !== undefined && (await agrees('Do you accept that?')) ? token : STOP
+  return token !== undefined && (await askForConfirmation('Do you accept that?')) ? token : STOP
 }
 
 /**
  * Offers to set each of `paths` to `value` in `muster.yaml`, and returns true if the file was updated.
  */
-async function offerLines(
+async function offerFileEdit(
   description: string,
   paths: readonly string[][],
   value: unknown,
@@ -131,7 +136,11 @@ async function offerLines(
   const document = parseDocument(readFileSync(file, 'utf8'))
   const isPlain = (path: string[]) =>
     path.length === 1 || !document.hasIn(path.slice(0, -1)) || isMap(document.getIn(path.slice(0, -1)))
-  if (!hasTerminal() || !paths.every(isPlain) || !(await agrees(`Write ${description} into ${file}?`)))
+  if (
+    !hasTerminal() ||
+    !paths.every(isPlain) ||
+    !(await askForConfirmation(`Write ${description} into ${file}?`))
+  )
     return false
   for (const path of paths) document.setIn(path, document.createNode(value, { flow: true }))
   writeFileSync(file, document.toString({ lineWidth: 0, flowCollectionPadding: false }))

@@ -12,7 +12,7 @@ import {
   type Note,
   type Outcome,
   type Plan,
-  planFor,
+  createPlan,
   readServerFiles,
   type Refusal,
   releaseText,
@@ -21,16 +21,16 @@ import {
   type Restore,
   type Step,
   stepText,
-  WentBackError,
+  RolledBackError,
   withoutInput,
 } from '../../deploy/index.ts'
 import { shortIdOf } from '../../replicas/backups/index.ts'
 import { timeText } from '../../replicas/cron/sentences.ts'
-import { WATCH_MS_MAX } from '../../replicas/rollout/client.ts'
+import { CANARY_MS_MAX } from '../../replicas/rollout/client.ts'
 import {
   type ApplicationSpec,
   findHost,
-  labelOf,
+  toHostLabel,
   VARIABLES_FILE,
   withSecrets,
 } from '../../application/index.ts'
@@ -39,12 +39,22 @@ import { fileOption, listOption, option } from '../options/command-spec.ts'
 import { toInteger } from '../options/to-integer.ts'
 import { userName } from '../options/user-name.ts'
 import { volumesText } from '../output/data-text.ts'
-import { errorText, EXIT, exitCodeOf } from '../output/exit.ts'
-import { formatOf, interruptSignal, type OutputOptions, print, printJson } from '../output/output.ts'
-import { filesOf, loadApplication, variables } from '../options/application-files.ts'
+import { errorText, EXIT, chooseExitCode } from '../output/exit.ts'
+import {
+  resolveOutputFormat,
+  interruptSignal,
+  type OutputOptions,
+  print,
+  printJson,
+} from '../output/output.ts'
+import {
+  resolveApplicationFiles,
+  loadApplication,
+  readInterpolationVariables,
+} from '../options/application-files.ts'
 import { Terminal } from '../output/terminal.ts'
-import { askForConsent, canAsk, findImpliedTokens, offerHostsLine } from './consent.ts'
-import { canOfferToKeep, isAboutWrittenFiles, offerToKeep } from './written-files.ts'
+import { askForConsent, canPromptAbout, findImpliedTokens, offerToPinHosts } from './consent.ts'
+import { canOfferToKeepFiles, isAboutWrittenFiles, offerToKeepFiles } from './written-files.ts'
 
 export const IGNORE_ERRORS = option(
   '--ignore-errors',
@@ -109,7 +119,7 @@ interface DeployOptions extends OutputOptions {
  * @throws UsageError or ConfigError, before connecting to any host
  */
 export async function deploy(options: DeployOptions, file = loadApplication(options)): Promise<void> {
-  const next = await attempt(options, file)
+  const next = await attemptDeploy(options, file)
   if (next === undefined) return
   await deploy({ ...options, ...next, accept: [...(options.accept ?? []), ...(next.accept ?? [])] })
 }
@@ -119,7 +129,7 @@ export async function deploy(options: DeployOptions, file = loadApplication(opti
  * @returns the options to change for another attempt, if the operator's answer to a prompt calls for
  *   one. Undefined if the command is finished
  */
-async function attempt(
+async function attemptDeploy(
   options: DeployOptions,
   file: ApplicationSpec,
 ): Promise<DeployOptions | undefined> {
@@ -128,9 +138,9 @@ async function attempt(
   const { application, unset } =
     rollbackTo || remove || restore
       ? { application: declared, unset: [] }
-      : withSecrets(declared, variables(), path => readFileSync(path, 'utf8'))
-  const common = commonIntentOf(application, options)
-  const [pace, signal] = [paceOf(options), interruptSignal()]
+      : withSecrets(declared, readInterpolationVariables(), path => readFileSync(path, 'utf8'))
+  const common = buildCommonIntent(application, options)
+  const [pace, signal] = [parseRolloutOptions(options), interruptSignal()]
   process.umask(0o022) // the file modes in a release must not depend on the user's umask
   using terminal = new Terminal(application, options)
   using deployment = new Deployment(application.name, pace, terminal, signal)
@@ -141,7 +151,7 @@ async function attempt(
       return { ...common, kind: 'rollback', to: rollbackTo === true ? undefined : rollbackTo }
     const code = await deployment.readSource(
       application,
-      [...filesOf(options), VARIABLES_FILE],
+      [...resolveApplicationFiles(options), VARIABLES_FILE],
       options.dirty === true,
     )
     return { ...common, ...code, kind: 'deploy', unset, isClean, isFirst, imports }
@@ -151,16 +161,16 @@ async function attempt(
   try {
     intent = await readIntent()
     if (options.dryRun) {
-      printPlan(planFor(intent, await deployment.observe(intent)), options, terminal)
+      printPlan(createPlan(intent, await deployment.observe(intent)), options, terminal)
       return undefined
     }
     result = await execute(intent, deployment)
   } catch (failure) {
     printSwaps(deployment, terminal)
-    if (failure instanceof WentBackError && failure.cause instanceof DeployRefusedError)
+    if (failure instanceof RolledBackError && failure.cause instanceof DeployRefusedError)
       for (const refusal of failure.cause.refusals) terminal.remark(refusal)
     if (failure instanceof DeployRefusedError) {
-      const accept = await answer(failure.refusals, deployment.begun, options, file, terminal)
+      const accept = await handleRefusals(failure.refusals, deployment.begun, options, file, terminal)
       return accept && { accept }
     }
     printFailure(failure, signal.aborted, deployment.begun, terminal)
@@ -168,19 +178,24 @@ async function attempt(
       printFirstDeployAdvice(terminal)
     return undefined
   }
-  const end = await finish(result.outcome, result.goal, deployment, options, terminal)
+  const end = await reportOutcome(result.outcome, result.goal, deployment, options, terminal)
   if (isFirst && !signal.aborted && result.outcome === 'failed') printFirstDeployAdvice(terminal)
-  const unprotected = end.isActive ? await lookForData(intent, deployment, terminal) : []
+  const unprotected = end.isActive ? await findUnprotectedData(intent, deployment, terminal) : []
   const written = unprotected.filter(isAboutWrittenFiles)
-  const offers = !options.isKeeping && !imports && !signal.aborted && canOfferToKeep(written, file)
-  for (const note of unprotected) terminal[offers ? 'explain' : 'remark'](note)
+  const shouldOfferToKeep =
+    !options.isKeeping && !imports && !signal.aborted && canOfferToKeepFiles(written, file)
+  for (const note of unprotected) terminal[shouldOfferToKeep ? 'explain' : 'remark'](note)
   terminal.clearProgress()
-  printData({ ...end.data, ...(unprotected.length > 0 && { notes: unprotected }) }, options, terminal)
-  if (formatOf(options) === 'text') for (const address of end.data.addresses) print(address)
+  printJsonResult(
+    { ...end.data, ...(unprotected.length > 0 && { notes: unprotected }) },
+    options,
+    terminal,
+  )
+  if (resolveOutputFormat(options) === 'text') for (const address of end.data.addresses) print(address)
   for (const note of result.outcome === 'complete' ? deployment.notes : [])
-    if (note.code === 'hosts-overridden') await offerHostsLine([note.service], note.to, file)
-  if (!offers) return undefined
-  const accept = await offerToKeep(written, file)
+    if (note.code === 'hosts-overridden') await offerToPinHosts([note.service], note.to, file)
+  if (!shouldOfferToKeep) return undefined
+  const accept = await offerToKeepFiles(written, file)
   if (accept !== undefined) return { accept, isKeeping: true, isFirst: false, clean: false }
   terminal.say('These files still have no backup. To start backing them up later, run: muster deploy')
   return undefined
@@ -190,7 +205,7 @@ async function attempt(
  * Returns the warnings about data that the deployed release has written outside its volumes. Never
  * rejects.
  */
-async function lookForData(
+async function findUnprotectedData(
   intent: Intent,
   deployment: Deployment,
   terminal: Terminal,
@@ -214,7 +229,7 @@ async function lookForData(
  * Prints the refusals and, in a terminal, asks the operator about them.
  * @returns the tokens to accept in another attempt, or undefined if the command should stop
  */
-async function answer(
+async function handleRefusals(
   refusals: readonly Refusal[],
   steps: readonly Step[],
   options: DeployOptions,
@@ -227,21 +242,23 @@ async function answer(
     refusals.forEach(show)
     return implied
   }
-  if (options.dryRun || !canAsk(refusals)) {
+  if (options.dryRun || !canPromptAbout(refusals)) {
     printRefusals(refusals, steps, options, terminal)
     return undefined
   }
   const written = refusals.filter(isAboutWrittenFiles)
-  const setAside = canOfferToKeep(written, file) ? await offerToKeep(written, file) : undefined
+  const setAside = canOfferToKeepFiles(written, file)
+    ? await offerToKeepFiles(written, file)
+    : undefined
   if (setAside !== undefined) return setAside
   const tokens = await askForConsent(refusals, file, show)
   if (tokens === undefined) printRefusals([], steps, options, terminal)
   return tokens
 }
 
-function commonIntentOf(application: ApplicationSpec, options: DeployOptions) {
+function buildCommonIntent(application: ApplicationSpec, options: DeployOptions) {
   const { force: isForced = false, accept: accepted = [] } = options
-  const skipped = skippedOf(application, options)
+  const skipped = resolveSkippedHosts(application, options)
   if (options.clean && (skipped.length > 0 || options.remove))
     throw new UsageError(
       '--clean cannot be combined with --remove or --skip. A skipped host would stay compromised, so if a host is down, remove it from "hosts"',
@@ -250,9 +267,9 @@ function commonIntentOf(application: ApplicationSpec, options: DeployOptions) {
   return { application, user, skipped, isForced, accepted }
 }
 
-function paceOf({ canaryTime, parallelism, ignoreErrors }: DeployOptions) {
+function parseRolloutOptions({ canaryTime, parallelism, ignoreErrors }: DeployOptions) {
   const ms = canaryTime === undefined ? undefined : canaryTime === '0' ? 0 : parseDuration(canaryTime)
-  if (canaryTime !== undefined && (ms === undefined || ms > WATCH_MS_MAX))
+  if (canaryTime !== undefined && (ms === undefined || ms > CANARY_MS_MAX))
     throw new UsageError(`--canary-time: "${canaryTime}" is not a duration of at most 1h, such as 30s`)
   return {
     watchFor: ms === undefined ? undefined : Math.round(ms),
@@ -265,12 +282,12 @@ function paceOf({ canaryTime, parallelism, ignoreErrors }: DeployOptions) {
  * Resolves the `--skip` arguments to host labels. Throws a UsageError if a host is unknown, or if no
  * hosts would remain.
  */
-function skippedOf(application: ApplicationSpec, { skip = [] }: DeployOptions): string[] {
+function resolveSkippedHosts(application: ApplicationSpec, { skip = [] }: DeployOptions): string[] {
   const all = application.hosts.map(({ destination }) => destination)
   const skipped = skip.map(name => {
     const found = findHost(all, name)
     if (found === undefined) throw new UsageError(`--skip: ${name} is not one of ${all.join(', ')}`)
-    return labelOf(found)
+    return toHostLabel(found)
   })
   if (new Set(skipped).size === all.length) throw new UsageError('--skip leaves no hosts to deploy to')
   return skipped
@@ -291,7 +308,7 @@ function printPlan(
   if (steps.length === 0) terminal.say('nothing to do')
   for (const unknown of later) terminal.remark(unknown)
   terminal.say(`this was a dry run${ifKnown` with commit ${goal?.commit}`}; nothing has changed`)
-  printData({ outcome: 'planned', commit: goal?.commit, steps, notes, later }, options, terminal)
+  printJsonResult({ outcome: 'planned', commit: goal?.commit, steps, notes, later }, options, terminal)
 }
 
 function printRefusals(
@@ -301,8 +318,8 @@ function printRefusals(
   terminal: Terminal,
 ): void {
   for (const refusal of refusals) terminal.remark(refusal)
-  terminal.say(stateText(steps, terminal))
-  printData({ outcome: 'refused', steps, refusals }, options, terminal)
+  terminal.say(describeStateAfterStop(steps, terminal))
+  printJsonResult({ outcome: 'refused', steps, refusals }, options, terminal)
   const isFailure = refusals.some(({ code }) =>
     ['unreachable', 'no-effect', 'data-changed'].includes(code),
   )
@@ -317,14 +334,14 @@ function printFailure(
 ): void {
   terminal.say(isInterrupted ? 'interrupted' : `muster: ${errorText(failure)}`)
   terminal.say(
-    (failure instanceof WentBackError
+    (failure instanceof RolledBackError
       ? 'The previous release was started again.'
-      : stateText(steps, terminal)) +
+      : describeStateAfterStop(steps, terminal)) +
       (isLostConnection(failure) ? ' Run this command again to continue where it stopped.' : ''),
   )
   if (terminal.logPath !== undefined && steps.length > 0)
     terminal.say(`Full output: ${terminal.logPath}`)
-  process.exitCode = exitCodeOf((failure as Error).cause ?? failure)
+  process.exitCode = chooseExitCode((failure as Error).cause ?? failure)
 }
 
 /** The proposed file only has what the repository declares, but many applications describe their setup in a README. */
@@ -339,7 +356,10 @@ function printFirstDeployAdvice(terminal: Terminal): void {
  * Describes the state in which the application is left when the command stops after starting these
  * steps.
  */
-function stateText(steps: readonly Step[], { wording: { application } }: Terminal): string {
+function describeStateAfterStop(
+  steps: readonly Step[],
+  { wording: { application } }: Terminal,
+): string {
   const stop = steps.find(step => step.kind === 'stop')
   if (stop !== undefined)
     return `${application} may be stopped${stop.isClean ? ', and its cleanup has not finished' : ''}. Run this command again.`
@@ -379,9 +399,9 @@ function isLostConnection(failure: unknown): boolean {
  * Prints which release is running now, checks that the site works, and sets the exit status.
  * @returns whether the new release is active, and the `data` to print for `-o json`
  */
-async function finish(
+async function reportOutcome(
   outcome: Outcome,
-  { id, commit, former, entrance }: Goal,
+  { id, commit, former, access }: Goal,
   deployment: Deployment,
   options: DeployOptions,
   terminal: Terminal,
@@ -411,10 +431,10 @@ async function finish(
   const isActive = outcome !== 'failed' && outcome !== 'unknown'
   // The previous removal may have been interrupted.
   if (options.remove && outcome === 'unchanged') await deployment.prune()
-  const kept = options.remove && isActive ? await deployment.volumes() : undefined
+  const kept = options.remove && isActive ? await deployment.listVolumes() : undefined
   if (kept?.volumes.length) terminal.say(volumesText(kept))
   const { addresses = [], works = true } =
-    isActive && entrance ? await deployment.visit(entrance, outcome === 'unchanged') : {}
+    isActive && access ? await deployment.visit(access, outcome === 'unchanged') : {}
   if (works && hasRun && outcome === 'complete') await deployment.awaitTransfers()
   if (!works || !isActive || outcome === 'incomplete') process.exitCode = EXIT.failed
   const release = releaseNameOf(id)
@@ -425,16 +445,16 @@ async function finish(
  * Prints the result if the output format is JSON. Each refusal and note gets an extra `text` field with
  * its human-readable message.
  */
-function printData(
+function printJsonResult(
   { steps = [], refusals, notes, later, ...others }: Partial<Plan> & Record<string, unknown>,
   options: DeployOptions,
   terminal: Terminal,
 ): void {
   const { wording } = terminal
-  const worded = (all?: readonly Remark[]) =>
+  const withText = (all?: readonly Remark[]) =>
     all?.map(each => ({ ...each, text: remarkText(each, wording) }))
-  const remarks = { refusals: worded(refusals), notes: worded(notes), later: worded(later) }
-  if (formatOf(options) === 'json')
+  const remarks = { refusals: withText(refusals), notes: withText(notes), later: withText(later) }
+  if (resolveOutputFormat(options) === 'json')
     printJson({
       application: wording.application,
       ...others,

@@ -1,6 +1,6 @@
 import { AgentUnreachableError, type DrainList, type DrainReport } from '../../cluster/api/index.ts'
 import { type Clock, poll, printable } from '../../base/tools/index.ts'
-import { joinNames, progressText } from '../output/drain-text.ts'
+import { joinNames, describeDrainProgress } from '../output/drain-text.ts'
 import { EXIT } from '../output/exit.ts'
 import { isAgentStarting } from './agent-state.ts'
 
@@ -41,10 +41,11 @@ export async function waitForDrain(
   const { waitMs: timeoutMs, signal, clock, printMessage } = options
   let current: DrainOutcome = { drain }
   const hasEnded = async () => {
-    const next = await askAgain(current.drain, options)
+    const next = await refreshDrain(current.drain, options)
     if (next.problem !== undefined && next.problem !== current.problem)
       printMessage(`${next.problem}; ${drainRemainsText(next.drain)}; asking again`)
-    if (next.problem === undefined && isPending(next.drain)) printMessage(progressText(next.drain))
+    if (next.problem === undefined && isPending(next.drain))
+      printMessage(describeDrainProgress(next.drain))
     current = next
     return !isPending(next.drain)
   }
@@ -76,7 +77,7 @@ function isPending({ done, takenBack }: DrainReport): boolean {
   return !done && !takenBack
 }
 
-async function askAgain(previous: DrainReport, options: DrainWaitOptions): Promise<DrainOutcome> {
+async function refreshDrain(previous: DrainReport, options: DrainWaitOptions): Promise<DrainOutcome> {
   try {
     const { drains, answered } = await options.requestDrains(previous)
     const drain = drains.find(({ pool }) => pool === previous.pool)

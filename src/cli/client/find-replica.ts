@@ -1,6 +1,6 @@
 import { printable, shell } from '../../base/tools/index.ts'
 import { apiRequest, NotFoundError } from '../../cluster/api/index.ts'
-import { replicaNumber } from '../../host/supervisor/index.ts'
+import { parseReplicaNumber } from '../../host/supervisor/index.ts'
 import { resolveHostName } from './member-name.ts'
 
 /** A replica, identified by its host and its name on that host. */
@@ -35,6 +35,6 @@ export async function findReplica(socket: string, name = ''): Promise<Replica | 
         `no service on ${node} currently uses port ${port}; ${shell`muster why ${name}`} shows what happened`,
       ),
     )
-  const hasOthers = services.some(other => (replicaNumber(service, other.name) ?? 0) > 1)
+  const hasOthers = services.some(other => (parseReplicaNumber(service, other.name) ?? 0) > 1)
   return { node, service, hasOthers }
 }

@@ -7,14 +7,14 @@ import { basename, posix, resolve } from 'node:path'
 import {
   APPLICATION_FILE,
   Draft,
-  labelOf,
+  toHostLabel,
   type Project,
-  propose,
+  proposeApplication,
   type Question,
   type Site,
   SOURCE_KINDS,
   VARIABLES_FILE,
-  wordsOf,
+  splitAnswer,
 } from '../../application/index.ts'
 import {
   isDomainWithPath,
@@ -24,17 +24,17 @@ import {
   run,
   shell,
   splitDomain,
-  succeeds,
+  commandSucceeds,
   systemRandom,
   UsageError,
 } from '../../base/tools/index.ts'
 import {
   DeployRefusedError,
-  dockerIn,
+  createDockerReader,
   exportCommit,
-  hostnameOf,
-  manualFolder,
-  projectIn,
+  resolveSshHostname,
+  manualDirectory,
+  openProject,
   remarkText,
   Session,
   surveyCluster,
@@ -44,7 +44,7 @@ import { toChoice } from '../options/to-choice.ts'
 import { ask, hasTerminal } from '../output/ask.ts'
 import { print, printMessage } from '../output/output.ts'
 
-export interface FirstFileOptions {
+export interface InitialConfigOptions {
   readonly hosts?: readonly string[]
   readonly domain?: string
   readonly from?: string
@@ -59,7 +59,7 @@ export interface FirstFileOptions {
 type Round = 'first' | 'variables' | 'all'
 
 const EXAMPLE = { hosts: 'root@203.0.113.10', domain: 'shop.example.org' }
-const NO_DOMAIN = `is not a single domain, such as ${EXAMPLE.domain}. You can add more to ${APPLICATION_FILE} later. If you have no domain, enter "none"`
+const INVALID_DOMAIN_MESSAGE = `is not a single domain, such as ${EXAMPLE.domain}. You can add more to ${APPLICATION_FILE} later. If you have no domain, enter "none"`
 
 /**
  * Generates `muster.yaml`, and saves its secrets in `.env.muster`. With `dryRun`, it only prints the
@@ -68,33 +68,33 @@ const NO_DOMAIN = `is not a single domain, such as ${EXAMPLE.domain}. You can ad
  *   already exists on the hosts
  * @throws UsageError
  */
-export async function writeFirstFile(
-  options: FirstFileOptions,
+export async function generateInitialConfig(
+  options: InitialConfigOptions,
 ): Promise<{ isFirst: boolean } | undefined> {
   const kind = options.from === undefined ? undefined : toChoice('--from', options.from, SOURCE_KINDS)
   printMessage(`There is no ${APPLICATION_FILE} here yet, so Muster will propose one.`)
   using session = new Session()
-  const project = await readSentFiles(`${session.folder}/code`, options.dirty === true)
-  const laptop = await readLaptop()
-  const askIn = rememberAnswers()
-  const { site, isInUse } = await siteOf(options)
+  const project = await exportProjectFiles(`${session.folder}/code`, options.dirty === true)
+  const localMachine = await inspectLocalMachine()
+  const askIn = createRoundPrompter()
+  const { site, isInUse } = await resolveSite(options)
   for (let round: Round = 'first'; ; ) {
-    const draft = new Draft(site, { ...laptop, ask: askIn(round), asksAll: round !== 'first' })
-    await propose(project, draft, kind)
-    const secrets = await secretsToSave(draft, isInUse)
+    const draft = new Draft(site, { ...localMachine, ask: askIn(round), asksAll: round !== 'first' })
+    await proposeApplication(project, draft, kind)
+    const secrets = await chooseSecretsToSave(draft, isInUse)
     for (const [path, text] of Object.entries(draft.files))
-      printMessage(printableLines(`\n# ${path}\n${laptop.files.text(path) || text}`))
+      printMessage(printableLines(`\n# ${path}\n${localMachine.files.text(path) || text}`))
     if (options.dryRun) {
       print(printableLines(draft.text().trimEnd()))
       return undefined
     }
     printMessage(printableLines(`\n# ${APPLICATION_FILE}\n${draft.text()}`))
-    const answer = hasTerminal() ? await ask(lastQuestionOf(draft)) : 'deploy'
+    const answer = hasTerminal() ? await ask(buildFinalQuestion(draft)) : 'deploy'
     if (answer === 'variables' || answer === 'all') {
       round = answer
       continue
     }
-    await write(draft, secrets, laptop.files)
+    await writeDraft(draft, secrets, localMachine.files)
     return answer === 'deploy' ? { isFirst: !isInUse } : undefined
   }
 }
@@ -103,10 +103,15 @@ export async function writeFirstFile(
  * Exports exactly the files that the deploy will send, and tells the user about uncommitted changes
  * that will be left out.
  */
-async function readSentFiles(folder: string, isDirty: boolean): Promise<Project> {
-  const { changed } = await exportCommit(folder, isDirty).catch((failure: unknown) => {
+async function exportProjectFiles(directory: string, isDirty: boolean): Promise<Project> {
+  const { changed } = await exportCommit(directory, isDirty).catch((failure: unknown) => {
     if (!(failure instanceof DeployRefusedError)) throw failure
-    const wording = { application: '', file: APPLICATION_FILE, fileOption: '', manual: manualFolder() }
+    const wording = {
+      application: '',
+      file: APPLICATION_FILE,
+      fileOption: '',
+      manual: manualDirectory(),
+    }
     throw new UsageError(failure.refusals.map(refusal => remarkText(refusal, wording)).join('\n'))
   })
   const unsent = changed.filter(path => !/^\.(env|gitignore)/.test(path))
@@ -116,14 +121,14 @@ async function readSentFiles(folder: string, isDirty: boolean): Promise<Project>
         `Muster reads and deploys the last commit, so it ignores your changes to ${joinNames(unsent.length > 5 ? [...unsent.slice(0, 5), 'others'] : unsent)}. To include them, commit them or add --dirty.`,
       ),
     )
-  return projectIn(folder)
+  return openProject(directory)
 }
 
 /**
  * Returns a factory that creates the prompt function for each round. Later rounds offer earlier answers
  * as defaults, and reuse them for questions that are not under review.
  */
-function rememberAnswers() {
+function createRoundPrompter() {
   const answers = new Map<string, string>()
   const askIn = (round: Round) => async (question: Question) => {
     const earlier = answers.get(question.text) ?? question.default
@@ -135,12 +140,14 @@ function rememberAnswers() {
   return (round: Round) => (hasTerminal() ? askIn(round) : undefined)
 }
 
-async function readLaptop() {
-  const files = projectIn('.')
+async function inspectLocalMachine() {
+  const files = openProject('.')
   const tracked = (await run(['git', 'ls-files', '-z'])).split('\0').filter(Boolean)
   return {
     files,
-    docker: (await succeeds(['docker', '--version'])) ? dockerIn('.', printMessage) : undefined,
+    docker: (await commandSucceeds(['docker', '--version']))
+      ? createDockerReader('.', printMessage)
+      : undefined,
     isTracked: (path: string) =>
       tracked.some(file => `${file}/`.startsWith(posix.join('/', path, '/').slice(1))),
     saved: Object.keys(parseEnvFile(files.text(VARIABLES_FILE))),
@@ -150,7 +157,7 @@ async function readLaptop() {
   }
 }
 
-function lastQuestionOf({ open }: Draft): Question {
+function buildFinalQuestion({ open }: Draft): Question {
   return {
     text:
       open.size === 0
@@ -171,8 +178,8 @@ function lastQuestionOf({ open }: Draft): Question {
  * application already exists on the hosts, the user is asked first, because a new key could lock the
  * application out of its data.
  */
-async function secretsToSave(draft: Draft, isInUse: boolean): Promise<[string, string][]> {
-  const { saved, exported } = draft.laptop
+async function chooseSecretsToSave(draft: Draft, isInUse: boolean): Promise<[string, string][]> {
+  const { saved, exported } = draft.client
   const names = Object.keys(draft.secrets).filter(name => draft.text().includes(`\${${name}}`))
   for (const name of names.filter(each => exported.includes(each)))
     draft.notes.add(`The value of ${name} comes from your shell.`)
@@ -197,9 +204,9 @@ async function secretsToSave(draft: Draft, isInUse: boolean): Promise<[string, s
  * Determines the application's name, hosts and domain. `isInUse` is true if the hosts already have an
  * application with that name.
  */
-async function siteOf(options: FirstFileOptions): Promise<{ site: Site; isInUse: boolean }> {
-  const { hosts, domain: given } = await placeOf(options)
-  const domain = given.replace('*.', '')
+async function resolveSite(options: InitialConfigOptions): Promise<{ site: Site; isInUse: boolean }> {
+  const { hosts, domain: enteredDomain } = await askForHostsAndDomain(options)
+  const domain = enteredDomain.replace('*.', '')
   const survey = async (name: string) =>
     options.dryRun ? { isDeployed: false, balancers: undefined } : await surveyCluster(name, hosts)
   let name =
@@ -227,13 +234,15 @@ async function siteOf(options: FirstFileOptions): Promise<{ site: Site; isInUse:
   }
   const { host, isHttps } = splitDomain(domain)
   const [first = ''] = hosts
-  const hostname = host === '*' ? ((await hostnameOf(first)) ?? labelOf(first)) : host
+  const hostname = host === '*' ? ((await resolveSshHostname(first)) ?? toHostLabel(first)) : host
   const origin = `${isHttps ? 'https' : 'http'}://${hostname}`
-  const hasSubdomains = domain !== given
+  const hasSubdomains = domain !== enteredDomain
   return { site: { name, hosts, balancers, domain, hostname, origin, hasSubdomains }, isInUse }
 }
 
-async function placeOf(options: FirstFileOptions): Promise<{ hosts: string[]; domain: string }> {
+async function askForHostsAndDomain(
+  options: InitialConfigOptions,
+): Promise<{ hosts: string[]; domain: string }> {
   const answerTo = async (example: string, text: string, check: NonNullable<Question['check']>) => {
     if (options.dryRun) return example
     if (hasTerminal()) return ask({ text, default: '', check })
@@ -241,12 +250,12 @@ async function placeOf(options: FirstFileOptions): Promise<{ hosts: string[]; do
       shell`nothing was written. Specify the hosts and the domain, for example: muster deploy --hosts ${EXAMPLE.hosts} --domain ${EXAMPLE.domain}`,
     )
   }
-  const hosts = wordsOf(
+  const hosts = splitAnswer(
     options.hosts?.join(' ') ||
       (await answerTo(
         EXAMPLE.hosts,
         'Which servers should run the application? Enter them as you would for ssh, for example: root@203.0.113.10 root@203.0.113.11',
-        text => (wordsOf(text).length > 0 ? undefined : 'Name at least one'),
+        text => (splitAnswer(text).length > 0 ? undefined : 'Name at least one'),
       )),
   )
   const wrong = hosts.find(host => host.startsWith('-'))
@@ -256,10 +265,10 @@ async function placeOf(options: FirstFileOptions): Promise<{ hosts: string[]; do
     (await answerTo(
       EXAMPLE.domain,
       'Which domain should the application use? Muster gets a certificate for that domain. Press Enter to use plain HTTP without a domain.',
-      text => (domainOf(text) ? undefined : `That ${NO_DOMAIN}`),
+      text => (parseDomainAnswer(text) ? undefined : `That ${INVALID_DOMAIN_MESSAGE}`),
     ))
-  const domain = domainOf(answer)
-  if (domain === undefined) throw new UsageError(`"${answer}" ${NO_DOMAIN}`)
+  const domain = parseDomainAnswer(answer)
+  if (domain === undefined) throw new UsageError(`"${answer}" ${INVALID_DOMAIN_MESSAGE}`)
   return { hosts, domain }
 }
 
@@ -267,7 +276,7 @@ async function placeOf(options: FirstFileOptions): Promise<{ hosts: string[]; do
  * Normalizes a domain that the user entered. Returns `*` for an empty answer or `none`, and undefined
  * if the answer isn't a single domain.
  */
-function domainOf(answer: string): string | undefined {
+function parseDomainAnswer(answer: string): string | undefined {
   const domain =
     answer
       .trim()
@@ -280,7 +289,7 @@ function domainOf(answer: string): string | undefined {
  * Saves the secrets in `.env.muster`, makes git ignore that file, and creates `muster.yaml` and the
  * draft's other files unless they exist.
  */
-async function write(
+async function writeDraft(
   draft: Draft,
   secrets: readonly [string, string][],
   project: Project,
@@ -301,7 +310,7 @@ async function write(
   }
   const mustIgnore =
     Object.keys(draft.secrets).length > 0 &&
-    !(await succeeds(['git', 'check-ignore', '-q', VARIABLES_FILE]))
+    !(await commandSucceeds(['git', 'check-ignore', '-q', VARIABLES_FILE]))
   if (mustIgnore) append('.gitignore', `${VARIABLES_FILE}\n`, 0o644)
   if (lines.length > 0) {
     append(VARIABLES_FILE, lines.join(''), 0o600)
@@ -312,9 +321,9 @@ async function write(
   )
   for (const [path, text] of files) writeFileSync(path, text, { flag: 'wx' })
   const changed = [...files.map(([path]) => path), ...(mustIgnore ? ['.gitignore'] : [])]
-  const ofSecrets =
+  const secretsNote =
     lines.length > 0
       ? ` The secrets are in ${VARIABLES_FILE}, which git ignores, so back up that file separately.`
       : ''
-  printMessage(printableLines(`Commit ${joinNames(changed)}.${ofSecrets}\n`))
+  printMessage(printableLines(`Commit ${joinNames(changed)}.${secretsNote}\n`))
 }

@@ -10,7 +10,7 @@ const POLL_MS = 2_000
  * Prints the connections that a load balancer still has while it leaves the cluster, until `signal` is
  * aborted. Never throws.
  */
-export async function printConnections(
+export async function printRemainingConnections(
   socket: string,
   node: string,
   signal: AbortSignal,

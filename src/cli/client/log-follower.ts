@@ -16,10 +16,10 @@ const RETRY_MS = 500
  */
 const NOT_FOUND_RETRY_MS = 10_000
 /** How often to look for new hosts. */
-const MEMBERS_MS = 1_000
+const MEMBER_POLL_MS = 1_000
 
 /**
- * The key in `#silentNodes` that represents the local agent, which forwards the requests to all other
+ * The key in `#unresponsiveNodes` that represents the local agent, which forwards the requests to all other
  * hosts.
  */
 const LOCAL = ''
@@ -30,7 +30,7 @@ export class LogFollower {
   readonly #sinceMs: number
   readonly #signal: AbortSignal
   readonly #following = new Map<string | undefined, Promise<void>>()
-  readonly #silentNodes = new Set<string>()
+  readonly #unresponsiveNodes = new Set<string>()
 
   /**
    * Creates a follower. Hosts are added with `add`.
@@ -51,11 +51,11 @@ export class LogFollower {
    * Watches for hosts that join the cluster, and follows their logs too. Runs until `signal` is
    * aborted.
    */
-  async addNewHosts(socket: string, sourceOf: (node: string) => HostLogSource): Promise<void> {
+  async addNewHosts(socket: string, createSource: (node: string) => HostLogSource): Promise<void> {
     while (!this.#signal.aborted) {
-      await sleep(systemClock, MEMBERS_MS, this.#signal).catch(() => undefined)
-      const nodes = await aliveNodes(socket).catch(() => []) // the outage is reported elsewhere
-      for (const node of nodes) if (!this.#following.has(node)) this.add(sourceOf(node))
+      await sleep(systemClock, MEMBER_POLL_MS, this.#signal).catch(() => undefined)
+      const nodes = await listAliveNodes(socket).catch(() => []) // the outage is reported elsewhere
+      for (const node of nodes) if (!this.#following.has(node)) this.add(createSource(node))
     }
   }
 
@@ -85,21 +85,21 @@ export class LogFollower {
   /** Prints a message if an agent doesn't respond, but only once per outage. */
   #reportOutage({ node = '', failure }: HostLogSource): void {
     if (failure === undefined) {
-      this.#silentNodes.delete(node)
-      this.#silentNodes.delete(LOCAL)
+      this.#unresponsiveNodes.delete(node)
+      this.#unresponsiveNodes.delete(LOCAL)
       return
     }
     const isLocal = failure instanceof AgentUnreachableError
     const silent = isLocal ? LOCAL : node
-    if (failure instanceof NotFoundError || this.#silentNodes.has(silent)) return
-    this.#silentNodes.add(silent)
+    if (failure instanceof NotFoundError || this.#unresponsiveNodes.has(silent)) return
+    this.#unresponsiveNodes.add(silent)
     const problem = isLocal ? 'the agent on this host is not responding' : failure.message
     printMessage(printableLines(`${problem}; its log lines will appear once it responds again`))
   }
 }
 
 /** Returns the names of all live members. */
-export async function aliveNodes(socket: string): Promise<string[]> {
+export async function listAliveNodes(socket: string): Promise<string[]> {
   const { members } = await apiRequest(socket, 'GET /v1/members')
   return members.filter(({ status }) => status === 'alive').map(({ name }) => name)
 }

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
-import { textFormat } from './log-printer.ts'
+import { createLineFormatter } from './log-printer.ts'
 
 test("a service's log line cannot move the cursor or fake another line, and is shown without colors", () => {
-  const format = textFormat(['node', 'service'])
+  const format = createLineFormatter(['node', 'service'])
   const line = '\u001b[31mred\u001b[0m\tand \u001b[2J\r\u2028fake'
   const text = format({ at: '2026-11-20T12:03:07.123Z', node: 'web-1', service: 'web', line })
   expect(text).toMatch(
@@ -18,5 +18,5 @@ test('a log record is always printed as one line, so it cannot pose as a line fr
     service: `a${fake}`,
     line: `b${fake}`,
   }
-  expect(textFormat(['node', 'service'])(record)).not.toContain('\n')
+  expect(createLineFormatter(['node', 'service'])(record)).not.toContain('\n')
 })

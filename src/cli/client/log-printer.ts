@@ -57,10 +57,12 @@ export class LogPrinter {
 }
 
 /** Matches the ANSI color escape sequences that many programs print. */
-const COLOURS = /\p{Cc}\[[\d;]*m/gu
+const COLOR_CODES = /\p{Cc}\[[\d;]*m/gu
 
 /** Returns a function that formats lines such as `12:03:07.123  web-1  web  GET / 200`. */
-export function textFormat(columns: readonly ('node' | 'service')[]): (line: HostLine) => string {
+export function createLineFormatter(
+  columns: readonly ('node' | 'service')[],
+): (line: HostLine) => string {
   const widths = { node: 0, service: 0 }
   return line => {
     const cells = columns.map(column => {
@@ -69,6 +71,6 @@ export function textFormat(columns: readonly ('node' | 'service')[]): (line: Hos
       return text.padEnd(widths[column])
     })
     const time = formatTime(Date.parse(line.at), systemClock.wallMs())
-    return printableLine([time, ...cells, line.line.replaceAll(COLOURS, '')].join('  '))
+    return printableLine([time, ...cells, line.line.replaceAll(COLOR_CODES, '')].join('  '))
   }
 }

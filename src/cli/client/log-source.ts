@@ -11,7 +11,7 @@ export interface HostLine extends LogLineReport {
 }
 
 /** Selects which of a host's log lines to read. By default, all lines of all services are read. */
-interface LogChoice {
+interface LogFilter {
   readonly service?: string | undefined
   readonly grep?: string | undefined
 }
@@ -38,17 +38,17 @@ export class HostLogSource {
   /** The error of the last request. */
   failure: Error | undefined
   readonly #socket: string
-  readonly #choice: LogChoice
+  readonly #filter: LogFilter
   #after: string | undefined
 
   /**
    * Creates a source for one host's logs.
    * @param node the host to read from, or undefined for the local node
    */
-  constructor(socket: string, node: string | undefined, choice: LogChoice) {
+  constructor(socket: string, node: string | undefined, choice: LogFilter) {
     this.#socket = socket
     this.node = node
-    this.#choice = choice
+    this.#filter = choice
   }
 
   /**
@@ -76,12 +76,12 @@ export class HostLogSource {
 
   #query({ sinceMs, count }: LogStart, waitMs: number): ClientRequestOf<'GET /v1/logs'> {
     const start = this.#after === undefined ? { since: sinceMs, last: count } : { after: this.#after }
-    return { node: this.node, ...this.#choice, ...start, wait: waitMs }
+    return { node: this.node, ...this.#filter, ...start, wait: waitMs }
   }
 }
 
 /** Yields all the lines that the hosts currently have, merged in timestamp order. */
-export async function* linesByTime(
+export async function* mergeLinesByTime(
   sources: readonly HostLogSource[],
   start: LogStart,
   signal: AbortSignal,

@@ -2,10 +2,10 @@
  * Lets operators type a container's host name, such as `s2`, for the member that Muster has named `s2-e8ec`.
  * Commands send the full name to the agent, so that drains and the event log always refer to one container.
  */
-import { hasHostName, joinNames, printable, UsageError } from '../../base/tools/index.ts'
+import { isDerivedFromHostName, joinNames, printable, UsageError } from '../../base/tools/index.ts'
 import { apiRequest } from '../../cluster/api/index.ts'
-import { localReplicasIn, poolsIn } from '../../cluster/tags/index.ts'
-import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { getLocalReplicas, listAnnouncedPools } from '../../cluster/tags/index.ts'
+import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
 
 interface Member {
   readonly name: string
@@ -33,7 +33,7 @@ export function expandHostName(
   const { pool = '', host = '', port = '' } = TYPED_NAME.exec(typed)?.groups ?? {}
   const isExact = otherNames.includes(host + port) || members.some(({ name }) => name === host)
   if (host === '' || isExact) return typed
-  const matches = members.filter(({ name }) => hasHostName(name, host))
+  const matches = members.filter(({ name }) => isDerivedFromHostName(name, host))
   const present = matches.filter(({ status }) => status !== 'left')
   const candidates = present.length > 0 ? present : matches
   if (candidates.length <= 1) return `${pool}${candidates[0]?.name ?? host}${port}`
@@ -58,18 +58,18 @@ export async function resolveHostName(
   { acceptsServices = false } = {},
 ): Promise<string | undefined> {
   if (typed === undefined) return undefined
-  const socket = socketOf(options)
+  const socket = resolveSocketPath(options)
   const { members = [] } = (await apiRequest(socket, 'GET /v1/members').catch(() => undefined)) ?? {}
   // The status is expensive in a large cluster, and only needed if the name would be replaced.
   const host = TYPED_NAME.exec(typed)?.groups?.['host'] ?? ''
-  if (!members.some(({ name }) => hasHostName(name, host))) return typed
+  if (!members.some(({ name }) => isDerivedFromHostName(name, host))) return typed
 
   const { services, balancer } = await apiRequest(socket, 'GET /v1/status')
   const pools = balancer?.pools ?? []
   const serverNames = pools.flatMap(pool => pool.servers).map(({ name }) => name)
   const serviceNames = [
     ...[...services, ...pools].map(({ name }) => name),
-    ...members.flatMap(member => [...poolsIn(member), ...localReplicasIn(member).keys()]),
+    ...members.flatMap(member => [...listAnnouncedPools(member), ...getLocalReplicas(member).keys()]),
   ]
   return expandHostName(
     typed,

@@ -28,7 +28,7 @@ const PRINT_MS = 2_000
 /**
  * Waits for virtual IP moves to finish, and prints their progress. Returns when the previously active
  * load balancers have no connections left, `waitMs` has passed, or `signal` is aborted.
- * @param asked which load balancer to poll for each move:
+ * @param polledSide which load balancer to poll for each move:
  * - `from`: the previously active one, which is the first to know how many connections it has left.
  * - `to`: the newly active one, which decides whether the next move may begin.
  * @returns the latest progress of each move
@@ -38,15 +38,17 @@ export async function waitForMoves(
   moves: readonly AddressMoved[],
   waitMs: number,
   signal: AbortSignal,
-  asked: 'from' | 'to' = 'from',
+  polledSide: 'from' | 'to' = 'from',
 ): Promise<MoveProgress[]> {
   let printAtMs = systemClock.nowMs() + POLL_MS
   let printed = ''
-  let all = await Promise.all(moves.map(move => progressOf(socket, move, move[asked], signal)))
+  let all = await Promise.all(
+    moves.map(move => fetchMoveProgress(socket, move, move[polledSide], signal)),
+  )
   const haveEnded = async () => {
     const next = await Promise.all(
       all.map(async move =>
-        move.state === 'waiting' ? progressOf(socket, move, move[asked], signal) : move,
+        move.state === 'waiting' ? fetchMoveProgress(socket, move, move[polledSide], signal) : move,
       ),
     )
     if (signal.aborted) return true
@@ -64,7 +66,7 @@ export async function waitForMoves(
   return all
 }
 
-async function progressOf(
+async function fetchMoveProgress(
   socket: string,
   { ip, from, to }: AddressMoved,
   node: string,

@@ -5,10 +5,15 @@
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
 import type { Command, OptionValues } from 'commander'
-import { APPLICATION_FILE, type ApplicationSpec, findHost, poolOf } from '../../application/index.ts'
+import {
+  APPLICATION_FILE,
+  type ApplicationSpec,
+  findHost,
+  findPoolName,
+} from '../../application/index.ts'
 import {
   formatAddress,
-  hintFor,
+  formatSpellingHint,
   joinNames,
   messageOf,
   printable,
@@ -17,17 +22,21 @@ import {
   UsageError,
 } from '../../base/tools/index.ts'
 import type { NewKey } from '../../cluster/api/index.ts'
-import { applicationOf, fullNameOf } from '../../cluster/tags/tags.ts'
+import { getApplicationPrefix, toFullName } from '../../cluster/tags/tags.ts'
 import { type Connection, Session } from '../../deploy/index.ts'
 import { type Remote, splitAtDashes } from '../options/command-spec.ts'
 import { interruptSignal, print, printMessage } from '../output/output.ts'
-import { filesWithOwnHosts, loadApplication, secondFileOf } from '../options/application-files.ts'
+import {
+  listOverrideFilesWithHosts,
+  loadApplication,
+  findOverrideFile,
+} from '../options/application-files.ts'
 
 /**
  * If its command line contains only these arguments, `muster dashboard` prints a link to open in a
  * browser.
  */
-const LINK_WORDS = ['dashboard', '--view', '--output=text']
+const DASHBOARD_LINK_ARGS = ['dashboard', '--view', '--output=text']
 
 /**
  * Runs a command as root on one of the application's hosts, and forwards its input, output and exit
@@ -44,17 +53,18 @@ export async function runRemotely(command: Command, remote: Remote): Promise<voi
     return remote.actions.run(application, command.opts(), command.args)
   if (remote.runHere && command.opts()['host'] === undefined && named === application.name)
     return remote.runHere(application, command.opts())
-  const words = remoteWordsOf(command, remote, application)
+  const remoteArgs = buildRemoteArgs(command, remote, application)
   using session = new Session()
   const connect = (hosts: readonly string[]) =>
     session.connectAny(hosts, problem => printMessage(printableLines(problem)))
-  const connection = await connect(await hostsFor(command, remote, application, connect))
+  const connection = await connect(await chooseHosts(command, remote, application, connect))
   // Run from `/`, which has no `muster.yaml`, so that the remote `muster` doesn't forward the command
   // to yet another host.
-  const whole = ['env', '-C', '/', 'muster', ...words]
-  const printsLink = command.name() === 'dashboard' && words.every(word => LINK_WORDS.includes(word))
-  if (printsLink) await openDashboard(connection, whole)
-  else process.exitCode = await connection.interact(whole)
+  const commandLine = ['env', '-C', '/', 'muster', ...remoteArgs]
+  const printsLink =
+    command.name() === 'dashboard' && remoteArgs.every(word => DASHBOARD_LINK_ARGS.includes(word))
+  if (printsLink) await openDashboard(connection, commandLine)
+  else process.exitCode = await connection.runInteractively(commandLine)
 }
 
 /**
@@ -62,18 +72,18 @@ export async function runRemotely(command: Command, remote: Remote): Promise<voi
  * full names that the hosts use.
  * @throws UsageError if the command changes something and might be meant for another application
  */
-export function remoteWordsOf(
+export function buildRemoteArgs(
   command: Command,
   remote: Remote,
   application: ApplicationSpec,
 ): string[] {
   const options = command.opts()
   const [first, ...others] = command.args
-  const name = first !== undefined && remote.takesService ? nameOnHosts(first, application) : first
+  const name = first !== undefined && remote.takesService ? qualifyName(first, application) : first
   const changes = remote.changes?.(options, command.args)
-  if (changes === 'service' && name !== undefined) refuseForeignService(name, application)
-  if (changes === 'cluster') refuseUnclearCluster(options)
-  const flags = typedOptionsOf(command, application)
+  if (changes === 'service' && name !== undefined) assertServiceInApplication(name, application)
+  if (changes === 'cluster') assertClusterIsUnambiguous(options)
+  const flags = listForwardedOptions(command, application)
   const namesHost = (options['host'] ?? options['on']) !== undefined || first?.includes(':')
   if (remote.allHosts && !namesHost && !options['allHosts']) flags.push('--all-hosts')
   const args = name === undefined ? [] : [name, ...others]
@@ -82,7 +92,7 @@ export function remoteWordsOf(
     (namesHost ? remote.takesApplication === 'always' : remote.takesApplication)
   )
     args.push(application.name)
-  if (remote.takesPoolSecond) args[1] = ownPoolOf(others[0], application)
+  if (remote.takesPoolSecond) args[1] = resolvePoolName(others[0], application)
   const { args: own, program } = splitAtDashes(command)
   if (program !== undefined) args.splice(own.length, 0, '--')
   return [command.name(), ...flags, ...args]
@@ -92,14 +102,14 @@ export function remoteWordsOf(
  * Returns the options that the user typed, except `--file` and `--host`, which only select the
  * application and the host.
  */
-function typedOptionsOf(command: Command, application: ApplicationSpec): string[] {
+function listForwardedOptions(command: Command, application: ApplicationSpec): string[] {
   return command.options.flatMap(option => {
     const key = option.attributeName()
     if (command.getOptionValueSource(key) !== 'cli' || key === 'file' || key === 'host') return []
     if (!option.required) return `${option.long}`
     const values = [command.getOptionValue(key) as string | string[]].flat()
     return values.map(
-      value => `${option.long}=${key === 'pool' ? nameOnHosts(value, application) : value}`,
+      value => `${option.long}=${key === 'pool' ? qualifyName(value, application) : value}`,
     )
   })
 }
@@ -108,22 +118,22 @@ function typedOptionsOf(command: Command, application: ApplicationSpec): string[
  * Prefixes the name of a service, a replica (such as `web.2`) or a pool with the application's name, as
  * the hosts do. Other names are returned unchanged.
  */
-function nameOnHosts(name: string, application: ApplicationSpec): string {
+function qualifyName(name: string, application: ApplicationSpec): string {
   const isOwn = application.services.some(service =>
-    [service.name, poolOf(service)].includes(name.replace(/\.\d+$/, '')),
+    [service.name, findPoolName(service)].includes(name.replace(/\.\d+$/, '')),
   )
-  return isOwn ? fullNameOf(application.name, name) : name
+  return isOwn ? toFullName(application.name, name) : name
 }
 
 /**
  * Returns the full name of a service's pool, or the application's name if no service is given.
  * @throws UsageError if the pool doesn't belong to this application
  */
-function ownPoolOf(typed: string | undefined, application: ApplicationSpec): string {
+function resolvePoolName(typed: string | undefined, application: ApplicationSpec): string {
   if (typed === undefined) return application.name
   const service = application.services.find(({ name }) => name === typed)
-  const pool = nameOnHosts((service && poolOf(service)) ?? typed, application)
-  refuseForeignService(pool, application)
+  const pool = qualifyName((service && findPoolName(service)) ?? typed, application)
+  assertServiceInApplication(pool, application)
   return pool
 }
 
@@ -132,9 +142,9 @@ function ownPoolOf(typed: string | undefined, application: ApplicationSpec): str
  * full service names such as `shop-staging_web`, so this catches a user who copies a command for
  * staging but omits `--file`.
  */
-function refuseForeignService(name: string, application: ApplicationSpec): void {
-  if (applicationOf(name) === application.name) return
-  const hint = hintFor(
+function assertServiceInApplication(name: string, application: ApplicationSpec): void {
+  if (getApplicationPrefix(name) === application.name) return
+  const hint = formatSpellingHint(
     name,
     application.services.map(service => service.name),
   )
@@ -148,8 +158,8 @@ function refuseForeignService(name: string, application: ApplicationSpec): void 
  * command such as `muster drain web-1` doesn't name an application, and two clusters can each have a
  * `web-1`.
  */
-function refuseUnclearCluster(options: OptionValues): void {
-  const others = secondFileOf(options) === undefined ? filesWithOwnHosts() : []
+function assertClusterIsUnambiguous(options: OptionValues): void {
+  const others = findOverrideFile(options) === undefined ? listOverrideFilesWithHosts() : []
   if (others.length === 0) return
   const choices = [APPLICATION_FILE, ...others].map(file => shell`--file ${file}`).join(' or ')
   throw new UsageError(
@@ -162,7 +172,7 @@ function refuseUnclearCluster(options: OptionValues): void {
  * the most information.
  * @throws UsageError if `--host` isn't one of the application's hosts
  */
-async function hostsFor(
+async function chooseHosts(
   command: Command,
   remote: Remote,
   application: ApplicationSpec,
@@ -175,13 +185,13 @@ async function hostsFor(
     if (chosen === undefined) throw new UsageError(`--host: ${host} is not one of ${all.join(', ')}`)
     return [chosen]
   }
-  const name = nameOnHosts(command.args[0] ?? '', application)
-  const service = application.services.find(other => fullNameOf(application.name, other.name) === name)
-  const any = [...new Set([...(application.balancers ?? []), ...all])]
-  if (!remote.needsServiceHost || service === undefined) return any
+  const name = qualifyName(command.args[0] ?? '', application)
+  const service = application.services.find(other => toFullName(application.name, other.name) === name)
+  const allBalancersFirst = [...new Set([...(application.balancers ?? []), ...all])]
+  if (!remote.needsServiceHost || service === undefined) return allBalancersFirst
   if (!application.floating.includes(service.name) || all.length === 1) return service.hosts
   // Only the active release records which host has the service's data, so ask a host for that release.
-  const { agent } = await (await connect(any))
+  const { agent } = await (await connect(allBalancersFirst))
     .call(application.name, 'survey', {})
     .catch((cause: unknown) => {
       throw new Error(
@@ -202,7 +212,7 @@ async function openDashboard(connection: Connection, command: readonly string[])
   const output = await connection.run([...command, '-o', 'json'])
   const { address, secret, origin } = JSON.parse(output) as NewKey
   if (address === undefined) return print(printable(`${origin}/#code=${secret}`))
-  const port = await freeLocalPort()
+  const port = await findFreeLocalPort()
   await connection.forward(
     port,
     formatAddress(/^(0\.0\.0\.0|::)$/.test(address.ip) ? { ...address, ip: '127.0.0.1' } : address),
@@ -214,7 +224,7 @@ async function openDashboard(connection: Connection, command: readonly string[])
   await once(interruptSignal(), 'abort')
 }
 
-async function freeLocalPort(): Promise<number> {
+async function findFreeLocalPort(): Promise<number> {
   const server = createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')
   const { port } = server.address() as AddressInfo

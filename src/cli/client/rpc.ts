@@ -1,7 +1,7 @@
-import { apiRequest, rpcSocketOf } from '../../cluster/api/index.ts'
+import { apiRequest, toRpcSocketPath } from '../../cluster/api/index.ts'
 import { parseHostPort, UsageError } from '../../base/tools/index.ts'
 import { connectRpc, type RpcClient } from '../../gossip/serf/index.ts'
-import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
 import { waitForAgent } from './wait-for-agent.ts'
 
 /** The options of the commands that use Serf's RPC. */
@@ -24,11 +24,11 @@ export async function withRpc<T>(options: RpcOptions, use: (rpc: RpcClient) => P
 }
 
 async function connectSocket(options: RpcOptions): Promise<RpcClient> {
-  const socket = socketOf(options)
+  const socket = resolveSocketPath(options)
   // If the agent is unreachable, make an API request just for its error, which says whether the agent
   // isn't running or this user lacks permission.
   if (!(await waitForAgent(options))) await apiRequest(socket, 'GET /v1/version')
-  return await connectRpc(rpcSocketOf(socket), { timeoutMs: CONNECT_MS_MAX })
+  return await connectRpc(toRpcSocketPath(socket), { timeoutMs: CONNECT_MS_MAX })
 }
 
 function connectTcp(text: string, { rpcAuth }: RpcOptions): Promise<RpcClient> {

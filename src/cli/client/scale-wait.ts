@@ -14,7 +14,7 @@ type ScaleState = ScaleList['scale'][number]
  * The reason why the wait for replicas ended. `overruled` means that somebody set a different replica
  * count in the meantime.
  */
-export type ScaleEnd = 'done' | 'blocked' | 'overruled' | 'timed-out' | 'interrupted'
+export type ScaleWaitOutcome = 'done' | 'blocked' | 'overruled' | 'timed-out' | 'interrupted'
 
 export interface ScaleGoal {
   readonly name: string
@@ -37,23 +37,23 @@ const BLOCKED_MS = 3_000
  * replicas themselves, so the local agent can restart in the meantime.
  * @returns `end`, the reason why the wait ended, and `state`, the last state that the agent reported
  */
-export async function waitForNumber(
+export async function waitForReplicaCount(
   socket: string,
   goal: ScaleGoal,
   waitMs: number,
   signal: AbortSignal,
-): Promise<{ readonly end: ScaleEnd; readonly state: ScaleState | undefined }> {
+): Promise<{ readonly end: ScaleWaitOutcome; readonly state: ScaleState | undefined }> {
   let state: ScaleState | undefined
-  let movingAtMs = systemClock.nowMs()
+  let lastUnblockedMs = systemClock.nowMs()
   let printed = ''
-  const findEnd = async (): Promise<ScaleEnd | undefined> => {
-    const next = await stateOf(socket, goal.name, signal)
+  const findEnd = async (): Promise<ScaleWaitOutcome | undefined> => {
+    const next = await fetchScaleState(socket, goal.name, signal)
     state = next ?? state
     if (next !== undefined && goal.number !== undefined && next.desired !== goal.number)
       return 'overruled'
     if (next !== undefined && next.serving === next.desired && next.starting === 0) return 'done'
-    if (next?.isBlocked !== true) movingAtMs = systemClock.nowMs()
-    if (systemClock.nowMs() - movingAtMs >= BLOCKED_MS) return 'blocked'
+    if (next?.isBlocked !== true) lastUnblockedMs = systemClock.nowMs()
+    if (systemClock.nowMs() - lastUnblockedMs >= BLOCKED_MS) return 'blocked'
     const progress =
       next === undefined ? 'the local agent is unable to report progress; retrying' : progressText(next)
     if (progress !== printed && !signal.aborted) printMessage(printable(`${goal.name}: ${progress}`))
@@ -73,7 +73,7 @@ function progressText({ serving, starting, desired }: ScaleState): string {
  * Requests a service's replica counts from the agent. Returns undefined while the agent is unreachable,
  * is starting, or doesn't know the service yet.
  */
-async function stateOf(
+async function fetchScaleState(
   socket: string,
   service: string,
   signal: AbortSignal,

@@ -13,10 +13,10 @@ interface ServiceHosts {
    * The members that were excluded because they have failed, couldn't be queried, or aren't in a pool's
    * `allow_servers`.
    */
-  readonly leftOut: readonly LeftOut[]
+  readonly leftOut: readonly ExcludedMember[]
 }
 
-interface LeftOut {
+interface ExcludedMember {
   readonly node: string
   readonly problem: string
   /**
@@ -30,11 +30,11 @@ interface LeftOut {
  * Finds the hosts that have a service. It queries every alive member, because a worker without `scale`
  * doesn't appear in any member's record.
  */
-export async function findHosts(socket: string, service: string): Promise<ServiceHosts> {
+export async function findServiceHosts(socket: string, service: string): Promise<ServiceHosts> {
   const { members } = await apiRequest(socket, 'GET /v1/members')
   const present = members.filter(({ status }) => status === 'alive' || status === 'failed')
   const all = await Promise.all(present.map(member => askMember(socket, member, service)))
-  const refused = await refusedByPool(
+  const refused = await fetchRefusedMembersByPool(
     socket,
     all.flatMap(({ pools }) => pools),
   )
@@ -44,7 +44,7 @@ export async function findHosts(socket: string, service: string): Promise<Servic
   const named = all.flatMap(({ node, pools }) => pools.filter(pool => !refuses(pool, node)))
   const pools = [...new Set(named)]
   const nodes: string[] = []
-  const leftOut: LeftOut[] = []
+  const leftOut: ExcludedMember[] = []
   all.sort((a, b) => Number(a.isIdle) - Number(b.isIdle) || (a.node < b.node ? -1 : 1))
   for (const { node, record, hasService, problem, pools: own } of all) {
     const refusing = [...pools, ...own].find(pool => refuses(pool, node))
@@ -67,7 +67,7 @@ export async function findHosts(socket: string, service: string): Promise<Servic
  * Returns a host's instances of a service. If the service has `scale`, the result also includes the
  * template from which its replicas are started.
  */
-export function instancesIn(
+export function listServiceInstances(
   { services, templates = [] }: AgentStatus,
   service: string,
 ): NonNullable<AgentStatus['templates']> {
@@ -83,7 +83,10 @@ async function askMember(socket: string, { name: node, status }: MemberReport, s
   const member = { node, record, isIdle, pools, hasService: false, problem: undefined }
   if (status === 'failed') return { ...member, problem: 'it has failed' }
   try {
-    const instances = instancesIn(await apiRequest(socket, 'GET /v1/status', { node }), service)
+    const instances = listServiceInstances(
+      await apiRequest(socket, 'GET /v1/status', { node }),
+      service,
+    )
     const own = instances.flatMap(({ pool }) => pool ?? [])
     return { ...member, hasService: instances.length > 0, pools: [...pools, ...own] }
   } catch (failure) {
@@ -91,7 +94,7 @@ async function askMember(socket: string, { name: node, status }: MemberReport, s
   }
 }
 
-async function refusedByPool(
+async function fetchRefusedMembersByPool(
   socket: string,
   pools: readonly string[],
 ): Promise<Map<string, readonly string[]>> {

@@ -1,18 +1,24 @@
 /** The actions of `muster volumes`. */
-import { type ApplicationSpec, findHost, labelOf } from '../../application/index.ts'
-import { formatBytes, hintFor, printable, shell, UsageError } from '../../base/tools/index.ts'
+import { type ApplicationSpec, findHost, toHostLabel } from '../../application/index.ts'
+import {
+  formatBytes,
+  formatSpellingHint,
+  printable,
+  shell,
+  UsageError,
+} from '../../base/tools/index.ts'
 import { apiRequest } from '../../cluster/api/index.ts'
 import { deleteVolume, REPOSITORY_NAME } from '../../deploy/host/index.ts'
 import { checkExportPath, checkImportPath, StoredData } from '../../deploy/index.ts'
-import { plainPath } from '../../host/volumes/index.ts'
-import { dataPlaceOf, usesOf } from '../../replicas/applications/index.ts'
+import { normalizePath } from '../../host/volumes/index.ts'
+import { createDataPlace, listVolumeUses } from '../../replicas/applications/index.ts'
 import { APPLICATION_NAME } from '../../replicas/applications/schema.ts'
 import { shortIdOf } from '../../replicas/backups/index.ts'
-import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
 import { toSnapshotId } from '../options/snapshot-id.ts'
-import { agrees } from '../output/agrees.ts'
-import { sizeText } from '../output/data-text.ts'
-import { interruptSignal, printMessage, report } from '../output/output.ts'
+import { askForConfirmation } from '../output/agrees.ts'
+import { formatSize } from '../output/data-text.ts'
+import { interruptSignal, printMessage, printMessageOrJson } from '../output/output.ts'
 import { Terminal } from '../output/terminal.ts'
 import { deploy } from './deploy.ts'
 
@@ -40,16 +46,18 @@ export async function runVolumeAction(
   const [typed = '', directory = ''] = args
   if (action === 'export') checkExportPath(directory)
   const snapshotId = snapshot === undefined ? undefined : toSnapshotId(snapshot)
-  const { owner = application.name, volume } = splitName(typed)
-  const destinations = destinationsOf(application, options)
+  const { owner = application.name, volume } = splitVolumeName(typed)
+  const destinations = selectDestinations(application, options)
   const host =
-    options.host === undefined && destinations.length > 1 ? undefined : labelOf(destinations[0] ?? '')
+    options.host === undefined && destinations.length > 1
+      ? undefined
+      : toHostLabel(destinations[0] ?? '')
   using terminal = new Terminal(application, {})
   using data = await StoredData.connect(owner, destinations, terminal, interruptSignal())
   if (action === 'export') {
     const exported = await data.export(volume, directory, { snapshot: snapshotId, host })
     terminal.say(`exported ${exported}`)
-    return report(options, directory, { exported: volume, directory })
+    return printMessageOrJson(options, directory, { exported: volume, directory })
   }
   if (snapshotId !== undefined) {
     const found = await data.findSnapshot(snapshotId)
@@ -60,12 +68,12 @@ export async function runVolumeAction(
       )
     await confirmDeletion(`${name} of ${found.volume}, size ${formatBytes(found.bytes)}`, options)
     await data.deleteSnapshot(found)
-    return report(options, `${name} was deleted from the hosts`, { deleted: found.id })
+    return printMessageOrJson(options, `${name} was deleted from the hosts`, { deleted: found.id })
   }
   if (host === undefined && volume === REPOSITORY_NAME)
     throw new UsageError('each host has its own backups. Choose one with --host')
-  const holder = host ?? (await data.findHostOf(volume, false))
-  await deleteAfterQuestion(`${volume} of ${owner} on ${holder}`, volume, options, request =>
+  const holder = host ?? (await data.findVolumeHost(volume, false))
+  await confirmAndDelete(`${volume} of ${owner} on ${holder}`, volume, options, request =>
     data.deleteVolume(holder, request),
   )
 }
@@ -74,25 +82,25 @@ export async function runVolumeAction(
  * Deletes a volume on this host. The volume doesn't have to be declared in any `muster.yaml`.
  * @param typed the volume's name in the form `APPLICATION/VOLUME`
  */
-export async function deleteOnThisHost(typed: string, options: VolumesOptions): Promise<void> {
-  const { owner: application, volume } = splitName(typed)
+export async function deleteLocalVolume(typed: string, options: VolumesOptions): Promise<void> {
+  const { owner: application, volume } = splitVolumeName(typed)
   if (application === undefined)
     throw new UsageError(
       printable(shell`include the application name, as in: muster volumes delete ${`shop/${volume}`}`),
     )
   if (process.getuid?.() !== 0) throw new UsageError('only root can delete a volume')
   const { stateDir, dockerSocket, ip, node } = await apiRequest(
-    socketOf(options),
+    resolveSocketPath(options),
     'GET /internal/application',
     { application },
   )
-  const place = dataPlaceOf(stateDir, application, dockerSocket)
+  const place = createDataPlace(stateDir, application, dockerSocket)
   const context = {
     ip,
     signal: interruptSignal(),
     onLine: (line: string) => printMessage(printable(line)),
   }
-  await deleteAfterQuestion(`${volume} of ${application} on ${node}`, volume, options, request =>
+  await confirmAndDelete(`${volume} of ${application} on ${node}`, volume, options, request =>
     deleteVolume(place, request, context),
   )
 }
@@ -108,16 +116,16 @@ async function runImport(
     throw new UsageError(
       'an import does not accept --snapshot or --host. To restore a snapshot: muster restore --snapshot ID',
     )
-  const uses = usesOf(application.services)
+  const uses = listVolumeUses(application.services)
   const archives = new Map<string, string>()
   for (let index = 0; index < args.length; index += 2) {
     const [typed = '', path = ''] = args.slice(index)
-    const volume = plainPath(typed)
+    const volume = normalizePath(typed)
     const count = uses.filter(({ name }) => name === volume).length
     if (count === 0)
       throw new UsageError(
         printable(
-          `no service in muster.yaml uses the volume ${volume}${hintFor(
+          `no service in muster.yaml uses the volume ${volume}${formatSpellingHint(
             volume,
             uses.map(({ name }) => name),
           )}`,
@@ -130,22 +138,25 @@ async function runImport(
   await deploy({ ...options, imports: Object.fromEntries(archives) }, application)
 }
 
-async function deleteAfterQuestion(
+async function confirmAndDelete(
   description: string,
   name: string,
   options: VolumesOptions,
-  ask: (request: { name: string; isDryRun: boolean }) => Promise<{ bytes?: number | undefined }>,
+  requestDeletion: (request: {
+    name: string
+    isDryRun: boolean
+  }) => Promise<{ bytes?: number | undefined }>,
 ): Promise<void> {
-  const { bytes } = await ask({ name, isDryRun: true })
+  const { bytes } = await requestDeletion({ name, isDryRun: true })
   const contents = name === REPOSITORY_NAME ? ', with all of its backups, even the pinned ones' : ''
-  await confirmDeletion(`${description}${contents}, size ${sizeText(bytes)}`, options)
-  await ask({ name, isDryRun: false })
-  report(options, `${printable(name)} was deleted`, { deleted: name })
+  await confirmDeletion(`${description}${contents}, size ${formatSize(bytes)}`, options)
+  await requestDeletion({ name, isDryRun: false })
+  printMessageOrJson(options, `${printable(name)} was deleted`, { deleted: name })
 }
 
 async function confirmDeletion(description: string, { yes }: VolumesOptions): Promise<void> {
   printMessage(printable(description))
-  if (!yes && !(await agrees('Delete it permanently?')))
+  if (!yes && !(await askForConfirmation('Delete it permanently?')))
     throw new UsageError('nothing was deleted. To delete it without being asked, add --yes')
 }
 
@@ -153,13 +164,13 @@ async function confirmDeletion(description: string, { yes }: VolumesOptions): Pr
  * Splits a name such as `shop/data` into application and volume. A bind mount, which starts with a
  * slash, is not split, and neither is `REPOSITORY_NAME`, which contains one.
  */
-function splitName(typed: string): { owner?: string; volume: string } {
+function splitVolumeName(typed: string): { owner?: string; volume: string } {
   const [, owner = '', volume = ''] = /^([^/]+)\/(.+)$/.exec(typed) ?? []
   const isQualified = APPLICATION_NAME.test(owner) && typed !== REPOSITORY_NAME
-  return isQualified ? { owner, volume: plainPath(volume) } : { volume: plainPath(typed) }
+  return isQualified ? { owner, volume: normalizePath(volume) } : { volume: normalizePath(typed) }
 }
 
-function destinationsOf({ hosts }: ApplicationSpec, { host }: VolumesOptions): string[] {
+function selectDestinations({ hosts }: ApplicationSpec, { host }: VolumesOptions): string[] {
   const all = hosts.map(({ destination }) => destination)
   if (host === undefined) return all
   const chosen = findHost(all, host)

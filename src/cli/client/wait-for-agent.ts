@@ -8,9 +8,9 @@ import {
   MusterError,
   poll,
   printableLines,
-  unitState,
+  readUnitState,
 } from '../../base/tools/index.ts'
-import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
 import { printMessage } from '../output/output.ts'
 import { isAgentStarting } from './agent-state.ts'
 
@@ -23,7 +23,7 @@ const RETRY_MS = 200
  */
 export async function waitForAgent(options: ApiOptions): Promise<boolean> {
   const ask = () =>
-    apiRequest(socketOf(options), 'GET /v1/version').then(
+    apiRequest(resolveSocketPath(options), 'GET /v1/version').then(
       () => 'answers',
       async (failure: unknown) => ((await isStarting(failure)) ? undefined : 'absent'),
     )
@@ -33,7 +33,7 @@ export async function waitForAgent(options: ApiOptions): Promise<boolean> {
 async function isStarting(failure: unknown): Promise<boolean> {
   if (isAgentStarting(failure)) return true
   if (!(failure instanceof AgentUnreachableError) || failure.isForbidden) return false
-  return ['active', 'activating'].includes((await unitState('muster')) ?? '')
+  return ['active', 'activating'].includes((await readUnitState('muster')) ?? '')
 }
 
 class WrongDirectoryError extends MusterError {
@@ -48,7 +48,7 @@ export async function explainWrongDirectory(failure: unknown): Promise<unknown> 
   const hasNoSocket = failure instanceof AgentUnreachableError && hasCode(failure.cause, 'ENOENT')
   if (!hasNoSocket || existsSync('muster.yaml')) return failure
   const { DEFAULT_FILE } = await import('../../config/index.ts')
-  if (existsSync(DEFAULT_FILE) || (await unitState('muster')) !== undefined) return failure
+  if (existsSync(DEFAULT_FILE) || (await readUnitState('muster')) !== undefined) return failure
   return new WrongDirectoryError(
     `there is no muster.yaml in ${process.cwd()}, and no agent was found on this machine. Run this command in your application's directory, or on one of its hosts`,
     { cause: failure },
@@ -59,7 +59,7 @@ export async function explainWrongDirectory(failure: unknown): Promise<unknown> 
 export async function printStartAdvice(failure: unknown): Promise<void> {
   if (failure instanceof WrongDirectoryError) return
   const isForbidden = failure instanceof AgentUnreachableError && failure.isForbidden
-  const state = await unitState('muster')
+  const state = await readUnitState('muster')
   const isBusy = failure instanceof Error && failure.cause instanceof LateResponseError
   if (isForbidden || isBusy || state === 'active') return
   if (/^hosts:/m.test(await readFile('muster.yaml', 'utf8').catch(() => '')))

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { findDoubt } from './written-files.ts'
+import { findRiskOfKeeping } from './written-files.ts'
 
 const on = (host: string, path: string, bytes = 10) => ({
   host,
@@ -19,7 +19,7 @@ test.for([
   ],
   ['a file that only another host reports', [on('b', 'notes.db')], /b will handle all requests/],
 ] as const)('keeping %s is the default only if that is safe', ([, found, doubt]) => {
-  expect(findDoubt({ name: 'web', hosts: ['a', 'b'] }, found)).toEqual(
+  expect(findRiskOfKeeping({ name: 'web', hosts: ['a', 'b'] }, found)).toEqual(
     doubt && expect.stringMatching(doubt),
   )
 })

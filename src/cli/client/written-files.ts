@@ -5,16 +5,21 @@
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { posix } from 'node:path'
 import { isMap, parseDocument } from 'yaml'
-import { APPLICATION_FILE, type ApplicationSpec, labelOf, wordsOf } from '../../application/index.ts'
+import {
+  APPLICATION_FILE,
+  type ApplicationSpec,
+  toHostLabel,
+  splitAnswer,
+} from '../../application/index.ts'
 import { formatBytes, groupBy, joinNames } from '../../base/tools/index.ts'
 import { type Remark, writtenPathText } from '../../deploy/index.ts'
 import {
   compareImportance,
-  directoriesAbove,
+  listParentDirectories,
   isWithin,
   type WrittenPath,
 } from '../../host/volumes/index.ts'
-import { adviceFor, PROCESSES } from '../../replicas/applications/index.ts'
+import { suggestDataSettings, PROCESSES } from '../../replicas/applications/index.ts'
 import { ask, hasTerminal } from '../output/ask.ts'
 import { printMessage } from '../output/output.ts'
 
@@ -22,7 +27,7 @@ import { printMessage } from '../output/output.ts'
  * A report of the files written outside the volumes by one replica, or by all the processes on one
  * host.
  */
-type Found = Extract<Remark, { code: 'written-files' | 'written-files-found' }>
+type WrittenFilesReport = Extract<Remark, { code: 'written-files' | 'written-files-found' }>
 type Service = ApplicationSpec['services'][number]
 
 const PATHS_SHOWN_MAX = 12
@@ -36,7 +41,7 @@ const CODE = /\.([cm]?[jt]sx?|py|rb|php|sh|jar)$/
 const UPLOADS = /(^|\/)(uploads?|media|images?|avatars)(\/|$)/
 const IMAGE = /\.(avif|gif|jpe?g|png|svg|webp)$/i
 
-export function isAboutWrittenFiles<T extends Remark>(remark: T): remark is T & Found {
+export function isAboutWrittenFiles<T extends Remark>(remark: T): remark is T & WrittenFilesReport {
   return remark.code === 'written-files' || remark.code === 'written-files-found'
 }
 
@@ -44,11 +49,14 @@ export function isAboutWrittenFiles<T extends Remark>(remark: T): remark is T & 
  * Returns true if a terminal is available, and all the reported files can be kept by editing
  * `muster.yaml`.
  */
-export function canOfferToKeep(found: readonly Found[], application: ApplicationSpec): boolean {
-  const canKeep = ({ host, paths, advice }: Found) => {
+export function canOfferToKeepFiles(
+  found: readonly WrittenFilesReport[],
+  application: ApplicationSpec,
+): boolean {
+  const canKeep = ({ host, paths, advice }: WrittenFilesReport) => {
     const service = application.services.find(({ name }) => name === advice?.service)
     if (service === undefined || advice?.loose.length !== 0) return false
-    const hosts = service.hosts.map(labelOf)
+    const hosts = service.hosts.map(toHostLabel)
     // Keeping the files pins the service to the reporting host. Only offer that if the host already
     // runs the service, and no other host would lose a volume as a result.
     const mayPin =
@@ -62,29 +70,34 @@ export function canOfferToKeep(found: readonly Found[], application: Application
 
 /**
  * Asks which of each service's files to keep, and updates `muster.yaml`. Call it only if
- * `canOfferToKeep` returned true.
+ * `canOfferToKeepFiles` returned true.
  * @returns the tokens that let the next attempt set aside the files on other hosts, or undefined if
  *   `muster.yaml` is unchanged
  * @throws UsageError after Ctrl-C
  */
-export async function offerToKeep(
-  found: readonly Found[],
+export async function offerToKeepFiles(
+  found: readonly WrittenFilesReport[],
   application: ApplicationSpec,
 ): Promise<string[] | undefined> {
   const document = parseDocument(readFileSync(APPLICATION_FILE, 'utf8'))
   const tokens: string[] = []
-  for (const [name, own] of groupBy(found, ({ advice }) => advice?.service)) {
+  for (const [name, serviceReports] of groupBy(found, ({ advice }) => advice?.service)) {
     const settings = document.getIn(['services', name])
     const service = application.services.find(each => each.name === name)
     if (!isMap(settings) || service === undefined) return undefined
-    const answer = await askAbout(service, own)
+    const answer = await askWhichFilesToKeep(service, serviceReports)
     if (answer === undefined) return undefined
-    const changes = await settingsFor(application, service, own[0]?.replica ?? PROCESSES, answer)
+    const changes = await buildSettingChanges(
+      application,
+      service,
+      serviceReports[0]?.replica ?? PROCESSES,
+      answer,
+    )
     for (const [key, list] of Object.entries(changes))
       settings.set(key, document.createNode([...new Set(list)], { flow: true }))
     if (answer.kept.length === 0) continue
     settings.delete('scale')
-    tokens.push(...own.flatMap(({ host, token }) => (host === answer.host ? [] : token)))
+    tokens.push(...serviceReports.flatMap(({ host, token }) => (host === answer.host ? [] : token)))
   }
   writeFileSync(APPLICATION_FILE, document.toString({ lineWidth: 0, flowCollectionPadding: false }))
   printMessage(`Your answer is now in ${APPLICATION_FILE}, so remember to commit that file.`)
@@ -98,22 +111,25 @@ interface Answer {
   readonly ephemeral: readonly WrittenPath[]
 }
 
-async function askAbout(service: Service, found: readonly Found[]): Promise<Answer | undefined> {
+async function askWhichFilesToKeep(
+  service: Service,
+  found: readonly WrittenFilesReport[],
+): Promise<Answer | undefined> {
   const { name, hosts } = service
   const sorted = found.flatMap(({ paths }) => paths).sort(compareImportance)
   const paths = [...groupBy(sorted, ({ path }) => path).values()].flatMap(same => same.slice(0, 1))
-  const labels = paths.map(describe)
+  const labels = paths.map(formatPathWithSize)
   const more = labels.length > PATHS_SHOWN_MAX ? [`and ${labels.length - PATHS_SHOWN_MAX} more`] : []
-  const doubt = findDoubt(service, found)
+  const risk = findRiskOfKeeping(service, found)
   const choice = await ask({
     text: [
       `${name} has written these files on ${joinNames([...new Set(found.map(({ host }) => host))])}. They have no backup, and the next release would start without them:`,
       ...[...labels.slice(0, PATHS_SHOWN_MAX), ...more].map(label => `  ${label}`),
-      ...(doubt ? [doubt] : []),
+      ...(risk ? [risk] : []),
       `Should Muster keep them? If so, Muster briefly stops the application and moves the files into a volume, which is backed up. Later deploys don't overwrite kept files.${hosts.length > 1 ? ` ${name} then runs on one host only.` : ''}`,
     ].join('\n'),
     choices: { all: 'Yes, keep all of them', some: 'Let me choose which to keep', none: 'Not now' },
-    default: doubt ? 'none' : more.length > 0 ? 'some' : 'all',
+    default: risk ? 'none' : more.length > 0 ? 'some' : 'all',
   })
   if (choice === 'none') return undefined
   const all = paths.map(({ path }) => path).join(' ')
@@ -126,8 +142,10 @@ async function askAbout(service: Service, found: readonly Found[]): Promise<Answ
           isMany: true,
           default: all,
         })
-  const kept = paths.filter(({ path }) => wordsOf(chosen).includes(path))
-  const holders = found.filter(each => each.paths.some(({ path }) => wordsOf(chosen).includes(path)))
+  const kept = paths.filter(({ path }) => splitAnswer(chosen).includes(path))
+  const holders = found.filter(each =>
+    each.paths.some(({ path }) => splitAnswer(chosen).includes(path)),
+  )
   const host = await askForHost(name, holders)
   return { host, kept, ephemeral: paths.filter(path => !kept.includes(path)) }
 }
@@ -136,31 +154,31 @@ async function askAbout(service: Service, found: readonly Found[]): Promise<Answ
  * Returns a warning if keeping the files isn't a safe default, or undefined if it is. The list of files
  * can't be trusted, because it comes from a host or an application that may be compromised.
  */
-export function findDoubt(
+export function findRiskOfKeeping(
   { name, hosts }: Pick<Service, 'name' | 'hosts'>,
-  found: readonly Pick<Found, 'host' | 'paths'>[],
+  found: readonly Pick<WrittenFilesReport, 'host' | 'paths'>[],
 ): string | undefined {
   const isOwnCode = ({ path }: WrittenPath) =>
     CODE.test(path) && (existsSync(path) || /(^|\/)(dist|build)\//.test(path))
   const code = found.flatMap(({ paths }) => paths).find(isOwnCode)
   if (code !== undefined)
     return `${code.path} is part of your code. If you keep it, no deploy will replace it, even if an intruder changed it.`
-  if (new Set(found.map(({ paths }) => paths.map(describe).join())).size > 1)
+  if (new Set(found.map(({ paths }) => paths.map(formatPathWithSize).join())).size > 1)
     return 'The replicas have different files, and Muster can keep the files of only one replica.'
-  const [first = ''] = hosts.map(labelOf)
+  const [first = ''] = hosts.map(toHostLabel)
   return found.some(({ host }) => host === first)
     ? undefined
     : `If you keep them, ${found[0]?.host} will handle all requests for ${name}, and will also receive the credentials for any off-site backups.`
 }
 
-function describe(path: WrittenPath): string {
+function formatPathWithSize(path: WrittenPath): string {
   return writtenPathText(path) + (path.bytes ? `, ${formatBytes(path.bytes)}` : '')
 }
 
-async function askForHost(service: string, holders: readonly Found[]): Promise<string> {
+async function askForHost(service: string, holders: readonly WrittenFilesReport[]): Promise<string> {
   const labels = holders.map(({ host, paths }) => [
     host,
-    `${host}: ${paths.slice(0, 3).map(describe).join('; ')}`,
+    `${host}: ${paths.slice(0, 3).map(formatPathWithSize).join('; ')}`,
   ])
   const choices: Record<string, string> = Object.fromEntries(labels)
   const first = holders[0]?.host ?? ''
@@ -176,19 +194,22 @@ async function askForHost(service: string, holders: readonly Found[]): Promise<s
  * Returns the full new value of each service setting that the user's answer changes. It may also ask
  * which of the kept directories to serve publicly.
  */
-async function settingsFor(
+async function buildSettingChanges(
   { services }: ApplicationSpec,
   service: Service,
   replica: string,
   { host, kept, ephemeral }: Answer,
 ): Promise<Record<string, readonly string[]>> {
-  const advise = (paths: readonly WrittenPath[]) => adviceFor(services, [service.name], replica, paths)
+  const advise = (paths: readonly WrittenPath[]) =>
+    suggestDataSettings(services, [service.name], replica, paths)
   const keep = advise(kept)?.keep ?? []
   const added = keep.filter(path => !Array.isArray(service.data) || !service.data.includes(path))
   // A directory often contains both a database and uploads, so also offer the subdirectory that
   // contains the example file as a separate choice.
   const inside = kept.flatMap(({ path, example }) =>
-    directoriesAbove(example).filter(each => posix.dirname(each) === path && PLAIN_PATH.test(each)),
+    listParentDirectories(example).filter(
+      each => posix.dirname(each) === path && PLAIN_PATH.test(each),
+    ),
   )
   const candidates = [
     ...added,
@@ -229,5 +250,5 @@ async function askForPublicData(
     isMany: true,
     default: likely.join(' '),
   })
-  return wordsOf(answer)
+  return splitAnswer(answer)
 }

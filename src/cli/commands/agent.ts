@@ -7,12 +7,12 @@ import {
   loadConfig,
   loadLastGood,
   SETTINGS,
-  withReleaseSets,
+  reloadWithReleaseSets,
 } from '../../config/index.ts'
 import type { Agent } from '../../agent/index.ts'
 import {
   formatAddress,
-  isMainOfContainer,
+  isContainerMainProcess,
   messageOf,
   printable,
   stopOwnUnit,
@@ -20,17 +20,17 @@ import {
   systemRandom,
   UsageError,
 } from '../../base/tools/index.ts'
-import { statusAfter } from '../output/exit.ts'
+import { toShellExitCode } from '../output/exit.ts'
 import { createLog, type ProcessLog } from '../host/log.ts'
-import { takeOwnVariables } from '../host/own-variables.ts'
+import { extractMusterEnv } from '../host/own-variables.ts'
 import { prepareReadyNotification } from '../host/ready-notification.ts'
 import { Signals } from '../host/signals.ts'
 import { Syslog } from '../host/syslog.ts'
 import { type CommandSpec, option, splitAtDashes } from '../options/command-spec.ts'
-import { dirsForContainer } from '../options/standard-dirs.ts'
+import { chooseFallbackDirs } from '../options/standard-dirs.ts'
 import { toInteger } from '../options/to-integer.ts'
 
-export const command = agentCommand(
+export const command = createAgentCommand(
   'muster agent -node web-1 -bind 10.0.0.5 -tag role=backend -join 10.0.0.2',
 )
 
@@ -39,7 +39,7 @@ export const command = agentCommand(
  * @param localFile a configuration file that the agent reads instead of /etc/muster/muster.yaml, if it
  *   exists
  */
-export function agentCommand(example: string, localFile?: string): CommandSpec {
+export function createAgentCommand(example: string, localFile?: string): CommandSpec {
   // Files and directories share one list to preserve their order, because later ones override earlier
   // ones.
   const files: { kind: 'file' | 'dir'; path: string }[] = []
@@ -84,7 +84,7 @@ For all settings and their environment variables, see docs/reference/configurati
       if (localFile !== undefined && usesDefaultFile && existsSync(localFile))
         files.push({ kind: 'file', path: localFile })
       const notificationFd = toInteger('notification-fd', options.notificationFd, 3, 15)
-      const dirs = isMainOfContainer() ? dirsForContainer() : undefined
+      const dirs = isContainerMainProcess() ? chooseFallbackDirs() : undefined
       process.exitCode = await runAgent({
         files,
         flags,
@@ -104,7 +104,7 @@ For all settings and their environment variables, see docs/reference/configurati
 async function runAgent(
   input: ConfigInput & { readonly notificationFd?: number | undefined },
 ): Promise<number> {
-  const env = takeOwnVariables()
+  const env = extractMusterEnv()
   const { config, fileError } = readConfigOrLastGood({ ...input, env })
   const syslog = config.log.syslog
     ? new Syslog(facilityNumber(config.log.syslog_facility), { clock: systemClock })
@@ -130,7 +130,7 @@ async function runAgent(
     startupAbort,
     readConfig: (releaseSets: ReleaseSets) => loadConfig({ ...input, env, releaseSets }),
     withReleaseSets: (active: AgentConfig, releaseSets: ReleaseSets) =>
-      withReleaseSets({ ...input, env }, active, releaseSets),
+      reloadWithReleaseSets({ ...input, env }, active, releaseSets),
     printOutput: (line: string) => void process.stdout.write(`${line}\n`),
   }
   try {
@@ -150,7 +150,7 @@ async function runAgent(
       if (next.fileError !== undefined) await reload(agent, log)
       await agent.ended
     }
-    if (agent.failure !== undefined) signals.exitCode = statusAfter(agent.failure)
+    if (agent.failure !== undefined) signals.exitCode = toShellExitCode(agent.failure)
     if (agent.isLeaving) await stopOwnUnit()
   } catch (failure) {
     const isEndedBySignal = startupAbort.signal.aborted

@@ -1,11 +1,11 @@
 import { alertText, isFault, printable, UsageError } from '../../base/tools/index.ts'
 import { apiRequest, waitForCertificates } from '../../cluster/api/index.ts'
-import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
 import { userName } from '../options/user-name.ts'
 import { EXIT } from '../output/exit.ts'
 import { printMessage } from '../output/output.ts'
-import { hasBalancer, printResult } from '../output/plan-text.ts'
-import { waitAndReport } from './restart.ts'
+import { hasBalancer, printApplyResult } from '../output/plan-text.ts'
+import { waitForServicesAndReport } from './restart.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {
@@ -20,7 +20,7 @@ export const command: CommandSpec = {
 }
 
 /** Matches the paths of the settings that can change where a pool gets its list of servers. */
-const FROM_SETTING = /^balancer(\.pools(\.[^.]+(\.from(\..*)?)?)?)?$|^providers\b/
+const SERVER_SOURCE_SETTING = /^balancer(\.pools(\.[^.]+(\.from(\..*)?)?)?)?$|^providers\b/
 
 interface ApplyOptions extends ApiOptions {
   readonly plan?: string
@@ -39,19 +39,22 @@ export async function runApply(options: ApplyOptions): Promise<void> {
       '--plan: the ID is empty. Pass the ID that muster plan printed, or omit --plan to apply the current plan',
     )
   const query = { user: userName(), reload: options.reload, plan: options.plan }
-  const result = await apiRequest(socketOf(options), 'POST /v1/apply', query)
-  printResult(result, options)
+  const result = await apiRequest(resolveSocketPath(options), 'POST /v1/apply', query)
+  printApplyResult(result, options)
   const { newInstances = [] } = result.plan
   if (!result.isApplied || options.wait === false) return
-  if (newInstances.length > 0) await waitAndReport({ ...options, output: 'text' }, newInstances)
+  if (newInstances.length > 0)
+    await waitForServicesAndReport({ ...options, output: 'text' }, newInstances)
   if (!hasBalancer(result.plan)) return
-  if (result.plan.settings.some(({ path }) => FROM_SETTING.test(path)))
+  if (result.plan.settings.some(({ path }) => SERVER_SOURCE_SETTING.test(path)))
     await reportUnusableLists(options)
-  const hasCertificates = await waitForCertificates(socketOf(options), printMessage)
+  const hasCertificates = await waitForCertificates(resolveSocketPath(options), printMessage)
   // A missing certificate only fails the command if this change touched the certificate settings.
   // Otherwise, one failing domain would make every later change fail.
-  const isAboutNames = result.plan.settings.some(({ path }) => /^acme\.|\.tls(?:\.hosts|$)/.test(path))
-  if (isAboutNames && !hasCertificates) process.exitCode = EXIT.failed
+  const changesCertificates = result.plan.settings.some(({ path }) =>
+    /^acme\.|\.tls(?:\.hosts|$)/.test(path),
+  )
+  if (changesCertificates && !hasCertificates) process.exitCode = EXIT.failed
 }
 
 /**
@@ -59,7 +62,7 @@ export async function runApply(options: ApplyOptions): Promise<void> {
  * keeps its previous servers, so the applied change hasn't taken effect yet.
  */
 async function reportUnusableLists(options: ApplyOptions): Promise<void> {
-  const { alerts = [] } = await apiRequest(socketOf(options), 'GET /v1/status')
+  const { alerts = [] } = await apiRequest(resolveSocketPath(options), 'GET /v1/status')
   for (const alert of alerts.filter(({ code }) => code === 'server-list').filter(isFault)) {
     printMessage(printable(alertText(alert)))
     if (alert.labels.reason === 'list-unknown') process.exitCode = EXIT.failed

@@ -1,10 +1,10 @@
 import { groupBy, messageOf, poll, printable, UsageError } from '../../base/tools/index.ts'
 import { apiRequest } from '../../cluster/api/index.ts'
-import { joinCopies, SNAPSHOT_COLUMNS, snapshotRow } from '../../replicas/backups/index.ts'
-import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { mergeCopies, SNAPSHOT_COLUMNS, snapshotRow } from '../../replicas/backups/index.ts'
+import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 import { EXIT } from '../output/exit.ts'
-import { formatOf, print, printJson, printMessage } from '../output/output.ts'
+import { resolveOutputFormat, print, printJson, printMessage } from '../output/output.ts'
 import { formatTable } from '../output/table.ts'
 
 type Host = { readonly label: string; readonly node?: string | undefined }
@@ -23,7 +23,7 @@ and the application has written no data outside its volumes.`,
       throw new UsageError(
         "run this command in your application's directory. On a host, name the application, as in: muster backup shop",
       )
-    const socket = socketOf(options)
+    const socket = resolveSocketPath(options)
     const { hosts, hasVolumes } = await apiRequest(socket, 'GET /internal/backup-hosts', {
       application,
     })
@@ -36,7 +36,7 @@ and the application has written no data outside its volumes.`,
     )
     const report = await collectReports(socket, application, hosts, options.list === true)
     for (const problem of report.problems) problems.add(problem)
-    const all = joinCopies(report.places)
+    const all = mergeCopies(report.places)
     const backups = all.filter(({ reason }) => reason === undefined)
     const latest = [...groupBy(backups, ({ volume, ip }) => `${volume} ${ip}`).values()].flatMap(same =>
       same.slice(0, 1),
@@ -44,7 +44,7 @@ and the application has written no data outside its volumes.`,
     const snapshots = (options.list ? all : latest)
       .toReversed()
       .sort((a, b) => a.volume.localeCompare(b.volume))
-    if (formatOf(options) === 'json')
+    if (resolveOutputFormat(options) === 'json')
       printJson({ snapshots, problems: [...problems], warnings: report.warnings })
     else if (snapshots.length === 0) print(`${application} has no snapshots`)
     else print(formatTable([SNAPSHOT_COLUMNS, ...snapshots.map(snapshotRow)]))
@@ -65,7 +65,7 @@ async function collectReports(
   onlyLists: boolean,
 ) {
   const problems: string[] = []
-  const onEach = async <T>(ask: (request: { application: string; node: string }) => Promise<T>) => {
+  const onEachHost = async <T>(ask: (request: { application: string; node: string }) => Promise<T>) => {
     const results = hosts.map(async ({ label: host, node }) => {
       try {
         if (node === undefined) throw new Error('it does not answer')
@@ -80,15 +80,15 @@ async function collectReports(
   for (const isPull of onlyLists ? [] : [false, true]) {
     if (!isPull || hosts.length > 1)
       printMessage(isPull ? 'copying the snapshots to the backup hosts' : 'taking snapshots')
-    await onEach(async request => {
+    await onEachHost(async request => {
       await apiRequest(socket, 'POST /internal/backups', { ...request, isPull })
       await poll(async () => !(await apiRequest(socket, 'GET /internal/backups', request)).isBusy, {
         pauseMs: 200,
       })
     })
   }
-  const reports = await onEach(request => apiRequest(socket, 'GET /internal/backups', request))
-  const offsite = await onEach(request =>
+  const reports = await onEachHost(request => apiRequest(socket, 'GET /internal/backups', request))
+  const offsite = await onEachHost(request =>
     apiRequest(socket, 'GET /internal/offsite-backups', request).catch((cause: unknown) => {
       throw new Error(`cannot list backup.repository: ${messageOf(cause)}`, { cause })
     }),

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { UsageError } from '../../base/tools/index.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
-import { errorText, EXIT, exitCodeOf } from '../output/exit.ts'
-import { changeLine, changesBetween } from '../output/members-text.ts'
-import { tagsFrom } from '../options/tag-options.ts'
+import { errorText, EXIT, chooseExitCode } from '../output/exit.ts'
+import { formatMemberChange, diffMembers } from '../output/members-text.ts'
+import { parseTags } from '../options/tag-options.ts'
 
 function member(name: string, o: Partial<SerfMember> = {}): SerfMember {
   const versions = {
@@ -27,21 +27,21 @@ test('`members --watch` reports members that joined, changed or are gone', () =>
     member('c', { tags: { role: 'db' } }),
     member('e'),
   ]
-  const changes = changesBetween(before, after)
+  const changes = diffMembers(before, after)
   expect(changes.map(({ change, member: { name } }) => `${name} ${change}`)).toEqual([
     'b failed',
     'c updated',
     'e joined',
     'd gone',
   ])
-  expect(changeLine(changes[1] as (typeof changes)[number], 0)).toBe(
+  expect(formatMemberChange(changes[1] as (typeof changes)[number], 0)).toBe(
     '1970-01-01T00:00:00Z  c  updated  10.0.0.7:7946  role=db',
   )
 })
 
 test('a tag needs a key and an equals sign, and its value can contain more equals signs', () => {
-  expect(tagsFrom(['a=b=c', 'd='])).toEqual({ a: 'b=c', d: '' })
-  for (const text of ['a', '=b', '']) expect(() => tagsFrom([text])).toThrow(UsageError)
+  expect(parseTags(['a=b=c', 'd='])).toEqual({ a: 'b=c', d: '' })
+  for (const text of ['a', '=b', '']) expect(() => parseTags([text])).toThrow(UsageError)
 })
 
 test('an error from the agent says what to do, and each cause has its own exit status', () => {
@@ -50,5 +50,5 @@ test('an error from the agent says what to do, and each cause has its own exit s
   expect(errorText(failure('RPC_REFUSED', '1 error occurred:\n\t* x\n\n'))).toBe(
     '1 error occurred:\n\t* x',
   )
-  expect(exitCodeOf(failure('RPC_TIMED_OUT', ''))).toBe(EXIT.timedOut)
+  expect(chooseExitCode(failure('RPC_TIMED_OUT', ''))).toBe(EXIT.timedOut)
 })

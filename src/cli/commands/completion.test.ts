@@ -2,9 +2,9 @@ import { execFileSync } from 'node:child_process'
 import { Argument, Command, Option } from 'commander'
 import { expect, test } from 'vitest'
 import { completionScript, SHELLS } from './completion.ts'
-import { wholeProgram } from '../program.ts'
+import { buildFullProgram } from '../program.ts'
 
-const whole = await wholeProgram()
+const whole = await buildFullProgram()
 
 function program(): Command {
   const muster = new Command('muster')

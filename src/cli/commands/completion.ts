@@ -38,12 +38,12 @@ interface CommandInfo {
 
 /** Makes a script that completes commands, options and file names. */
 export function completionScript(shell: Shell, program: Command): string {
-  const commands = program.commands.map(infoOf)
+  const commands = program.commands.map(toCommandInfo)
   if (shell === 'bash') return bashScript(program.name(), commands)
   return shell === 'zsh' ? zshScript(program.name(), commands) : fishScript(program.name(), commands)
 }
 
-function infoOf(command: Command): CommandInfo {
+function toCommandInfo(command: Command): CommandInfo {
   return {
     name: command.name(),
     description: command.description(),
@@ -113,20 +113,20 @@ function fishScript(name: string, commands: readonly CommandInfo[]): string {
     const complete = `complete -c ${name}`
     const afterCommand = `-n '__fish_seen_subcommand_from ${command.name}'`
     return [
-      `${complete} -f -n __fish_use_subcommand -a ${command.name} -d ${fishQuoted(command.description)}`,
+      `${complete} -f -n __fish_use_subcommand -a ${command.name} -d ${quoteForFish(command.description)}`,
       ...command.choices.map(choice => `${complete} -f ${afterCommand} -a ${choice}`),
       ...command.options.map(({ flags, description, takesValue }) => {
         const names = flags.map(flag =>
           flag.startsWith('--') ? `-l ${flag.slice(2)}` : `-s ${flag.slice(1)}`,
         )
         const value = takesValue ? ' -r' : ''
-        return `${complete} ${afterCommand} ${names.join(' ')}${value} -d ${fishQuoted(description)}`
+        return `${complete} ${afterCommand} ${names.join(' ')}${value} -d ${quoteForFish(description)}`
       }),
     ]
   })
   return `# ${name} completion fish: save it as ~/.config/fish/completions/${name}.fish\n${lines.join('\n')}\n`
 }
 
-function fishQuoted(text: string): string {
+function quoteForFish(text: string): string {
   return `'${text.replaceAll('\\', '\\\\').replaceAll("'", "\\'")}'`
 }

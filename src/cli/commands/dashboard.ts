@@ -1,8 +1,14 @@
 import { apiRequest, type KeyReport, type NewKey } from '../../cluster/api/index.ts'
 import { type Address, formatAddress, printable, shell, UsageError } from '../../base/tools/index.ts'
-import { type ApiOptions, socketOf } from '../options/api-options.ts'
-import { localIso } from '../output/local-time.ts'
-import { formatOf, print, printJson, printMessage, report } from '../output/output.ts'
+import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
+import { formatLocalIso } from '../output/local-time.ts'
+import {
+  resolveOutputFormat,
+  print,
+  printJson,
+  printMessage,
+  printMessageOrJson,
+} from '../output/output.ts'
 import { formatTable } from '../output/table.ts'
 import { userName } from '../options/user-name.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
@@ -48,23 +54,23 @@ async function runDashboard(options: DashboardOptions): Promise<void> {
   if (list) return await listKeys(options)
   if (revoke !== undefined) return await revokeKeys(options, revoke)
   const role = metrics ? 'metrics' : traefik ? 'traefik' : view ? 'viewer' : 'operator'
-  const key = await apiRequest(socketOf(options), 'POST /v1/keys', { role, user: userName() })
-  if (formatOf(options) === 'json')
-    return printJson(metrics || traefik ? key : { ...key, link: linkOf(key) })
-  if (traefik) return printTraefik(key)
+  const key = await apiRequest(resolveSocketPath(options), 'POST /v1/keys', { role, user: userName() })
+  if (resolveOutputFormat(options) === 'json')
+    return printJson(metrics || traefik ? key : { ...key, link: buildLoginLink(key) })
+  if (traefik) return printTraefikConfig(key)
   for (const problem of key.problems) printMessage(printable(problem))
-  if (metrics) return printMetrics(key)
+  if (metrics) return printPrometheusConfig(key)
   // Print only the link on standard output, so that scripts can capture it.
-  print(linkOf(key))
-  printMessage(['', ...linkAdvice(key)].join('\n'))
+  print(buildLoginLink(key))
+  printMessage(['', ...describeLinkUsage(key)].join('\n'))
 }
 
-export function linkOf({ origin, address, secret }: NewKey): string {
-  const base = origin ?? (address && `http://${formatAddress(fromThisHost(address))}`)
+export function buildLoginLink({ origin, address, secret }: NewKey): string {
+  const base = origin ?? (address && `http://${formatAddress(toConnectableAddress(address))}`)
   return `${base}/#code=${secret}`
 }
 
-function linkAdvice({ role, origin, address, secret, ip, isInContainer }: NewKey): string[] {
+function describeLinkUsage({ role, origin, address, secret, ip, isInContainer }: NewKey): string[] {
   const right =
     role === 'viewer'
       ? 'view the dashboard for 30 days'
@@ -73,7 +79,7 @@ function linkAdvice({ role, origin, address, secret, ip, isInContainer }: NewKey
   if (address === undefined) return [use]
   const { port } = address
   const localPort = port < 1024 ? TUNNEL_PORT : port
-  const target = formatAddress(fromThisHost(address))
+  const target = formatAddress(toConnectableAddress(address))
   return [
     use,
     ...(isInContainer
@@ -88,7 +94,7 @@ function linkAdvice({ role, origin, address, secret, ip, isInContainer }: NewKey
   ]
 }
 
-function printMetrics({ id, secret, address, origin = '', ip }: NewKey): void {
+function printPrometheusConfig({ id, secret, address, origin = '', ip }: NewKey): void {
   const target = address && formatAddress(isWildcard(address) ? { ...address, ip } : address)
   const lines = [
     'scrape_configs:',
@@ -106,8 +112,8 @@ function printMetrics({ id, secret, address, origin = '', ip }: NewKey): void {
     )
 }
 
-function printTraefik({ id, secret, address, origin, problems }: NewKey): void {
-  const base = address === undefined ? origin : `http://${formatAddress(fromThisHost(address))}`
+function printTraefikConfig({ id, secret, address, origin, problems }: NewKey): void {
+  const base = address === undefined ? origin : `http://${formatAddress(toConnectableAddress(address))}`
   const lines = [
     'providers:',
     '  providersThrottleDuration: 100ms',
@@ -127,23 +133,30 @@ function printTraefik({ id, secret, address, origin, problems }: NewKey): void {
 }
 
 async function listKeys(options: DashboardOptions): Promise<void> {
-  const { keys } = await apiRequest(socketOf(options), 'GET /v1/keys')
-  if (formatOf(options) === 'json') return printJson({ keys })
+  const { keys } = await apiRequest(resolveSocketPath(options), 'GET /v1/keys')
+  if (resolveOutputFormat(options) === 'json') return printJson({ keys })
   if (keys.length === 0) return printMessage('This host has no access keys.')
-  print(formatTable([['ID', 'USER', 'ROLE', 'UNTIL', ''], ...keys.map(rowOf)]))
+  print(formatTable([['ID', 'USER', 'ROLE', 'UNTIL', ''], ...keys.map(formatKeyRow)]))
 }
 
-function rowOf({ id, user, role, untilMs, kind }: KeyReport): string[] {
-  const until = untilMs === undefined ? 'no expiry' : localIso(untilMs).slice(0, 16)
+function formatKeyRow({ id, user, role, untilMs, kind }: KeyReport): string[] {
+  const until = untilMs === undefined ? 'no expiry' : formatLocalIso(untilMs).slice(0, 16)
   return [id, user, role, until, kind === 'code' ? 'link not opened yet' : '']
 }
 
 async function revokeKeys(options: DashboardOptions, which: string): Promise<void> {
-  const response = await apiRequest(socketOf(options), 'DELETE /v1/keys', { which, user: userName() })
-  report(options, `Revoked on this host: ${response.keys.map(({ id }) => id).join(', ')}`, response)
+  const response = await apiRequest(resolveSocketPath(options), 'DELETE /v1/keys', {
+    which,
+    user: userName(),
+  })
+  printMessageOrJson(
+    options,
+    `Revoked on this host: ${response.keys.map(({ id }) => id).join(', ')}`,
+    response,
+  )
 }
 
-function fromThisHost(address: Address): Address {
+function toConnectableAddress(address: Address): Address {
   return isWildcard(address) ? { ...address, ip: '127.0.0.1' } : address
 }
 

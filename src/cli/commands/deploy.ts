@@ -1,10 +1,10 @@
 import { existsSync, readFileSync } from 'node:fs'
-import { APPLICATION_FILE, openPointsIn, VARIABLES_FILE } from '../../application/index.ts'
-import { shell, succeeds, UsageError } from '../../base/tools/index.ts'
-import { manualFolder } from '../../deploy/index.ts'
+import { APPLICATION_FILE, listOpenQuestions, VARIABLES_FILE } from '../../application/index.ts'
+import { shell, commandSucceeds, UsageError } from '../../base/tools/index.ts'
+import { manualDirectory } from '../../deploy/index.ts'
 import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
 import { DEPLOY_OPTIONS, deploy, IGNORE_ERRORS } from '../client/deploy.ts'
-import type { FirstFileOptions } from '../client/first-file.ts'
+import type { InitialConfigOptions } from '../client/first-file.ts'
 
 export const command: CommandSpec = {
   options: [
@@ -31,24 +31,24 @@ export const command: CommandSpec = {
 You need ssh and git on your machine, and root or sudo on the hosts.
 The agents on the hosts switch to the new release, so the switch continues if you lose your connection. Press Ctrl-C to roll back.
 
-The exit status is 0 if every host that you didn't skip is running this release. See ${manualFolder()}/guides/deploying.md`,
+The exit status is 0 if every host that you didn't skip is running this release. See ${manualDirectory()}/guides/deploying.md`,
   examples: [
     'muster deploy',
     'muster deploy --hosts root@203.0.113.10 --domain shop.example.org',
     'muster deploy --file staging.yaml --dry-run',
   ],
   connection: 'none',
-  async run(options: Parameters<typeof deploy>[0] & FirstFileOptions) {
+  async run(options: Parameters<typeof deploy>[0] & InitialConfigOptions) {
     let isFirst = false
     if (
       !options.remove &&
-      (await succeeds(['git', 'ls-files', '--error-unmatch', `:(icase)${VARIABLES_FILE}`]))
+      (await commandSucceeds(['git', 'ls-files', '--error-unmatch', `:(icase)${VARIABLES_FILE}`]))
     )
       throw new UsageError(
         shell`${VARIABLES_FILE} is tracked by git, so anyone who can read this repository can read its secrets. Nothing was changed.\nRun: git rm --cached ${VARIABLES_FILE}\nThen add it to .gitignore, and replace the secrets with new values. If you didn't create this file, delete it`,
       )
     if (!existsSync(APPLICATION_FILE) && !options.remove) {
-      const { writeFirstFile } = await import('../client/first-file.ts')
+      const { generateInitialConfig: writeFirstFile } = await import('../client/first-file.ts')
       const written = await writeFirstFile(options)
       if (written === undefined) return
       isFirst = written.isFirst
@@ -56,13 +56,13 @@ The exit status is 0 if every host that you didn't skip is running this release.
       throw new UsageError(
         `--hosts, --domain and --from are only used to generate ${APPLICATION_FILE}, which already exists. Edit that file instead, and run: muster deploy`,
       )
-    if (!options.remove) refuseOpenPoints()
+    if (!options.remove) assertNoOpenItems()
     await deploy({ ...options, isFirst })
   },
 }
 
-function refuseOpenPoints(): void {
-  const points = openPointsIn(readFileSync(APPLICATION_FILE, 'utf8'))
+function assertNoOpenItems(): void {
+  const points = listOpenQuestions(readFileSync(APPLICATION_FILE, 'utf8'))
   if (points.length > 0)
     throw new UsageError(
       `nothing was deployed, because ${APPLICATION_FILE} has unresolved items:\n- ${points.join('\n- ')}\nCorrect the file if needed, delete the lines marked OPEN, and run: muster deploy\nTo answer these questions interactively instead, delete the file and run the same command in a terminal`,

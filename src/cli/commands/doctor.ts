@@ -1,5 +1,5 @@
-import { askForChecks } from '../../operator/diagnostics/checks.ts'
-import { socketOf } from '../options/api-options.ts'
+import { fetchChecks } from '../../operator/diagnostics/checks.ts'
+import { resolveSocketPath } from '../options/api-options.ts'
 import type { CommandSpec } from '../options/command-spec.ts'
 import { printChecks } from '../output/checks-text.ts'
 
@@ -13,5 +13,5 @@ export const command: CommandSpec = {
     runHere: async (application, options) =>
       (await import('../client/outside.ts')).showChecks(application, options),
   },
-  run: async options => printChecks(await askForChecks(socketOf(options)), options),
+  run: async options => printChecks(await fetchChecks(resolveSocketPath(options)), options),
 }

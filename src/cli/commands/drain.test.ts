@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { UsageError } from '../../base/tools/index.ts'
 import type { DrainReport } from '../../cluster/api/index.ts'
 import { runDrain } from './drain.ts'
-import { drainsText, progressText } from '../output/drain-text.ts'
+import { drainsText, describeDrainProgress } from '../output/drain-text.ts'
 
 const lb = (name: string, more: object = {}) => ({
   name,
@@ -27,8 +27,8 @@ const DRAIN: DrainReport = {
 test('progress says how many sessions are left, where, and how old the oldest is', () => {
   const balancers = [lb('lb-1', { sessions: 10 }), lb('lb-2', { sessions: 2 })]
   const busy = { ...DRAIN, done: false, sessions: 12, oldestMs: 185_000, balancers }
-  expect(progressText(busy)).toBe('12 sessions left on lb-1 and lb-2, oldest 3 m')
-  expect(progressText(DRAIN)).toBe('nothing left')
+  expect(describeDrainProgress(busy)).toBe('12 sessions left on lb-1 and lb-2, oldest 3 m')
+  expect(describeDrainProgress(DRAIN)).toBe('nothing left')
 })
 
 test('progress says why a drain is not done although no session is left', () => {
@@ -37,12 +37,12 @@ test('progress says why a drain is not done although no session is left', () => 
     lb('lb-2', { open: true }),
     lb('lb-3', { confirmed: false }),
   ]
-  expect(progressText({ ...DRAIN, balancers, silent: ['lb-4', 'lb\u001b5'] })).toBe(
+  expect(describeDrainProgress({ ...DRAIN, balancers, silent: ['lb-4', 'lb\u001b5'] })).toBe(
     'clients with a session cookie are still arriving through lb-1; still gets new clients on lb-2; not confirmed by lb-3; no response from lb-4 and lb\uFFFD5',
   )
-  expect(progressText({ ...DRAIN, heldBack: 'web', balancers: [lb('lb-1', { open: true })] })).toBe(
-    'stays in rotation until pool web has another live server',
-  )
+  expect(
+    describeDrainProgress({ ...DRAIN, heldBack: 'web', balancers: [lb('lb-1', { open: true })] }),
+  ).toBe('stays in rotation until pool web has another live server')
 })
 
 test('the list of drains shows the server, the operator and the time', () => {

@@ -10,8 +10,13 @@ import {
 } from '../../base/tools/index.ts'
 import { apiRequest, type DrainReport, NotFoundError } from '../../cluster/api/index.ts'
 import { resolveHostName } from '../client/member-name.ts'
-import { type ApiOptions, type ReasonOptions, reasonParams, socketOf } from '../options/api-options.ts'
-import { drainsText, joinNames, progressText } from '../output/drain-text.ts'
+import {
+  type ApiOptions,
+  type ReasonOptions,
+  toReasonParams,
+  resolveSocketPath,
+} from '../options/api-options.ts'
+import { drainsText, joinNames, describeDrainProgress } from '../output/drain-text.ts'
 import {
   type DrainOutcome,
   drainExitCode,
@@ -19,7 +24,14 @@ import {
   waitForDrain,
 } from '../client/drain-wait.ts'
 import { EXIT } from '../output/exit.ts'
-import { formatOf, interruptSignal, print, printJson, report, printMessage } from '../output/output.ts'
+import {
+  resolveOutputFormat,
+  interruptSignal,
+  print,
+  printJson,
+  printMessageOrJson,
+  printMessage,
+} from '../output/output.ts'
 import { userName } from '../options/user-name.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 
@@ -69,15 +81,15 @@ const RETURN_WAIT = { pauseMs: 250, timeoutMs: 3_000 }
 
 /** Drains a server, undoes its drain, or lists the drains. */
 export async function runDrain(options: DrainOptions, server: string | undefined): Promise<void> {
-  checkOptions(options, server)
-  const params = reasonParams(options)
+  assertValidOptions(options, server)
+  const params = toReasonParams(options)
   if (options.undo === true) return await undoDrain(options, server)
   if (server === undefined || options.list === true) return await listDrains(options, server)
   return await drain(options, server, params)
 }
 
 /** Throws a UsageError if two options contradict each other, or if a name is empty. */
-function checkOptions({ list, undo, pool }: DrainOptions, server: string | undefined): void {
+function assertValidOptions({ list, undo, pool }: DrainOptions, server: string | undefined): void {
   if (server === '') throw new UsageError('the server name is empty; muster status lists the servers')
   if (pool === '')
     throw new UsageError('--pool is empty; leave it out to drain the server in all its pools')
@@ -85,9 +97,9 @@ function checkOptions({ list, undo, pool }: DrainOptions, server: string | undef
 }
 
 async function listDrains(options: DrainOptions, server: string | undefined): Promise<void> {
-  const target = server === undefined ? {} : targetOf(options, server)
-  const list = await apiRequest(socketOf(options), 'GET /v1/drains', target)
-  if (formatOf(options) === 'json') return printJson(list)
+  const target = server === undefined ? {} : toDrainTarget(options, server)
+  const list = await apiRequest(resolveSocketPath(options), 'GET /v1/drains', target)
+  if (resolveOutputFormat(options) === 'json') return printJson(list)
   print(drainsText(list))
   if (list.more === true)
     printMessage(
@@ -98,26 +110,26 @@ async function listDrains(options: DrainOptions, server: string | undefined): Pr
 async function undoDrain(options: DrainOptions, server: string | undefined): Promise<void> {
   if (server === undefined)
     throw new UsageError('--undo needs a server; muster drain --list shows the drained ones')
-  const query = { ...targetOf(options, server), user: userName() }
-  const result = await apiRequest(socketOf(options), 'DELETE /v1/drain', query)
+  const query = { ...toDrainTarget(options, server), user: userName() }
+  const result = await apiRequest(resolveSocketPath(options), 'DELETE /v1/drain', query)
   const notYet =
     result.silent.length === 0 ? '' : `, but not yet on ${joinNames(result.silent)} (no response)`
   const name = printable(server)
   const hint = result.drains.some(({ addresses }) => addresses !== undefined)
     ? `; to move the virtual IP back to this load balancer: ${shell`muster move-address ${name}`}`
     : ''
-  report(options, `${name} is no longer drained${notYet}${hint}`, result)
-  await warnIfUnwell(options, server)
+  printMessageOrJson(options, `${name} is no longer drained${notYet}${hint}`, result)
+  await warnIfServerIsUnhealthy(options, server)
 }
 
 /**
  * Prints a warning if the server still has a fault, because undoing a drain doesn't bring a dead host
  * back into rotation.
  */
-async function warnIfUnwell(options: DrainOptions, server: string): Promise<void> {
+async function warnIfServerIsUnhealthy(options: DrainOptions, server: string): Promise<void> {
   let fault: string | undefined
   await poll(async () => {
-    const why = await apiRequest(socketOf(options), 'GET /v1/why', { what: server }).catch(
+    const why = await apiRequest(resolveSocketPath(options), 'GET /v1/why', { what: server }).catch(
       () => undefined,
     )
     fault = why?.alerts.filter(isFault).map(alertText)[0]
@@ -127,20 +139,20 @@ async function warnIfUnwell(options: DrainOptions, server: string): Promise<void
 }
 
 async function drain(options: DrainOptions, server: string, params: ReasonOptions) {
-  const format = formatOf(options)
+  const format = resolveOutputFormat(options)
   const waitMs = parseDuration(options.timeout ?? TIMEOUT_DEFAULT)
   if (waitMs === undefined)
     throw new UsageError(
       `--timeout: "${options.timeout}" is not a duration; use a value such as 30s or 5m`,
     )
   const query = {
-    ...targetOf(options, server),
+    ...toDrainTarget(options, server),
     ...params,
     yes: options.yes,
     user: userName(),
     ...(options.wait && { wait: Math.floor(waitMs) }),
   }
-  const firstReport = await apiRequest(socketOf(options), 'POST /v1/drain', query).catch(
+  const firstReport = await apiRequest(resolveSocketPath(options), 'POST /v1/drain', query).catch(
     async (failure: unknown) => {
       if (failure instanceof NotFoundError) await assertNotStatic(options, server)
       throw failure
@@ -151,7 +163,7 @@ async function drain(options: DrainOptions, server: string, params: ReasonOption
     : { drain: firstReport }
   if (format === 'json') printJson(outcome.drain)
   if (format === 'text' || outcome.problem !== undefined)
-    printMessage(resultText(outcome, options.wait))
+    printMessage(describeDrainOutcome(outcome, options.wait))
   // Keep the exit status that Ctrl-C may have set.
   if (options.wait) process.exitCode ??= drainExitCode(outcome.drain)
 }
@@ -161,7 +173,7 @@ async function drain(options: DrainOptions, server: string, params: ReasonOption
  * drain such a server.
  */
 async function assertNotStatic(options: DrainOptions, server: string): Promise<void> {
-  const { balancer } = await apiRequest(socketOf(options), 'GET /v1/status')
+  const { balancer } = await apiRequest(resolveSocketPath(options), 'GET /v1/status')
   const names = balancer?.pools.flatMap(({ name: pool, staticServers = [] }) =>
     staticServers.flatMap(({ name, address }) => [name, `${pool}/${name}`, address]),
   )
@@ -179,28 +191,30 @@ async function waitOrInterrupt(options: DrainOptions, firstReport: DrainReport, 
     printMessage,
     clock: systemClock,
     requestDrains: ({ server, pool }) =>
-      apiRequest(socketOf(options), 'GET /v1/drains', targetOf({ pool }, server), signal),
+      apiRequest(resolveSocketPath(options), 'GET /v1/drains', toDrainTarget({ pool }, server), signal),
   })
   if (signal.aborted && !outcome.drain.done) process.exitCode = EXIT.failed
   return outcome
 }
 
-function resultText({ drain, problem }: DrainOutcome, hasWaited: boolean): string {
+function describeDrainOutcome({ drain, problem }: DrainOutcome, hasWaited: boolean): string {
   const server = printable(drain.server)
   const hint = `to undo: ${shell`muster drain --undo ${drain.server}`}`
   if (drain.takenBack) return `someone undid the drain of ${server}`
   const handsOver = (drain.replicas !== undefined && !drain.forced) || drain.addresses !== undefined
-  if (!hasWaited && handsOver) return `${server} is being drained (${progressText(drain)}); ${hint}`
-  if (!hasWaited) return `${server} no longer receives new clients (${progressText(drain)}); ${hint}`
+  if (!hasWaited && handsOver)
+    return `${server} is being drained (${describeDrainProgress(drain)}); ${hint}`
+  if (!hasWaited)
+    return `${server} no longer receives new clients (${describeDrainProgress(drain)}); ${hint}`
   if (problem !== undefined)
     return `${problem}; ${drainRemainsText(drain)}; the number of open requests is not known; ${hint}`
   const balancers = joinNames(drain.balancers.map(({ name }) => name))
   if (drain.done && drain.addresses !== undefined)
     return `${server} is drained: it holds no virtual IP and has no connections left; ${hint}`
   if (drain.done) return `${server} is drained: it has no open requests on ${balancers}; ${hint}`
-  return `${server} stays drained, but is not idle yet: ${progressText(drain)}; ${hint}`
+  return `${server} stays drained, but is not idle yet: ${describeDrainProgress(drain)}; ${hint}`
 }
 
-function targetOf({ pool }: Pick<DrainReport, 'pool'>, server: string) {
+function toDrainTarget({ pool }: Pick<DrainReport, 'pool'>, server: string) {
   return { server, ...(pool === undefined ? {} : { pool }) }
 }

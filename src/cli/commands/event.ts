@@ -1,6 +1,6 @@
 import { type RpcOptions, withRpc } from '../client/rpc.ts'
 import type { CommandSpec } from '../options/command-spec.ts'
-import { report } from '../output/output.ts'
+import { printMessageOrJson } from '../output/output.ts'
 
 export const command: CommandSpec = {
   options: [],
@@ -10,6 +10,6 @@ export const command: CommandSpec = {
   async run(options: RpcOptions, [name = '', payload = '']) {
     const coalesce = false // otherwise a later event of the same name can replace this one
     await withRpc(options, client => client.event(name, Buffer.from(payload), coalesce))
-    report(options, `The agent sent the event ${name}`, { event: name })
+    printMessageOrJson(options, `The agent sent the event ${name}`, { event: name })
   },
 }

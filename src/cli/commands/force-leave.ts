@@ -2,7 +2,7 @@ import { expandHostName } from '../client/member-name.ts'
 import { type RpcOptions, withRpc } from '../client/rpc.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 import { EXIT } from '../output/exit.ts'
-import { report } from '../output/output.ts'
+import { printMessageOrJson } from '../output/output.ts'
 
 export const command: CommandSpec = {
   options: [option('--prune', 'also remove the member from the member list')],
@@ -29,16 +29,16 @@ async function runForceLeave(options: ForceLeaveOptions, typed: string): Promise
     await client.forceLeave(fullName, pruned)
     return { node: fullName, was: member?.status ?? 'unknown' }
   })
-  report(options, outcomeOf(node, was, pruned), { node, was, pruned })
+  printMessageOrJson(options, describeOutcome(node, was, pruned), { node, was, pruned })
   if (was === 'unknown') process.exitCode = EXIT.failed
 }
 
-function outcomeOf(node: string, was: string, pruned: boolean): string {
+function describeOutcome(node: string, previousStatus: string, pruned: boolean): string {
   const result = pruned ? 'it was removed from the member list' : 'it is now marked as left'
-  if (was === 'unknown')
+  if (previousStatus === 'unknown')
     return `"${node}" is not in this agent's member list; muster members lists the names`
-  if (was === 'failed') return `${node} had failed; ${result}`
-  if (was === 'leaving') return `${node} is already leaving${pruned ? `; ${result}` : ''}`
-  if (was === 'left') return `${node} had already left${pruned ? `; ${result}` : ''}`
+  if (previousStatus === 'failed') return `${node} had failed; ${result}`
+  if (previousStatus === 'leaving') return `${node} is already leaving${pruned ? `; ${result}` : ''}`
+  if (previousStatus === 'left') return `${node} had already left${pruned ? `; ${result}` : ''}`
   return `${node} has not failed, so it remains a member for as long as its agent responds. To stop that agent, run muster leave on its host`
 }

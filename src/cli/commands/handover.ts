@@ -1,7 +1,7 @@
 import { UsageError } from '../../base/tools/index.ts'
 import { apiRequest, ApiResponseError } from '../../cluster/api/index.ts'
-import { type ApiOptions, socketOf } from '../options/api-options.ts'
-import { report } from '../output/output.ts'
+import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
+import { printMessageOrJson } from '../output/output.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {
@@ -12,20 +12,20 @@ export const command: CommandSpec = {
 }
 
 /** The HTTP status with which the agent reports an invalid configuration. */
-const INVALID = 422
+const INVALID_CONFIG_STATUS = 422
 
 async function runHandover(options: ApiOptions & { readonly force?: boolean }): Promise<void> {
   // Refuse to hand over if the configuration is invalid. The next agent would fall back to the last
   // good configuration, so a new key or limit would silently not take effect.
   if (options.force !== true)
-    await apiRequest(socketOf(options), 'GET /v1/plan').catch((failure: unknown) => {
-      if (failure instanceof ApiResponseError && failure.status === INVALID)
+    await apiRequest(resolveSocketPath(options), 'GET /v1/plan').catch((failure: unknown) => {
+      if (failure instanceof ApiResponseError && failure.status === INVALID_CONFIG_STATUS)
         throw new UsageError(
           `${failure.message}\nThe agent is still running. Correct the configuration file, or add --force`,
         )
     })
-  await apiRequest(socketOf(options), 'POST /v1/handover')
+  await apiRequest(resolveSocketPath(options), 'POST /v1/handover')
   const sentence =
     'The agent is stopping without leaving the cluster. Services and HAProxy keep running. Start the new agent now.'
-  report(options, sentence, { handover: true })
+  printMessageOrJson(options, sentence, { handover: true })
 }

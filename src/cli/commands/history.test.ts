@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import type { HistoryPools, HistoryRecord } from '../../cluster/api/index.ts'
 import { historyTable, poolsTable, poolsHeading } from './history.ts'
 import { formatTime, parseTime } from '../options/history-time.ts'
-import { zoneOf } from '../output/local-time.ts'
+import { formatUtcOffset } from '../output/local-time.ts'
 
 const now = new Date(2026, 10, 21, 12, 0, 0).getTime()
 const iso = (ms: number) => new Date(ms).toISOString()
@@ -120,7 +120,7 @@ test('history prints one line for each record: when, who, how, how long, what, w
     .split('\n')
     .map(line => line.replace(/ {2,}/g, '  '))
   expect(lines).toEqual([
-    `TIME (${zoneOf(now)})  WHO  HOW  TOOK  WHAT  WHY`,
+    `TIME (${formatUtcOffset(now)})  WHO  HOW  TOOK  WHAT  WHY`,
     '11:59:55.000  lb  gossip  -  web-1 10.0.0.2:7946 changed  pool.web= → pool.web=3000, +dc=a',
     '11:59:56.000  supervisor  -  -  service web: ready → backoff  exit status 3',
     '11:59:57.000  muster  runtime  2.3 ms  web/web-1 10.0.0.2:3000 new → ready  member-update web-1 seen by lb; announced ready',
@@ -153,13 +153,13 @@ test('history --at prints the servers at that time, and says whether the agent w
     'POOL  SERVER  ADDRESS        STATE  WEIGHT  SINCE         REASON',
     'web   web-1   10.0.0.2:3000  drain  5       11:59:57.000  its member is leaving',
   ])
-  expect(poolsHeading(pools, now)).toEqual([`at 11:59:59.000 (${zoneOf(now)}):`])
+  expect(poolsHeading(pools, now)).toEqual([`at 11:59:59.000 (${formatUtcOffset(now)}):`])
   const stopped = { ...pools, agent: { event: 'stopped', at: iso(now - 2000) }, whole: false }
   expect(poolsHeading(stopped, now).slice(1)).toEqual([
     'the agent and HAProxy had stopped at 11:59:58.000',
     'part of the event log is damaged, so this list may be incomplete',
   ])
   expect(poolsHeading({ ...pools, known: false, servers: [] }, now)).toEqual([
-    `the event log has no records for 11:59:59.000 (${zoneOf(now)}); it begins at 11:59:51.000`,
+    `the event log has no records for 11:59:59.000 (${formatUtcOffset(now)}); it begins at 11:59:51.000`,
   ])
 })

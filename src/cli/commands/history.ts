@@ -2,18 +2,18 @@ import { printable, shell, UsageError } from '../../base/tools/index.ts'
 import {
   alertHeadline,
   apiRequest,
-  columnsOf,
+  formatRecordColumns,
   HISTORY_KINDS,
   type HistoryPools,
   type HistoryRecord,
   type RequestOf,
 } from '../../cluster/api/index.ts'
 import { resolveHostName } from '../client/member-name.ts'
-import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
 import { EXIT } from '../output/exit.ts'
 import { TIME_EXAMPLES, formatTime, parseTime } from '../options/history-time.ts'
-import { zoneOf } from '../output/local-time.ts'
-import { formatOf, print, printJson, printMessage } from '../output/output.ts'
+import { formatUtcOffset } from '../output/local-time.ts'
+import { resolveOutputFormat, print, printJson, printMessage } from '../output/output.ts'
 import { formatTable } from '../output/table.ts'
 import { toInteger } from '../options/to-integer.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
@@ -59,20 +59,20 @@ const PAGE_RECORDS = 1000
  * @param subject a name or address to filter by. By default, all records are shown
  */
 async function runHistory(subject: string | undefined, options: HistoryOptions): Promise<void> {
-  const isJson = formatOf(options) === 'json'
+  const isJson = resolveOutputFormat(options) === 'json'
   const nowMs = Date.now()
   const filter = subject === undefined ? {} : { what: subject }
   if (options.at !== undefined)
-    return await printPoolsAt(options, { ...filter, at: timeParam(options, 'at', nowMs) })
+    return await printPoolsAt(options, { ...filter, at: parseTimeOption(options, 'at', nowMs) })
   const query = {
     ...filter,
     kind: options.kind?.split(',').map(parseKind),
-    ...(options.since === undefined ? {} : { since: timeParam(options, 'since', nowMs) }),
-    ...(options.until === undefined ? {} : { until: timeParam(options, 'until', nowMs) }),
+    ...(options.since === undefined ? {} : { since: parseTimeOption(options, 'since', nowMs) }),
+    ...(options.until === undefined ? {} : { until: parseTimeOption(options, 'until', nowMs) }),
   }
   const defaultCount = options.since === undefined ? RECORDS_DEFAULT : RECORDS_MAX
   const count = toInteger('number', options.number, 1, RECORDS_MAX) ?? defaultCount
-  const page = await readPages(socketOf(options), query, count)
+  const page = await readPages(resolveSocketPath(options), query, count)
   if (isJson) return printJson(page)
   if (page.problem !== undefined) printMessage(`warning: ${printable(page.problem)}`)
   if (page.damaged > 0) printMessage(`skipped ${page.damaged} damaged records`)
@@ -86,13 +86,13 @@ async function runHistory(subject: string | undefined, options: HistoryOptions):
 }
 
 async function printPoolsAt(options: HistoryOptions, query: HistoryRequest): Promise<void> {
-  const response = await apiRequest(socketOf(options), 'GET /v1/history', query)
+  const response = await apiRequest(resolveSocketPath(options), 'GET /v1/history', query)
   if (!('servers' in response))
     throw new Error(
       'the agent runs a different version of Muster, and cannot show the pools at an earlier time',
     )
   if (!response.known) process.exitCode = EXIT.failed // the event log begins after that time
-  if (formatOf(options) === 'json') return printJson(response)
+  if (resolveOutputFormat(options) === 'json') return printJson(response)
   const nowMs = Date.now()
   for (const sentence of poolsHeading(response, nowMs)) printMessage(sentence)
   if (response.servers.length > 0) print(poolsTable(response, nowMs))
@@ -105,7 +105,7 @@ async function printPoolsAt(options: HistoryOptions, query: HistoryRequest): Pro
 export function poolsHeading(response: HistoryPools, nowMs: number): string[] {
   const { agent, servers, known: hasRecords, whole: isComplete } = response
   const atMs = Date.parse(response.at)
-  const time = `${formatTime(atMs, nowMs)} (${zoneOf(atMs)})`
+  const time = `${formatTime(atMs, nowMs)} (${formatUtcOffset(atMs)})`
   if (!hasRecords)
     return [`the event log has no records for ${time}${eventLogStartText(response, nowMs)}`]
   const heading = [servers.length === 0 ? `no matching server was in a pool at ${time}` : `at ${time}:`]
@@ -143,12 +143,12 @@ export function poolsTable({ servers }: HistoryPools, nowMs: number): string {
  * Otherwise, it follows each time.
  */
 export function historyTable(records: readonly HistoryRecord[], nowMs: number): string {
-  const zones = new Set(records.map(({ at }) => zoneOf(Date.parse(at))))
+  const zones = new Set(records.map(({ at }) => formatUtcOffset(Date.parse(at))))
   const rows = records.map(record => {
     const atMs = Date.parse(record.at)
-    const { who, what, why, how, took } = columnsOf(record)
+    const { who, what, why, how, took } = formatRecordColumns(record)
     const time = formatTime(atMs, nowMs)
-    return [zones.size === 1 ? time : `${time} ${zoneOf(atMs)}`, who, how, took, what, why]
+    return [zones.size === 1 ? time : `${time} ${formatUtcOffset(atMs)}`, who, how, took, what, why]
   })
   const timeHeader = zones.size === 1 ? `TIME (${[...zones].join()})` : 'TIME'
   return formatTable([[timeHeader, 'WHO', 'HOW', 'TOOK', 'WHAT', 'WHY'], ...rows])
@@ -184,6 +184,10 @@ function parseKind(name: string): HistoryRecord['kind'] {
   throw new UsageError(`--kind: "${name}" is not one of ${HISTORY_KINDS.join(', ')}`)
 }
 
-function timeParam(options: HistoryOptions, name: 'at' | 'since' | 'until', nowMs: number): number {
+function parseTimeOption(
+  options: HistoryOptions,
+  name: 'at' | 'since' | 'until',
+  nowMs: number,
+): number {
   return Math.round(parseTime(`--${name}`, options[name] ?? '', nowMs))
 }

@@ -1,32 +1,38 @@
 import { copyFileSync, existsSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
-import { balancerConfigOf } from '../../agent/index.ts'
-import { type AgentConfig, ConfigError, loadConfig, systemWorld } from '../../config/index.ts'
+import { toBalancerConfig } from '../../agent/index.ts'
+import { type AgentConfig, ConfigError, loadConfig, systemHostAccess } from '../../config/index.ts'
 import {
   hideSecrets,
   makeDirectory,
-  newKey,
+  generateKey,
   printableLines,
   shell,
-  unitState,
+  readUnitState,
   writeFileAtomic,
 } from '../../base/tools/index.ts'
 import * as haproxy from '../../balancer/haproxy/index.ts'
-import { joinCommand, ownIps, shellDirectory } from '../../init/index.ts'
+import { buildJoinCommand, listLocalIps, readLogicalWorkingDirectory } from '../../init/index.ts'
 import {
   addToMusterYaml,
   type ImportDifference,
   differencesText,
-  obstacleIn,
+  findImportBlocker,
   type Imported,
   ImportError,
   importFile,
   yamlWithoutSecrets,
 } from '../../operator/import/index.ts'
-import { KEY_FILE_OPTION, givenKeys, type KeyOptions } from '../options/key-input.ts'
-import { formatOf, type OutputOptions, print, printJson, printMessage } from '../output/output.ts'
-import { sourceFile, thisHost } from '../host/import-host.ts'
+import { KEY_FILE_OPTION, readKeyFileOption, type KeyOptions } from '../options/key-input.ts'
+import {
+  resolveOutputFormat,
+  type OutputOptions,
+  print,
+  printJson,
+  printMessage,
+} from '../output/output.ts'
+import { readSourceFile, thisHost } from '../host/import-host.ts'
 import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {
@@ -69,7 +75,7 @@ type Files = Readonly<Record<string, string>>
 /** The file name of the HAProxy template, which is written next to `muster.yaml`. */
 const TEMPLATE = 'haproxy.cfg.hbs'
 
-const FOREIGN_CFG = {
+const UNTRUSTED_CFG_DIFFERENCE = {
   effect: 'behaviour',
   advice:
     'HAProxy would load this file as root, but another user can change it. Review the file, and import a copy that only root can change',
@@ -83,9 +89,9 @@ export async function runImport(paths: readonly string[], options: ImportOptions
   const directory = resolve(options.dir ?? (process.getuid?.() === 0 ? '/etc/muster' : '.'))
   const yamlPath = join(directory, 'muster.yaml')
   const isNew = !existsSync(yamlPath)
-  const imported = paths.map(path => importFile(sourceFile(withShellLinks(path)), thisHost))
+  const imported = paths.map(path => importFile(readSourceFile(resolveKeepingSymlinks(path)), thisHost))
   const differences = imported.flatMap(file => file.differences ?? [])
-  differences.push(...withoutPool(paths, imported, options.pool))
+  differences.push(...findFilesWithoutPorts(paths, imported, options.pool))
   const [original, second] = paths.filter((_, index) => imported[index]?.template !== undefined)
   if (second !== undefined)
     throw new ImportError(
@@ -95,25 +101,29 @@ export async function runImport(paths: readonly string[], options: ImportOptions
   // the differences now.
   const isRefused = ({ template, differences: own = [] }: Imported) =>
     template === undefined && own.some(({ effect }) => effect === 'refused')
-  if (imported.some(isRefused)) account(differences, options)
-  const files = newFiles(imported, directory, { ...options, ...(await givenKeys(options)) })
+  if (imported.some(isRefused)) reportDifferences(differences, options)
+  const files = buildNewFiles(imported, directory, {
+    ...options,
+    ...(await readKeyFileOption(options)),
+  })
   const config = loadNewConfig(files, yamlPath, differences)
-  const haproxyFiles = original === undefined ? undefined : await haproxyFilesOf(config, files)
+  const haproxyFiles = original === undefined ? undefined : await renderHaproxyFiles(config, files)
   const { explain } = imported.find(({ template }) => template !== undefined) ?? {}
   if (haproxyFiles && original) {
     // Ask for confirmation before checking a file that other users can modify. Even a check runs the
     // file's Lua scripts, and the agent starts HAProxy as root.
-    const isForeign = thisHost.writersOf(original).length > 0
-    if (isForeign) differences.push({ path: original, line: undefined, text: '', ...FOREIGN_CFG })
-    if (!isForeign || options.acceptDifferences === true)
+    const isWritableByOthers = thisHost.listWriters(original).length > 0
+    if (isWritableByOthers)
+      differences.push({ path: original, line: undefined, text: '', ...UNTRUSTED_CFG_DIFFERENCE })
+    if (!isWritableByOthers || options.acceptDifferences === true)
       differences.push(...(await checkWithHaproxy(config, haproxyFiles.sample, original, explain)))
   }
-  account(differences, options)
+  reportDifferences(differences, options)
   const shown = Object.entries(files).map(([path, text]) => [
     path,
     path === yamlPath ? yamlWithoutSecrets(text, imported) : hideSecrets(text),
   ])
-  if (formatOf(options) === 'json') printJson(Object.fromEntries(shown))
+  if (resolveOutputFormat(options) === 'json') printJson(Object.fromEntries(shown))
   else if (options.dryRun === true) for (const [path, text] of shown) print(`# ${path}\n${text}`)
   if (options.dryRun === true) return
   await makeDirectory(directory)
@@ -124,7 +134,8 @@ export async function runImport(paths: readonly string[], options: ImportOptions
   printMessage(`Wrote ${Object.keys(files).join(' and ')}\n`)
   const isUnit = directory === '/etc/muster' && existsSync('/run/systemd/system')
   const commands = imported.flatMap(({ stopCommands = [] }) => stopCommands)
-  if (isUnit && haproxyFiles) commands.unshift(...(await takeOverHaproxy(config, haproxyFiles.first)))
+  if (isUnit && haproxyFiles)
+    commands.unshift(...(await prepareHaproxyTakeover(config, haproxyFiles.first)))
   const start = isUnit ? 'systemctl enable --now muster' : shell`muster agent -f ${yamlPath}`
   const restart =
     original === undefined ? 'muster apply' : 'systemctl enable muster; systemctl restart muster'
@@ -134,7 +145,7 @@ export async function runImport(paths: readonly string[], options: ImportOptions
     const isAlone = config.cluster.join.length === 0
     printMessage(isAlone ? joinHint(paths) : TEMPLATE_HINT)
   }
-  printMessage(await nextSteps(imported, config, commands))
+  printMessage(await describeNextSteps(imported, config, commands))
 }
 
 /**
@@ -142,8 +153,8 @@ export async function runImport(paths: readonly string[], options: ImportOptions
  * deploy may point such a link, for example `current`, elsewhere. A path with `..` is returned
  * unchanged, because the kernel resolves `..` from the link's target.
  */
-function withShellLinks(path: string): string {
-  const directory = shellDirectory()
+function resolveKeepingSymlinks(path: string): string {
+  const directory = readLogicalWorkingDirectory()
   return directory === process.cwd() || path.split('/').includes('..') ? path : resolve(directory, path)
 }
 
@@ -151,7 +162,7 @@ function withShellLinks(path: string): string {
  * Returns a notice for each imported file in which no service has a port, because those services can't
  * be added to the pool given with `--pool`.
  */
-function withoutPool(
+function findFilesWithoutPorts(
   paths: readonly string[],
   imported: readonly Imported[],
   pool: string | undefined,
@@ -169,9 +180,12 @@ function withoutPool(
  * Prints how the new configuration differs from the imported files.
  * @throws ImportError if a difference prevents the import
  */
-function account(differences: readonly ImportDifference[], { acceptDifferences }: ImportOptions): void {
+function reportDifferences(
+  differences: readonly ImportDifference[],
+  { acceptDifferences }: ImportOptions,
+): void {
   if (differences.length > 0) printMessage(printableLines(differencesText(differences)))
-  const obstacle = obstacleIn(differences, acceptDifferences === true)
+  const obstacle = findImportBlocker(differences, acceptDifferences === true)
   if (obstacle !== undefined) throw new ImportError(obstacle)
 }
 
@@ -179,19 +193,19 @@ function account(differences: readonly ImportDifference[], { acceptDifferences }
  * Prepares the switch from the system's HAProxy to Muster's, without losing requests. Two HAProxy
  * processes can listen on the same ports, so the returned commands start a new HAProxy where the agent
  * will find it, and then stop the old one gracefully.
- * @param first the contents of the configuration file with which the new HAProxy starts
+ * @param initialConfig the contents of the configuration file with which the new HAProxy starts
  * @returns the shell commands that the operator must run to make the switch
  */
-export async function takeOverHaproxy(
+export async function prepareHaproxyTakeover(
   { state_dir, run_dir }: Pick<AgentConfig, 'state_dir' | 'run_dir'>,
-  first: string,
+  initialConfig: string,
 ): Promise<string[]> {
-  const state = await unitState('haproxy')
+  const state = await readUnitState('haproxy')
   if (state === undefined) return []
   if (state !== 'active') return ['systemctl mask haproxy'] // so that it doesn't start at boot
   const [path, master] = [join(state_dir, 'haproxy.cfg'), join(run_dir, 'haproxy-master.sock')]
   await makeDirectory(join(state_dir, 'services'), 0o700) // with the same mode that the agent uses
-  await writeFileAtomic(`${path}.new`, first) // a running agent would revert any change to `path` itself
+  await writeFileAtomic(`${path}.new`, initialConfig) // a running agent would revert any change to `path` itself
   return [
     // If Muster is already running an HAProxy, that one listens on different ports, so it can simply be
     // stopped.
@@ -203,7 +217,7 @@ export async function takeOverHaproxy(
   ]
 }
 
-function newFiles(
+function buildNewFiles(
   imported: readonly Imported[],
   directory: string,
   {
@@ -218,7 +232,7 @@ function newFiles(
   const yaml = addToMusterYaml(imported, {
     path,
     text: thisHost.readFile(path),
-    newKey: newKey(),
+    newKey: generateKey(),
     template: TEMPLATE,
     key,
     balancerKey,
@@ -244,9 +258,9 @@ function loadNewConfig(
   path: string,
   differences: readonly ImportDifference[],
 ): AgentConfig {
-  const readText = (name: string) => files[name] ?? systemWorld.readText(name)
+  const readText = (name: string) => files[name] ?? systemHostAccess.readText(name)
   try {
-    return loadConfig({ files: [{ kind: 'file', path }] }, { ...systemWorld, readText })
+    return loadConfig({ files: [{ kind: 'file', path }] }, { ...systemHostAccess, readText })
   } catch (cause) {
     if (!(cause instanceof ConfigError)) throw cause
     if (differences.length > 0) printMessage(printableLines(differencesText(differences)))
@@ -257,11 +271,11 @@ function loadNewConfig(
   }
 }
 
-async function haproxyFilesOf(config: AgentConfig, files: Files) {
+async function renderHaproxyFiles(config: AgentConfig, files: Files) {
   const { balancer: settings } = config
   if (settings === undefined) return undefined
   const template = files[settings.template]
-  return await haproxy.filesOf(balancerConfigOf(config, { settings, template }, '127.0.0.1'))
+  return await haproxy.renderPreviewFiles(toBalancerConfig(config, { settings, template }, '127.0.0.1'))
 }
 
 /**
@@ -305,7 +319,7 @@ the address of a Muster host, a file containing its cluster key (shown by muster
 `
 }
 
-async function nextSteps(
+async function describeNextSteps(
   imported: readonly Imported[],
   { cluster, balancer }: AgentConfig,
   commands: readonly string[],
@@ -313,9 +327,9 @@ async function nextSteps(
   const steps = `Next, run these commands to let Muster take over:\n${commands.map(command => `  ${command}`).join('\n')}`
   const pools = imported.flatMap(file => [...(file.pools?.keys() ?? [])])
   if (balancer === undefined || pools.length === 0) return steps
-  const [bind = 'ADDRESS'] = await ownIps()
+  const [bind = 'ADDRESS'] = await listLocalIps()
   const [clusterKey] = cluster.keys ?? []
-  const next = joinCommand({
+  const next = buildJoinCommand({
     balancer: false,
     bind,
     gossipPort: cluster.bind.port,

@@ -5,13 +5,19 @@ import {
   configureHost,
   DEFAULTS,
   type InitOptions,
-  joinCommand,
+  buildJoinCommand,
   stopIdleHaproxy,
   waitForStart,
 } from '../../init/index.ts'
-import { socketOf } from '../options/api-options.ts'
-import { KEY_FILE_OPTION, givenKeys, type KeyOptions } from '../options/key-input.ts'
-import { formatOf, type OutputOptions, print, printJson, printMessage } from '../output/output.ts'
+import { resolveSocketPath } from '../options/api-options.ts'
+import { KEY_FILE_OPTION, readKeyFileOption, type KeyOptions } from '../options/key-input.ts'
+import {
+  resolveOutputFormat,
+  type OutputOptions,
+  print,
+  printJson,
+  printMessage,
+} from '../output/output.ts'
 import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {
@@ -33,20 +39,26 @@ export const command: CommandSpec = {
 }
 
 /** Writes the configuration, starts the agent, and prints the commands for adding more hosts. */
-async function runInit(typed: OutputOptions & KeyOptions & Partial<InitOptions>): Promise<void> {
+async function runInit(options: OutputOptions & KeyOptions & Partial<InitOptions>): Promise<void> {
   if (process.getuid?.() !== 0)
     throw new UsageError(
       'muster init writes to /etc/muster and starts a service, so it needs root. Run it with sudo',
     )
-  await assertIsNewHost(typed.force === true)
-  const { setup, notes } = await configureHost({ ...DEFAULTS, ...typed, ...(await givenKeys(typed)) })
+  await assertIsNewHost(options.force === true)
+  const { setup, notes } = await configureHost({
+    ...DEFAULTS,
+    ...options,
+    ...(await readKeyFileOption(options)),
+  })
   printMessage([`wrote ${CONFIG_FILE}`, ...notes].join('\n'))
   const isStarted = await startAgent(setup.hasBalancer)
   const sudo = process.env['SUDO_USER'] ? 'sudo ' : ''
-  const next = joinCommand({ ...setup, balancer: false }, sudo)
+  const next = buildJoinCommand({ ...setup, balancer: false }, sudo)
   const nextBalancer =
-    setup.balancer || !setup.hasBalancer ? joinCommand({ ...setup, balancer: true }, sudo) : undefined
-  if (formatOf(typed) === 'json')
+    setup.balancer || !setup.hasBalancer
+      ? buildJoinCommand({ ...setup, balancer: true }, sudo)
+      : undefined
+  if (resolveOutputFormat(options) === 'json')
     return printJson({ config: CONFIG_FILE, notes, isStarted, next, nextBalancer })
   const missing = setup.balancer ? 'pools' : 'services'
   printMessage(`next, add this host's ${missing} to ${CONFIG_FILE}, and run: muster apply`)
@@ -74,7 +86,7 @@ async function startAgent(hasBalancer: boolean): Promise<boolean> {
     printMessage(
       'stopped and disabled haproxy.service, because it had no frontend and Muster runs its own HAProxy on load balancers',
     )
-  await waitForStart(socketOf({}), hasBalancer)
+  await waitForStart(resolveSocketPath({}), hasBalancer)
   printMessage('the agent is up')
   return true
 }

@@ -1,7 +1,7 @@
 import { formatCount } from '../../base/tools/index.ts'
 import { type RpcOptions, withRpc } from '../client/rpc.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
-import { report } from '../output/output.ts'
+import { printMessageOrJson } from '../output/output.ts'
 
 export const command: CommandSpec = {
   options: [option('--replay', 'also receive user events that were sent before this agent joined')],
@@ -9,9 +9,13 @@ export const command: CommandSpec = {
   connection: 'rpc',
   async run(options: JoinOptions, addresses) {
     const contacted = await withRpc(options, client => client.join(addresses, options.replay === true))
-    report(options, `The agent joined the cluster through ${formatCount(contacted, 'member')}`, {
-      contacted,
-    })
+    printMessageOrJson(
+      options,
+      `The agent joined the cluster through ${formatCount(contacted, 'member')}`,
+      {
+        contacted,
+      },
+    )
   },
 }
 

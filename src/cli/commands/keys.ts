@@ -1,10 +1,10 @@
 import { RefusedError } from '../../cluster/api/index.ts'
-import { formatCount, newKey, printable, UsageError } from '../../base/tools/index.ts'
+import { formatCount, generateKey, printable, UsageError } from '../../base/tools/index.ts'
 import { type KeySummary, type RpcClient, RpcKeyError } from '../../gossip/serf/index.ts'
 import { type RpcOptions, withRpc } from '../client/rpc.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 import { readKeys } from '../options/key-input.ts'
-import { formatOf, print, printJson, printMessage } from '../output/output.ts'
+import { resolveOutputFormat, print, printJson, printMessage } from '../output/output.ts'
 import { formatTable } from '../output/table.ts'
 
 export const command: CommandSpec = {
@@ -54,12 +54,12 @@ type Operation = keyof typeof RESULT_TEXTS
  * and the exit status is 1.
  */
 async function runKeys(options: KeysOptions): Promise<void> {
-  const operation = operationFrom(options)
-  const format = formatOf(options)
+  const operation = selectOperation(options)
+  const format = resolveOutputFormat(options)
   const given = operation === 'list' || operation === 'rotate' ? undefined : options[operation]
   const [key] = given === '-' ? await readKeys(given) : [given]
   const run = (client: RpcClient) =>
-    operation === 'rotate' ? rotate(client) : client.keys(operation, key)
+    operation === 'rotate' ? rotateKey(client) : client.keys(operation, key)
   const response = await withRpc(options, run).catch((failure: unknown) => {
     if (!(failure instanceof RpcKeyError)) throw failure
     printNodeMessages(failure.response)
@@ -80,7 +80,7 @@ async function runKeys(options: KeysOptions): Promise<void> {
  * @throws RefusedError if a member has failed, or fails during the rotation. RpcKeyError if a step
  *   fails
  */
-async function rotate(client: RpcClient): Promise<KeySummary> {
+async function rotateKey(client: RpcClient): Promise<KeySummary> {
   const members = await client.members()
   const namesOf = (status: string) =>
     members.filter(member => member.status === status).map(({ name }) => printable(name))
@@ -105,7 +105,7 @@ async function rotate(client: RpcClient): Promise<KeySummary> {
     }
   }
   const oldKeys = Object.keys((await step('list')).keys)
-  const key = newKey()
+  const key = generateKey()
   await step('install', key)
   const summary = await step('use', key)
   for (const old of oldKeys) await step('remove', old)
@@ -124,7 +124,7 @@ function printNodeMessages({ messages }: KeySummary): void {
  * Returns the operation that the options select.
  * @throws UsageError unless exactly one operation is given
  */
-function operationFrom(options: KeysOptions): Operation {
+function selectOperation(options: KeysOptions): Operation {
   const operations = Object.keys(RESULT_TEXTS) as Operation[]
   const [operation, ...more] = operations.filter(name => options[name] !== undefined)
   if (operation !== undefined && more.length === 0) return operation

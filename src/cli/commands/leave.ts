@@ -1,11 +1,11 @@
 import { apiRequest, type RequestOf } from '../../cluster/api/index.ts'
 import { formatAge, printable } from '../../base/tools/index.ts'
 import type { RpcClient } from '../../gossip/serf/index.ts'
-import { printConnections } from '../client/leave-wait.ts'
+import { printRemainingConnections } from '../client/leave-wait.ts'
 import { type RpcOptions, withRpc } from '../client/rpc.ts'
-import { reasonParams, socketOf } from '../options/api-options.ts'
+import { toReasonParams, resolveSocketPath } from '../options/api-options.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
-import { printMessage, report } from '../output/output.ts'
+import { printMessage, printMessageOrJson } from '../output/output.ts'
 
 export const command: CommandSpec = {
   options: [
@@ -18,15 +18,16 @@ export const command: CommandSpec = {
   examples: ['muster leave --force --reason "moving the rack"'],
   connection: 'rpc',
   async run(options: LeaveOptions) {
-    const params = reasonParams(options)
+    const params = toReasonParams(options)
     await withRpc(options, async client => {
-      const socket = socketOf(options)
+      const socket = resolveSocketPath(options)
       const { node, waitMs } = (await checkLeave(client, socket, { ...params, yes: options.yes })) ?? {}
       const left = new AbortController()
-      if (node !== undefined && waitMs !== undefined) void printConnections(socket, node, left.signal)
+      if (node !== undefined && waitMs !== undefined)
+        void printRemainingConnections(socket, node, left.signal)
       await client.leave(waitMs).finally(() => left.abort())
     })
-    report(options, 'The agent left the cluster', { left: true })
+    printMessageOrJson(options, 'The agent left the cluster', { left: true })
   },
 }
 

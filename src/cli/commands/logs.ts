@@ -5,15 +5,15 @@ import {
   NotFoundError,
   RefusedError,
 } from '../../cluster/api/index.ts'
-import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
 import { joinNames } from '../output/drain-text.ts'
 import { EXIT } from '../output/exit.ts'
 import { TIME_EXAMPLES, parseTime } from '../options/history-time.ts'
 import { findReplica } from '../client/find-replica.ts'
-import { aliveNodes, LogFollower } from '../client/log-follower.ts'
-import { LogPrinter, textFormat } from '../client/log-printer.ts'
-import { type HostLine, linesByTime, HostLogSource } from '../client/log-source.ts'
-import { formatOf, interruptSignal, printMessage } from '../output/output.ts'
+import { listAliveNodes, LogFollower } from '../client/log-follower.ts'
+import { LogPrinter, createLineFormatter } from '../client/log-printer.ts'
+import { type HostLine, mergeLinesByTime, HostLogSource } from '../client/log-source.ts'
+import { resolveOutputFormat, interruptSignal, printMessage } from '../output/output.ts'
 import { toInteger } from '../options/to-integer.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 
@@ -87,31 +87,33 @@ export async function runLogs(name: string | undefined, options: LogsOptions): P
   const grep = checkSearchText(options.grep)
   const sinceMs = since === undefined ? undefined : parseTime('--since', since, nowMs)
   // Don't limit piped output by default, so that `muster logs | grep` searches all lines.
-  const isShort = since === undefined && (follow || process.stdout.isTTY)
-  const defaultCount = isShort ? LINES_DEFAULT : undefined
+  const limitsByDefault = since === undefined && (follow || process.stdout.isTTY)
+  const defaultCount = limitsByDefault ? LINES_DEFAULT : undefined
   const count = toInteger('number', options.number, 0, LINES_MAX) ?? defaultCount
   const signal = interruptSignal()
-  const socket = socketOf(options)
+  const socket = resolveSocketPath(options)
   const replica = await findReplica(socket, name)
   if (replica !== undefined && allHosts)
     throw new UsageError('HOST:PORT names a single replica, so it cannot be combined with --all-hosts')
   const service = replica?.service ?? name
-  const sourceOf = (node?: string) => new HostLogSource(socket, node, { service, grep })
-  const sources = allHosts ? (await aliveNodes(socket)).map(sourceOf) : [sourceOf(replica?.node)]
-  const printer = new LogPrinter(formatFor(service, options), allHosts ? HOLD_MS : 0)
+  const createSource = (node?: string) => new HostLogSource(socket, node, { service, grep })
+  const sources = allHosts
+    ? (await listAliveNodes(socket)).map(createSource)
+    : [createSource(replica?.node)]
+  const printer = new LogPrinter(chooseLineFormatter(service, options), allHosts ? HOLD_MS : 0)
 
   // With `--grep`, read the whole log, because the newest matching lines can be anywhere in it.
   const countToRead = grep === undefined || count === 0 ? count : undefined
-  const lines = linesByTime(sources, { sinceMs, count: countToRead }, signal)
-  const hasPrinted = await printOldLines(lines, count, printer)
+  const lines = mergeLinesByTime(sources, { sinceMs, count: countToRead }, signal)
+  const hasPrinted = await printExistingLines(lines, count, printer)
   if (signal.aborted) return
-  await throwIfAllFailed(sources, sourceOf, socket, signal)
-  if (!hasPrinted && count !== 0) printMessage(await noLinesText(socket, service, options))
+  await throwIfAllFailed(sources, createSource, socket, signal)
+  if (!hasPrinted && count !== 0) printMessage(await explainEmptyResult(socket, service, options))
   if (allHosts) await reportAbsentHosts(socket)
-  if (!follow) return reportMissing(sources)
+  if (!follow) return reportFailedSources(sources)
   const follower = new LogFollower(printer, sinceMs ?? nowMs, signal)
   for (const source of sources) follower.add(source)
-  if (allHosts) await follower.addNewHosts(socket, sourceOf)
+  if (allHosts) await follower.addNewHosts(socket, createSource)
   await follower.end()
 }
 
@@ -124,7 +126,7 @@ function checkSearchText(text: string | undefined): string | undefined {
   throw new UsageError(`the text for --grep must contain 1 to ${SEARCH_LENGTH_MAX} characters`)
 }
 
-async function noLinesText(
+async function explainEmptyResult(
   socket: string,
   service: string | undefined,
   { grep, since }: LogsOptions,
@@ -136,10 +138,13 @@ async function noLinesText(
   return balancer?.lacksAccessLog === true ? NO_ACCESS_LOG : `no requests ${when}`
 }
 
-function formatFor(service: string | undefined, options: LogsOptions): (line: HostLine) => string {
-  if (formatOf(options) === 'json') return line => JSON.stringify(line)
+function chooseLineFormatter(
+  service: string | undefined,
+  options: LogsOptions,
+): (line: HostLine) => string {
+  if (resolveOutputFormat(options) === 'json') return line => JSON.stringify(line)
   const node = options.allHosts === true ? (['node'] as const) : []
-  return textFormat(service === undefined ? [...node, 'service'] : node)
+  return createLineFormatter(service === undefined ? [...node, 'service'] : node)
 }
 
 /**
@@ -147,7 +152,7 @@ function formatFor(service: string | undefined, options: LogsOptions): (line: Ho
  * @param count how many of the newest lines to print, or undefined to print all
  * @returns false if there are no lines
  */
-async function printOldLines(
+async function printExistingLines(
   lines: AsyncIterable<HostLine>,
   count: number | undefined,
   printer: LogPrinter,
@@ -171,7 +176,7 @@ async function printOldLines(
  */
 async function throwIfAllFailed(
   sources: readonly HostLogSource[],
-  sourceOf: (node: string) => HostLogSource,
+  createSource: (node: string) => HostLogSource,
   socket: string,
   signal: AbortSignal,
 ): Promise<void> {
@@ -185,7 +190,7 @@ async function throwIfAllFailed(
   const failure = failures.find(other => !(other instanceof NotFoundError)) ?? failures[0]
   if (failure === undefined || failures.length < sources.length) return
   if (!(failure instanceof NotFoundError) || sources.length > 1) throw failure
-  const others = (await aliveNodes(socket)).map(sourceOf)
+  const others = (await listAliveNodes(socket)).map(createSource)
   await Promise.all(others.map(source => source.read({ count: 0 }, signal)))
   const names = others.filter(source => source.failure === undefined).map(({ node = '' }) => node)
   if (names.length === 0) throw failure
@@ -202,7 +207,7 @@ async function reportAbsentHosts(socket: string): Promise<void> {
   if (names.length > 0) printMessage(`no lines from ${joinNames(names)}`)
 }
 
-function reportMissing(sources: readonly HostLogSource[]): void {
+function reportFailedSources(sources: readonly HostLogSource[]): void {
   for (const { failure } of sources) {
     if (failure === undefined || failure instanceof NotFoundError) continue
     printMessage(printableLines(`${failure.message}; that host's log lines are not shown`))

@@ -1,10 +1,10 @@
-import { apiRequest, reasonProblem } from '../../cluster/api/index.ts'
+import { apiRequest, findReasonProblem } from '../../cluster/api/index.ts'
 import { joinNames, printable, UsageError } from '../../base/tools/index.ts'
-import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 import { userName } from '../options/user-name.ts'
 import { EXIT } from '../output/exit.ts'
-import { formatOf, print, printJson, printMessage } from '../output/output.ts'
+import { resolveOutputFormat, print, printJson, printMessage } from '../output/output.ts'
 
 export const command: CommandSpec = {
   options: [
@@ -34,11 +34,11 @@ async function runMaintenance(
   if (state !== 'on' && state !== 'off')
     throw new UsageError('use either muster maintenance on or muster maintenance off')
   if (name === '') throw new UsageError('the service name is empty')
-  const problem = state === 'off' && message ? 'can only be used with "on"' : reasonProblem(message)
+  const problem = state === 'off' && message ? 'can only be used with "on"' : findReasonProblem(message)
   if (problem !== undefined) throw new UsageError(`--message: ${problem}`)
   const request = { isOn: state === 'on', name, message, user: userName() }
-  const result = await apiRequest(socketOf(options), 'POST /internal/maintenance', request)
-  if (formatOf(options) === 'json') printJson(result)
+  const result = await apiRequest(resolveSocketPath(options), 'POST /internal/maintenance', request)
+  if (resolveOutputFormat(options) === 'json') printJson(result)
   else print(printable(`maintenance is ${state} for ${joinNames(result.pools)}`))
   for (const { balancer, reason } of result.missing)
     printMessage(printable(`but not yet on ${balancer}: ${reason}`))

@@ -2,17 +2,17 @@ import { systemClock } from '../../base/tools/index.ts'
 import type { MembersFilter, SerfMember } from '../../gossip/serf/index.ts'
 import { type RpcOptions, withRpc } from '../client/rpc.ts'
 import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
-import { tagsFrom } from '../options/tag-options.ts'
+import { parseTags } from '../options/tag-options.ts'
 import {
-  changeLine,
-  changesBetween,
+  formatMemberChange,
+  diffMembers,
   type WatchedChange,
-  membersJson,
+  toMembersJson,
   membersText,
-  printableMember,
+  toPrintableMemberJson,
 } from '../output/members-text.ts'
 import {
-  formatOf,
+  resolveOutputFormat,
   interruptSignal,
   parseFormat,
   print,
@@ -48,10 +48,10 @@ interface MembersOptions extends RpcOptions {
 async function runMembers(options: MembersOptions): Promise<void> {
   const { name = '', status = '', tag = [], role } = options
   const roleTag = role === undefined ? {} : { role }
-  const filter = { name, status, tags: { ...tagsFrom(tag), ...roleTag } }
+  const filter = { name, status, tags: { ...parseTags(tag), ...roleTag } }
   if (options.watch === true) return watchMembers(options, filter)
   const members = await withRpc(options, client => client.members(filter))
-  if (formatOf(options) === 'json') printJson(membersJson(members))
+  if (resolveOutputFormat(options) === 'json') printJson(toMembersJson(members))
   else if (members.length > 0) print(membersText(members, options.detailed === true))
   else printMessage('No member matches')
 }
@@ -67,10 +67,10 @@ const CLEAR = '\u001b[H\u001b[J'
  */
 async function watchMembers(options: MembersOptions, filter: MembersFilter): Promise<void> {
   const signal = interruptSignal()
-  const isJson = formatOf(options) === 'json'
+  const isJson = resolveOutputFormat(options) === 'json'
   const redrawsTable = !isJson && process.stdout.isTTY === true
   const printMembers = (members: readonly SerfMember[]) => {
-    if (isJson) return printJson(membersJson(members), 'compact')
+    if (isJson) return printJson(toMembersJson(members), 'compact')
     const table = membersText(members, options.detailed === true)
     print(redrawsTable ? `${CLEAR}${table}\n\nPress Ctrl-C to exit` : table)
   }
@@ -82,12 +82,12 @@ async function watchMembers(options: MembersOptions, filter: MembersFilter): Pro
       const before = members
       members = await client.members(filter)
       if (redrawsTable) printMembers(members)
-      else for (const change of changesBetween(before, members)) printChange(change, isJson)
+      else for (const change of diffMembers(before, members)) printChange(change, isJson)
     }
   })
 }
 
 function printChange({ change, member }: WatchedChange, isJson: boolean): void {
-  if (isJson) printJson({ change, member: printableMember(member) }, 'compact')
-  else print(changeLine({ change, member }, systemClock.wallMs()))
+  if (isJson) printJson({ change, member: toPrintableMemberJson(member) }, 'compact')
+  else print(formatMemberChange({ change, member }, systemClock.wallMs()))
 }

@@ -18,11 +18,11 @@ import {
 import { addressSentence } from '../../balancer/vip/sentences.ts'
 import { type MoveProgress, waitForMoves } from '../client/move-wait.ts'
 import { resolveHostName } from '../client/member-name.ts'
-import { type ApiOptions, reasonParams, socketOf } from '../options/api-options.ts'
+import { type ApiOptions, toReasonParams, resolveSocketPath } from '../options/api-options.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 import { userName } from '../options/user-name.ts'
 import { EXIT } from '../output/exit.ts'
-import { formatOf, interruptSignal, printJson, printMessage } from '../output/output.ts'
+import { resolveOutputFormat, interruptSignal, printJson, printMessage } from '../output/output.ts'
 
 export const command: CommandSpec = {
   options: [
@@ -66,8 +66,8 @@ const TIMEOUT_DEFAULT = '60s'
  * close.
  */
 export async function runMove(options: MoveOptions, to: string | undefined): Promise<void> {
-  const socket = socketOf(options)
-  const { reason } = reasonParams(options)
+  const socket = resolveSocketPath(options)
+  const { reason } = toReasonParams(options)
   const waitMs = parseDuration(options.timeout ?? TIMEOUT_DEFAULT)
   if (waitMs === undefined)
     throw new UsageError(
@@ -78,9 +78,9 @@ export async function runMove(options: MoveOptions, to: string | undefined): Pro
   const { addresses } = await apiRequest(socket, 'GET /v1/addresses')
   const chosen = await chooseAddresses(addresses, options, to)
   const requests = chosen.map(address => {
-    const target = to ?? survivorOf(address)
+    const target = to ?? findSoleResponsiveBalancer(address)
     return {
-      node: activeOf(address, target),
+      node: chooseMovingBalancer(address, target),
       address: address.ip,
       to: target,
       yes: options.yes,
@@ -88,7 +88,7 @@ export async function runMove(options: MoveOptions, to: string | undefined): Pro
       user: userName(),
     }
   })
-  const say = (text: string) => formatOf(options) === 'text' && printMessage(printable(text))
+  const say = (text: string) => resolveOutputFormat(options) === 'text' && printMessage(printable(text))
   const signal = interruptSignal()
   // Do a dry run of every move first, so that no move begins if any of them would be refused.
   const runningMoves: AddressMoved[] = []
@@ -105,19 +105,19 @@ export async function runMove(options: MoveOptions, to: string | undefined): Pro
     if (signal.aborted) break
     const move = await apiRequest(socket, 'POST /v1/move-address', request)
     moves.push(move)
-    say(movedText(move, addresses.length > 1))
+    say(describeMove(move, addresses.length > 1))
   }
   const changed = moves.filter(move => move.from !== move.to)
-  const ends = options.wait ? await waitForMoves(socket, changed, waitMs, signal) : []
-  for (const { state, text, connections } of ends)
+  const results = options.wait ? await waitForMoves(socket, changed, waitMs, signal) : []
+  for (const { state, text, connections } of results)
     say(
       state === 'waiting' && connections !== undefined
         ? `${text}. The remaining connections stay open, and "muster status" shows how many are left`
         : text,
     )
-  if (formatOf(options) === 'json')
-    printJson({ moves: moves.map(move => ends.find(({ ip }) => ip === move.ip) ?? move) })
-  process.exitCode = moves.length < requests.length ? EXIT.failed : exitStatusOf(ends, signal)
+  if (resolveOutputFormat(options) === 'json')
+    printJson({ moves: moves.map(move => results.find(({ ip }) => ip === move.ip) ?? move) })
+  process.exitCode = moves.length < requests.length ? EXIT.failed : computeExitStatus(results, signal)
 }
 
 /**
@@ -144,7 +144,7 @@ async function chooseAddresses(
     )
   }
   if (to !== undefined || all.length === 1) return all
-  const { node } = await apiRequest(socketOf(options), 'GET /v1/status')
+  const { node } = await apiRequest(resolveSocketPath(options), 'GET /v1/status')
   const held = all.filter(({ active }) => active.includes(node))
   if (held.length > 0) return held
   throw new UsageError(
@@ -156,7 +156,7 @@ async function chooseAddresses(
  * Returns the only load balancer that still responds, if the virtual IP is moved by a failover hook and
  * all the others are unresponsive. Otherwise, returns undefined.
  */
-function survivorOf({ ip, balancers }: AddressReport): string | undefined {
+function findSoleResponsiveBalancer({ ip, balancers }: AddressReport): string | undefined {
   const [only, ...more] = balancers.filter(({ isSilent }) => !isSilent)
   const hasHook = ip === 'DNS' || only?.obstacle === 'hook'
   return hasHook && more.length === 0 && balancers.length > 1 ? only?.name : undefined
@@ -168,7 +168,10 @@ function survivorOf({ ip, balancers }: AddressReport): string | undefined {
  * @throws RefusedError if no load balancer holds the virtual IP, or several do. NotFoundError if `to`
  *   isn't one of the load balancers that share it
  */
-function activeOf({ ip, active, balancers }: AddressReport, to: string | undefined): string {
+function chooseMovingBalancer(
+  { ip, active, balancers }: AddressReport,
+  to: string | undefined,
+): string {
   const names = balancers.map(({ name }) => name)
   if (to !== undefined && !names.includes(to))
     throw new NotFoundError(
@@ -188,7 +191,7 @@ function activeOf({ ip, active, balancers }: AddressReport, to: string | undefin
   throw new RefusedError(`nothing was moved: ${problem}`)
 }
 
-function movedText({ ip, from, to, left }: AddressMoved, isOneOfSeveral: boolean): string {
+function describeMove({ ip, from, to, left }: AddressMoved, isOneOfSeveral: boolean): string {
   if (left !== undefined)
     return `the hook sent the clients to ${to}${ifKnown`, except the clients of ${left}, which ${to} cannot serve; to send them too, add --yes`}`
   if (from === to) return `${to} already holds ${ip}`
@@ -196,7 +199,7 @@ function movedText({ ip, from, to, left }: AddressMoved, isOneOfSeveral: boolean
   return `${ip} moved from ${from} to ${to}; to move it back: ${back}`
 }
 
-function exitStatusOf(ends: readonly MoveProgress[], signal: AbortSignal): number {
+function computeExitStatus(ends: readonly MoveProgress[], signal: AbortSignal): number {
   if (ends.every(({ state }) => state === 'done')) return EXIT.ok
   return signal.aborted || ends.some(({ state }) => state === 'returned') ? EXIT.failed : EXIT.timedOut
 }

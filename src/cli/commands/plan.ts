@@ -1,7 +1,7 @@
 import { apiRequest } from '../../cluster/api/index.ts'
-import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
 import { EXIT } from '../output/exit.ts'
-import { formatOf, printJson } from '../output/output.ts'
+import { resolveOutputFormat, printJson } from '../output/output.ts'
 import { type PlanTextOptions, printPlan } from '../output/plan-text.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 
@@ -23,8 +23,8 @@ interface PlanOptions extends ApiOptions, PlanTextOptions {
 }
 
 async function runPlan(options: PlanOptions): Promise<void> {
-  const plan = await apiRequest(socketOf(options), 'GET /v1/plan')
-  if (formatOf(options) === 'json') printJson(plan)
+  const plan = await apiRequest(resolveSocketPath(options), 'GET /v1/plan')
+  if (resolveOutputFormat(options) === 'json') printJson(plan)
   else await printPlan(plan, options)
   const hasChanges = plan.method !== 'nothing' || plan.services.length + plan.settings.length > 0
   if (plan.refusal !== undefined) process.exitCode = EXIT.usage

@@ -2,8 +2,8 @@ import { formatCount, parseDuration, printable, UsageError } from '../../base/to
 import { expandHostName } from '../client/member-name.ts'
 import { type RpcOptions, withRpc } from '../client/rpc.ts'
 import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
-import { tagsFrom } from '../options/tag-options.ts'
-import { formatOf, print, report } from '../output/output.ts'
+import { parseTags } from '../options/tag-options.ts'
+import { resolveOutputFormat, print, printMessageOrJson } from '../output/output.ts'
 
 export const command: CommandSpec = {
   options: [
@@ -35,7 +35,7 @@ async function runQuery(options: QueryOptions, name: string, payload: Uint8Array
     throw new UsageError(
       `--timeout: "${options.timeout}" is not a duration; use a value such as 30s or 5m`,
     )
-  const tags = tagsFrom(options.tag ?? [])
+  const tags = parseTags(options.tag ?? [])
   const reached: string[] = []
   const responses: { from: string; text: string }[] = []
   await withRpc(options, async client => {
@@ -48,9 +48,9 @@ async function runQuery(options: QueryOptions, name: string, payload: Uint8Array
       else responses.push({ from: reply.from, text: Buffer.from(reply.payload).toString() })
     }
   })
-  if (formatOf(options) === 'text')
+  if (resolveOutputFormat(options) === 'text')
     for (const { from, text } of responses)
       for (const line of text.trimEnd().split('\n')) print(printable(`${from}  ${line}`))
   const summary = `The query reached ${formatCount(reached.length, 'member')}; ${responses.length} responded`
-  report(options, summary, { reached, responses })
+  printMessageOrJson(options, summary, { reached, responses })
 }

@@ -1,9 +1,9 @@
 import { UsageError } from '../../base/tools/index.ts'
 import { receive } from '../../deploy/host/index.ts'
 import { APPLICATION_NAME } from '../../replicas/applications/schema.ts'
-import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
 import type { CommandSpec } from '../options/command-spec.ts'
-import { errorText, EXIT, exitCodeOf } from '../output/exit.ts'
+import { errorText, EXIT, chooseExitCode } from '../output/exit.ts'
 
 export const command: CommandSpec = {
   options: [],
@@ -23,10 +23,16 @@ async function run(options: ApiOptions, [application = '']: readonly string[]): 
   // is lost.
   process.stdout.removeAllListeners('error').on('error', () => undefined)
   const { stdin: input, stdout: output } = process
-  await receive({ application, socket: socketOf(options), input, output, describe })
+  await receive({
+    application,
+    socket: resolveSocketPath(options),
+    input,
+    output,
+    describe: toErrorResponse,
+  })
 }
 
-function describe(failure: unknown) {
-  const reason = (['usage', 'refused'] as const).find(kind => EXIT[kind] === exitCodeOf(failure))
+function toErrorResponse(failure: unknown) {
+  const reason = (['usage', 'refused'] as const).find(kind => EXIT[kind] === chooseExitCode(failure))
   return { error: errorText(failure), reason }
 }

@@ -8,15 +8,21 @@ import {
   systemClock,
   UsageError,
 } from '../../base/tools/index.ts'
-import { askThrough, waitForRollout } from '../../replicas/rollout/client.ts'
+import { createSocketAsk, waitForRollout } from '../../replicas/rollout/client.ts'
 import { findReplica } from '../client/find-replica.ts'
-import { findHosts, instancesIn } from '../client/service-hosts.ts'
+import { findServiceHosts, listServiceInstances } from '../client/service-hosts.ts'
 import { resolveHostName } from '../client/member-name.ts'
-import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
 import { userName } from '../options/user-name.ts'
-import { outcomeText, stopsFirstText } from '../output/deploy-text.ts'
+import { describeRestartOutcome, formatStopFirstWarning } from '../output/deploy-text.ts'
 import { EXIT } from '../output/exit.ts'
-import { formatOf, interruptSignal, printJson, printMessage, report } from '../output/output.ts'
+import {
+  resolveOutputFormat,
+  interruptSignal,
+  printJson,
+  printMessage,
+  printMessageOrJson,
+} from '../output/output.ts'
 import { warnIfPoolIsEmpty } from './empty-pool.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 
@@ -65,7 +71,7 @@ export async function runRestart(options: RestartOptions, service: string): Prom
   // An empty `--on` may come from an unset shell variable, and must not fall back to restarting this
   // host's instance.
   if (options.on === '') throw new UsageError('--on: the host name is empty')
-  const socket = socketOf(options)
+  const socket = resolveSocketPath(options)
   const replica = await findReplica(socket, service)
   if (replica !== undefined) {
     if ((options.on ?? options.allHosts) !== undefined)
@@ -86,11 +92,12 @@ export async function runRestart(options: RestartOptions, service: string): Prom
     if (!(failure instanceof NotFoundError) || node !== undefined) throw failure
     throw new NotFoundError(`${failure.message}. ${OTHER_HOSTS_HINT}`)
   })
-  if (!options.wait) return report(options, `${printable(service)} is restarting`, { service })
-  const outcomes = await waitAndReport(options, [service], node)
+  if (!options.wait)
+    return printMessageOrJson(options, `${printable(service)} is restarting`, { service })
+  const outcomes = await waitForServicesAndReport(options, [service], node)
   if (outcomes.some(hasNoReplica)) printMessage(`nothing was restarted. ${OTHER_HOSTS_HINT}`)
   if (areReady(outcomes)) return
-  const pools = (status === undefined ? [] : instancesIn(status, service)).flatMap(
+  const pools = (status === undefined ? [] : listServiceInstances(status, service)).flatMap(
     ({ pool }) => pool ?? [],
   )
   await warnIfPoolIsEmpty(socket, pools, { node, service })
@@ -100,7 +107,7 @@ export async function runRestart(options: RestartOptions, service: string): Prom
  * Waits until each service is ready, and prints the outcome. If a service fails, the exit status is 1.
  * @param node the host that runs the services. Default: this host
  */
-export async function waitAndReport(
+export async function waitForServicesAndReport(
   options: ApiOptions,
   services: readonly string[],
   node?: string,
@@ -108,8 +115,8 @@ export async function waitAndReport(
   const signal = interruptSignal()
   const outcomes: RolloutOutcome[] = []
   for (const service of services)
-    if (!signal.aborted) outcomes.push(await waitForOne(options, service, node, signal))
-  if (formatOf(options) === 'json') printJson({ services: outcomes })
+    if (!signal.aborted) outcomes.push(await waitForService(options, service, node, signal))
+  if (resolveOutputFormat(options) === 'json') printJson({ services: outcomes })
   if (signal.aborted)
     printMessage('interrupted, but the restart continues. To check its progress: muster status')
   if (!areReady(outcomes)) process.exitCode = EXIT.failed
@@ -125,8 +132,8 @@ async function restartAllHosts(options: RestartOptions, service: string): Promis
     throw new UsageError(
       '--all-hosts waits for each host in turn, so omit --no-wait, or name one host with --on',
     )
-  const socket = socketOf(options)
-  const { nodes, pools, leftOut } = await findHosts(socket, service)
+  const socket = resolveSocketPath(options)
+  const { nodes, pools, leftOut } = await findServiceHosts(socket, service)
   for (const { node, problem } of leftOut) printMessage(printable(`${node} was skipped: ${problem}`))
   if (nodes.length === 0)
     throw new NotFoundError(printable(`could not find a host with a service named ${service}`))
@@ -139,7 +146,7 @@ async function restartAllHosts(options: RestartOptions, service: string): Promis
   const missed = leftOut.flatMap(({ node, isMissed }) => (isMissed ? node : []))
   const notRestarted = [...nodes.slice(hosts.length), ...missed]
   const unready = hosts.find(({ state }) => state !== 'done')
-  if (formatOf(options) === 'json') printJson({ hosts, notRestarted })
+  if (resolveOutputFormat(options) === 'json') printJson({ hosts, notRestarted })
   if (unready?.state === 'running')
     printMessage(printable(`interrupted, but the restart on ${unready.node} continues`))
   else if (unready !== undefined)
@@ -160,8 +167,8 @@ async function restartHost(
   signal: AbortSignal,
 ): Promise<RolloutOutcome> {
   try {
-    await beginRestart(socketOf(options), service, node)
-    return await waitForOne(options, service, node, signal)
+    await beginRestart(resolveSocketPath(options), service, node)
+    return await waitForService(options, service, node, signal)
   } catch (failure) {
     const sentence = messageOf(failure)
     printMessage(printable(`${node} failed: ${sentence}`))
@@ -171,22 +178,22 @@ async function restartHost(
 
 async function beginRestart(socket: string, service: string, node: string | undefined): Promise<void> {
   const begun = await apiRequest(socket, 'POST /v1/restart', { node, service, user: userName() })
-  if (begun.stopsFirst === true) printMessage(stopsFirstText(node ?? service))
+  if (begun.stopsFirst === true) printMessage(formatStopFirstWarning(node ?? service))
 }
 
-async function waitForOne(
+async function waitForService(
   options: ApiOptions,
   service: string,
   node: string | undefined,
   signal: AbortSignal,
 ): Promise<RolloutOutcome> {
   const name = printable(node ?? service)
-  const target = { ask: askThrough(socketOf(options), node), clock: systemClock, service }
+  const target = { ask: createSocketAsk(resolveSocketPath(options), node), clock: systemClock, service }
   const outcome = await waitForRollout(target, signal, sentence =>
     printMessage(`${name}: ${printable(sentence)}`),
   )
-  if (outcome.state !== 'running' && formatOf(options) === 'text')
-    printMessage(outcomeText(name, outcome))
+  if (outcome.state !== 'running' && resolveOutputFormat(options) === 'text')
+    printMessage(describeRestartOutcome(name, outcome))
   return outcome
 }
 

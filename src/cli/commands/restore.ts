@@ -1,6 +1,6 @@
-import { findHost, labelOf } from '../../application/index.ts'
+import { findHost, toHostLabel } from '../../application/index.ts'
 import { printable, UsageError } from '../../base/tools/index.ts'
-import { manualFolder } from '../../deploy/index.ts'
+import { manualDirectory } from '../../deploy/index.ts'
 import { ACCEPT, deploy } from '../client/deploy.ts'
 import { loadApplication } from '../options/application-files.ts'
 import { type CommandSpec, fileOption, listOption, option } from '../options/command-spec.ts'
@@ -38,7 +38,7 @@ export const command: CommandSpec = {
   notes: `By default, Muster restores the latest snapshot of every volume. It shows you the snapshots and asks for confirmation first.
 A restore changes only data and keeps the release that is already on the hosts, so it needs SSH but no secrets, build or git.
 The data that it replaces becomes a snapshot, so you can undo a restore with --snapshot.
-APPLICATION is only a safety check: the restore is refused if the current directory or file describes another application. See ${manualFolder()}/guides/backups.md`,
+APPLICATION is only a safety check: the restore is refused if the current directory or file describes another application. See ${manualDirectory()}/guides/backups.md`,
   examples: [
     'muster restore --time 2h',
     'muster restore shop --from 203.0.113.10',
@@ -49,12 +49,12 @@ APPLICATION is only a safety check: the restore is refused if the current direct
     const { volume: volumes = [], snapshot: snapshots = [], time, skip = [] } = options
     const application = loadApplication(options)
     const hosts = application.hosts.map(({ destination }) => destination)
-    const from = options.from === undefined ? undefined : labelOf(options.from)
+    const from = options.from === undefined ? undefined : toHostLabel(options.from)
     const problem = [
       (name ?? application.name) !== application.name &&
         `the application here is ${application.name}, not ${name}. Select the right one with --file, or change to its directory`,
       from &&
-        hosts.every(host => labelOf(host) === from) &&
+        hosts.every(host => toHostLabel(host) === from) &&
         `${from} is the only host. Replace it with a new host under "hosts" in muster.yaml, then run muster deploy, which offers to restore the snapshots in backup.repository`,
       snapshots.length > 0 && time !== undefined && 'use either --snapshot or --time',
     ].find(Boolean)

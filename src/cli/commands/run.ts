@@ -2,12 +2,16 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { constants } from 'node:os'
 import { isatty } from 'node:tty'
-import { OOM_SCORES, shellQuote, systemProgram, UsageError } from '../../base/tools/index.ts'
+import { OOM_SCORES, shellQuote, findSystemProgram, UsageError } from '../../base/tools/index.ts'
 import { apiRequest } from '../../cluster/api/index.ts'
 import type { ServiceContext } from '../../replicas/applications/responses.ts'
-import { commandFor, makeServiceSpec, securityOptionsOf } from '../../host/supervisor/index.ts'
+import {
+  buildSpawnCommand,
+  makeServiceSpec,
+  buildSecurityOptions,
+} from '../../host/supervisor/index.ts'
 import { runNow } from '../client/run-now.ts'
-import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
 import { type CommandSpec, splitAtDashes } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {
@@ -33,7 +37,7 @@ export const command: CommandSpec = {
       )
     process.exitCode = await (program
       ? runHere(service, program, options)
-      : runNow(socketOf(options), service))
+      : runNow(resolveSocketPath(options), service))
   },
 }
 
@@ -42,10 +46,10 @@ export const command: CommandSpec = {
  * values are passed as arguments. All other values are passed through the environment, which keeps them
  * out of `ps`.
  */
-const DOCKERS_OWN =
+const DOCKER_CLI_VARIABLES =
   /^(PATH|HOME|LD_\w+|GO(DEBUG|GC|MAXPROCS|MEMLIMIT|TRACEBACK)|DOCKER_(API_VERSION|CERT_PATH|CLI_\w+|CONFIG|CONTENT_TRUST(_SERVER)?|CONTEXT|CUSTOM_HEADERS|DEFAULT_PLATFORM|HOST|TLS(_VERIFY)?))$/
 
-interface Started {
+interface Invocation {
   readonly argv: readonly string[]
   readonly env: NodeJS.ProcessEnv
   readonly killScope?: () => void
@@ -56,12 +60,14 @@ async function runHere(
   program: readonly string[],
   options: ApiOptions,
 ): Promise<number> {
-  const context = await apiRequest(socketOf(options), 'GET /internal/service-context', { service })
+  const context = await apiRequest(resolveSocketPath(options), 'GET /internal/service-context', {
+    service,
+  })
   const hasTerminal = process.stdin.isTTY && process.stdout.isTTY
-  const { argv, env, killScope }: Started =
+  const { argv, env, killScope }: Invocation =
     context.image === undefined
-      ? asProcess(context, program, hasTerminal)
-      : asContainer(context, program, hasTerminal)
+      ? buildProcessInvocation(context, program, hasTerminal)
+      : buildContainerInvocation(context, program, hasTerminal)
   const [file = '', ...args] = argv
   // Unless it has its own terminal, the command runs in a new session, so that the application can't
   // inject input into root's terminal (TIOCSTI). It must not inherit that terminal's file descriptor
@@ -80,13 +86,14 @@ async function runHere(
   return status ?? 128 + constants.signals[signal]
 }
 
-function asProcess(
+function buildProcessInvocation(
   { application, user, cwd, writableLayer, env, noNewPrivileges }: ServiceContext,
   program: readonly string[],
   hasTerminal: boolean,
 ) {
-  const inFolder = user === undefined && cwd !== undefined ? [systemProgram('env'), '-C', cwd] : []
-  const { file, args, options, killScope } = commandFor(
+  const chdirPrefix =
+    user === undefined && cwd !== undefined ? [findSystemProgram('env'), '-C', cwd] : []
+  const { file, args, options, killScope } = buildSpawnCommand(
     makeServiceSpec('run', program, {
       application,
       user,
@@ -97,10 +104,10 @@ function asProcess(
     }),
     { oomScore: OOM_SCORES.build },
   )
-  const argv = [...inFolder, file, ...args]
+  const argv = [...chdirPrefix, file, ...args]
   // `script` gives the command its own pseudo-terminal.
   const inTerminal = [
-    systemProgram('script'),
+    findSystemProgram('script'),
     '-qefc',
     `exec ${argv.map(shellQuote).join(' ')}`,
     '/dev/null',
@@ -110,13 +117,17 @@ function asProcess(
     : { argv, env: options.env, killScope }
 }
 
-export function asContainer(context: ServiceContext, program: readonly string[], hasTerminal: boolean) {
+export function buildContainerInvocation(
+  context: ServiceContext,
+  program: readonly string[],
+  hasTerminal: boolean,
+) {
   const { image = '', user, cwd, entrypoint, volumes = [], networks = [], dockerSocket } = context
   const { application, slice, noNewPrivileges: no_new_privileges } = context
-  const { CapDrop = [], SecurityOpt = [] } = securityOptionsOf({ application, no_new_privileges })
+  const { CapDrop = [], SecurityOpt = [] } = buildSecurityOptions({ application, no_new_privileges })
   const variables = Object.entries(context.env)
   const argv = [
-    systemProgram('docker'),
+    findSystemProgram('docker'),
     '--host',
     `unix://${dockerSocket}`,
     'run',
@@ -127,7 +138,9 @@ export function asContainer(context: ServiceContext, program: readonly string[],
     ...SecurityOpt.map(option => `--security-opt=${option}`),
     ...(slice === undefined ? [] : [`--cgroup-parent=${slice}`]),
     hasTerminal ? '-it' : '-i',
-    ...variables.map(([name, value]) => `--env=${DOCKERS_OWN.test(name) ? `${name}=${value}` : name}`),
+    ...variables.map(
+      ([name, value]) => `--env=${DOCKER_CLI_VARIABLES.test(name) ? `${name}=${value}` : name}`,
+    ),
     ...volumes.map(volume => `--volume=${volume}`),
     ...networks.slice(0, 1).map(network => `--network=${network}`),
     ...(user === undefined ? [] : [`--user=${user}`]),
@@ -137,5 +150,8 @@ export function asContainer(context: ServiceContext, program: readonly string[],
       : [`--entrypoint=${entrypoint[0] ?? ''}`, image, ...entrypoint.slice(1)]),
     ...program,
   ]
-  return { argv, env: Object.fromEntries(variables.filter(([name]) => !DOCKERS_OWN.test(name))) }
+  return {
+    argv,
+    env: Object.fromEntries(variables.filter(([name]) => !DOCKER_CLI_VARIABLES.test(name))),
+  }
 }

@@ -1,11 +1,17 @@
-import { apiRequest, reasonProblem } from '../../cluster/api/index.ts'
+import { apiRequest, findReasonProblem } from '../../cluster/api/index.ts'
 import { parseDuration, printable, shell, UsageError } from '../../base/tools/index.ts'
-import { type ScaleEnd, waitForNumber } from '../client/scale-wait.ts'
-import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { type ScaleWaitOutcome, waitForReplicaCount } from '../client/scale-wait.ts'
+import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 import { userName } from '../options/user-name.ts'
 import { EXIT } from '../output/exit.ts'
-import { formatOf, interruptSignal, print, printJson, printMessage } from '../output/output.ts'
+import {
+  resolveOutputFormat,
+  interruptSignal,
+  print,
+  printJson,
+  printMessage,
+} from '../output/output.ts'
 import { scaleTextWithAlerts } from '../output/scale-text.ts'
 
 export const command: CommandSpec = {
@@ -50,7 +56,7 @@ interface ScaleOptions extends ApiOptions {
  */
 const TIMEOUT_DEFAULT = '2m'
 
-const EXIT_CODES: Readonly<Record<ScaleEnd, number>> = {
+const EXIT_CODES: Readonly<Record<ScaleWaitOutcome, number>> = {
   done: EXIT.ok,
   blocked: EXIT.failed,
   overruled: EXIT.failed,
@@ -70,21 +76,21 @@ async function runScale(
     )
   if (typed !== undefined && options.auto === true)
     throw new UsageError('give a number or --auto, not both')
-  if (typed === undefined && options.auto !== true) return await show(options, name)
+  if (typed === undefined && options.auto !== true) return await showScale(options, name)
   if (name === undefined)
     throw new UsageError('--auto needs a service name; muster scale lists the services')
-  await change(options, name, typed === undefined ? undefined : Number(typed))
+  await changeScale(options, name, typed === undefined ? undefined : Number(typed))
 }
 
-async function show(options: ScaleOptions, service: string | undefined): Promise<void> {
-  const list = await apiRequest(socketOf(options), 'GET /v1/scale', { service })
-  if (formatOf(options) === 'json') return printJson(list)
+async function showScale(options: ScaleOptions, service: string | undefined): Promise<void> {
+  const list = await apiRequest(resolveSocketPath(options), 'GET /v1/scale', { service })
+  if (resolveOutputFormat(options) === 'json') return printJson(list)
   if (list.scale.length === 0)
     return printMessage('no service or pool in the cluster has a `scale` setting')
   print(list.scale.map(scaleTextWithAlerts).join('\n\n'))
 }
 
-async function change(
+async function changeScale(
   options: ScaleOptions,
   service: string,
   number: number | undefined,
@@ -93,22 +99,27 @@ async function change(
   const waitMs = parseDuration(timeout)
   if (waitMs === undefined)
     throw new UsageError(`--timeout: "${timeout}" is not a duration; use a value such as 30s or 5m`)
-  const problem = reasonProblem(reason)
+  const problem = findReasonProblem(reason)
   if (problem !== undefined) throw new UsageError(`--reason: ${problem}`)
-  const socket = socketOf(options)
+  const socket = resolveSocketPath(options)
   const request = { service, reason, user: userName() }
   const goal = await (number === undefined
     ? apiRequest(socket, 'DELETE /v1/scale', request)
     : apiRequest(socket, 'POST /v1/scale', { ...request, number, force }))
-  const { end, state } = await waitForNumber(socket, goal, options.wait ? waitMs : 0, interruptSignal())
-  if (formatOf(options) === 'json') printJson({ scale: state === undefined ? [] : [state] })
+  const { end, state } = await waitForReplicaCount(
+    socket,
+    goal,
+    options.wait ? waitMs : 0,
+    interruptSignal(),
+  )
+  if (resolveOutputFormat(options) === 'json') printJson({ scale: state === undefined ? [] : [state] })
   else if (state !== undefined) print(scaleTextWithAlerts(state))
   if (!options.wait || end === 'done') return
-  printMessage(endText(end, printable(goal.name)))
+  printMessage(describeWaitOutcome(end, printable(goal.name)))
   process.exitCode = EXIT_CODES[end]
 }
 
-function endText(end: Exclude<ScaleEnd, 'done'>, name: string): string {
+function describeWaitOutcome(end: Exclude<ScaleWaitOutcome, 'done'>, name: string): string {
   if (end === 'overruled') return `someone set a different number of replicas for ${name}`
   if (end === 'blocked')
     return 'the requested number stays in effect, and the missing replicas will start when a host has capacity for them'

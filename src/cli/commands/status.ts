@@ -18,12 +18,12 @@ import {
 import { addressBalancerText, addressRole } from '../../balancer/vip/sentences.ts'
 import { isBalancer } from '../../cluster/tags/tags.ts'
 import { releaseNameOf } from '../../replicas/applications/schema.ts'
-import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
 import { alertsText, headlineText } from '../output/alerts-text.ts'
 import { applicationText, schedulesText } from '../output/application-text.ts'
 import { EXIT } from '../output/exit.ts'
 import { drainsText } from '../output/drain-text.ts'
-import { formatOf, print, printJson, printMessage } from '../output/output.ts'
+import { resolveOutputFormat, print, printJson, printMessage } from '../output/output.ts'
 import { scaleText } from '../output/scale-text.ts'
 import { formatTable } from '../output/table.ts'
 import type { CommandSpec } from '../options/command-spec.ts'
@@ -49,25 +49,25 @@ const ADDRESSES_MS_MAX = 1_500
 const BALANCERS_ASKED_MAX = 3
 
 async function runStatus(options: ApiOptions): Promise<void> {
-  const format = formatOf(options)
-  const socket = socketOf(options)
-  const own = await apiRequest(socket, 'GET /v1/status')
+  const format = resolveOutputFormat(options)
+  const socket = resolveSocketPath(options)
+  const localStatus = await apiRequest(socket, 'GET /v1/status')
   // The status is shown even if no load balancer responds.
   const [{ summary, alerts }, addresses] = await Promise.all([
     apiRequest(socket, 'GET /v1/summary').catch(() => ({ summary: undefined, alerts: [] })),
-    own.balancer === undefined ? askForAddresses(socket) : own.addresses,
+    localStatus.balancer === undefined ? fetchVirtualIps(socket) : localStatus.addresses,
   ])
-  const status = { ...own, addresses }
+  const status = { ...localStatus, addresses }
   if (format === 'json') return printJson({ summary, ...status })
   // Load balancers decide when a pending alert has lasted long enough to fire (`forMs`). If none is
   // available to do that, show pending alerts too.
-  const isJudged = summary !== undefined && summary.status !== 'unknown'
-  const local = (own.alerts ?? []).filter(({ isPending }) => !(isPending && isJudged))
+  const hasBalancerVerdict = summary !== undefined && summary.status !== 'unknown'
+  const local = (localStatus.alerts ?? []).filter(({ isPending }) => !(isPending && hasBalancerVerdict))
   // For an alert that both sides report, keep the load balancer's version, which identifies the cause,
   // but use this host's description and advice, which include a command.
   const firing = alerts.map(alert => ({
     ...alert,
-    ...wordsOf(local.find(({ id, code }) => id === alert.id && code === alert.code)),
+    ...pickAlertTexts(local.find(({ id, code }) => id === alert.id && code === alert.code)),
   }))
   const all = [...firing, ...local.filter(({ id }) => !alerts.some(alert => alert.id === id))]
   const parts = [summary && headlineText(summary), alertsText(all, Date.now()), statusText(status)]
@@ -76,7 +76,7 @@ async function runStatus(options: ApiOptions): Promise<void> {
   if (status.balancer === undefined) await printOwnDrains(socket, status.node)
 }
 
-function wordsOf(alert: Alert | undefined) {
+function pickAlertTexts(alert: Alert | undefined) {
   return alert && { description: alert.description, next: alert.next }
 }
 
@@ -85,12 +85,13 @@ function wordsOf(alert: Alert | undefined) {
  * If none of them can provide the status, it prints this host's status instead.
  */
 async function runApplicationStatus(name: string, options: ApiOptions): Promise<void> {
-  const socket = socketOf(options)
+  const socket = resolveSocketPath(options)
   const { members } = await apiRequest(socket, 'GET /v1/members')
   const balancers = members.filter(({ tags, status }) => isBalancer(tags) && status === 'alive')
-  const asked = apiRequest(socket, 'GET /internal/volumes', { application: name, isQuick: true }).catch(
-    () => undefined,
-  )
+  const volumesRequest = apiRequest(socket, 'GET /internal/volumes', {
+    application: name,
+    isQuick: true,
+  }).catch(() => undefined)
   let problem = 'no load balancer is alive'
   for (const node of [
     undefined,
@@ -102,8 +103,8 @@ async function runApplicationStatus(name: string, options: ApiOptions): Promise<
       },
     )
     if (!found) continue
-    const volumes = await asked
-    return formatOf(options) === 'json'
+    const volumes = await volumesRequest
+    return resolveOutputFormat(options) === 'json'
       ? printJson({ ...found, ...volumes })
       : print(applicationText(found, Date.now(), volumes))
   }
@@ -116,7 +117,7 @@ async function runApplicationStatus(name: string, options: ApiOptions): Promise<
  * Asks the load balancers for their virtual IPs. Returns undefined if there are none, or if there is no
  * response.
  */
-async function askForAddresses(socket: string): Promise<AgentStatus['addresses']> {
+async function fetchVirtualIps(socket: string): Promise<AgentStatus['addresses']> {
   const signal = AbortSignal.timeout(ADDRESSES_MS_MAX)
   const list = await apiRequest(socket, 'GET /v1/addresses', {}, signal).catch(() => undefined)
   return list?.addresses.length ? list.addresses : undefined
@@ -153,7 +154,7 @@ export function statusText(status: AgentStatus): string {
   if (status.schedules !== undefined) parts.push(schedulesText(status.schedules, Date.now()))
   parts.push(...(status.scale ?? []).map(scaleText))
   if (status.addresses !== undefined) parts.push(addressTable(status.addresses))
-  if (balancer !== undefined) parts.push(...balancerParts(balancer))
+  if (balancer !== undefined) parts.push(...formatBalancerSections(balancer))
   if (status.sinks !== undefined) parts.push(sinkTable(status.sinks))
   return printableLines(parts.join('\n\n')).trimEnd()
 }
@@ -208,7 +209,7 @@ function sinkTable(sinks: readonly SinkReport[]): string {
   return formatTable([['LOG SINK', 'HOST', 'TARGET', 'SHIPPED', 'STATE'], ...rows])
 }
 
-function balancerParts(balancer: NonNullable<AgentStatus['balancer']>): string[] {
+function formatBalancerSections(balancer: NonNullable<AgentStatus['balancer']>): string[] {
   const { haproxy, pools, certificates = [], detections = [], drifts = [] } = balancer
   const pid = haproxy.pid === undefined ? '' : `  pid ${haproxy.pid}`
   const parts = [

@@ -2,8 +2,8 @@ import { printable } from '../../base/tools/index.ts'
 import { readableTags } from '../../cluster/tags/tags.ts'
 import { type RpcOptions, withRpc } from '../client/rpc.ts'
 import { type CommandSpec, listOption } from '../options/command-spec.ts'
-import { tagsFrom } from '../options/tag-options.ts'
-import { formatOf, print, printJson } from '../output/output.ts'
+import { parseTags } from '../options/tag-options.ts'
+import { resolveOutputFormat, print, printJson } from '../output/output.ts'
 import { sortedRecord } from '../output/sorted.ts'
 
 export const command: CommandSpec = {
@@ -23,11 +23,11 @@ interface TagsOptions extends RpcOptions {
 }
 
 async function runTags(options: TagsOptions): Promise<void> {
-  const changed = tagsFrom(options.set ?? [])
+  const changed = parseTags(options.set ?? [])
   const tags = await withRpc(options, async client => {
     if ((options.set ?? options.delete) !== undefined) await client.tags(changed, options.delete)
     return sortedRecord((await client.stats())['tags'] ?? {})
   })
-  if (formatOf(options) === 'json') return printJson({ tags })
+  if (resolveOutputFormat(options) === 'json') return printJson({ tags })
   for (const [key, value] of Object.entries(readableTags(tags))) print(printable(`${key}=${value}`))
 }

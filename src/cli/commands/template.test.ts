@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { afterEach, expect, test, vi } from 'vitest'
 import { parse } from 'yaml'
 import { makeRunFiles, preview } from '../../../test/support/preview.ts'
-import { balancerConfigOf } from '../../agent/index.ts'
+import { toBalancerConfig } from '../../agent/index.ts'
 import { loadConfig } from '../../config/index.ts'
 import { runTemplate, type TemplateOptions } from './template.ts'
 
@@ -29,7 +29,7 @@ test('muster template prints a template that works as a custom template, and all
   const pools = { web: { sticky: { key: 'sekret' } } }
   writeFileSync(file, JSON.stringify({ balancer: { template: 'own.hbs', stats: false, pools } }))
   const config = loadConfig({ files: [{ kind: 'file', path: file }] })
-  const own = balancerConfigOf(config, { settings: config.balancer as never }, '10.0.0.1')
+  const own = toBalancerConfig(config, { settings: config.balancer as never }, '10.0.0.1')
   await makeRunFiles(directory)
   const text = await preview({ ...own, runDir: directory, max_connections: 100 }, [])
   writeFileSync(join(directory, 'haproxy.cfg'), text)

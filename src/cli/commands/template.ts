@@ -1,6 +1,6 @@
 import { UsageError } from '../../base/tools/index.ts'
 import { loadConfig } from '../../config/index.ts'
-import { formatOf, type OutputOptions, print, printJson } from '../output/output.ts'
+import { resolveOutputFormat, type OutputOptions, print, printJson } from '../output/output.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {
@@ -29,21 +29,21 @@ const HEAD = `# These are all the values that a template can use. Write {{node.n
 
 /** Prints a built-in template, or the data that templates get. Needs no agent. */
 export async function runTemplate(options: TemplateOptions, name = 'slots'): Promise<void> {
-  if (options.data === true) return printData(options)
+  if (options.data === true) return printTemplateData(options)
   if (name !== 'slots' && name !== 'named')
     throw new UsageError(`there is no built-in template "${name}"; use "slots" or "named"`)
-  const { builtInTemplate } = await import('../../agent/index.ts')
+  const { loadBuiltInTemplate: builtInTemplate } = await import('../../agent/index.ts')
   const template = await builtInTemplate(name)
-  if (formatOf(options) === 'json') printJson({ name, template })
+  if (resolveOutputFormat(options) === 'json') printJson({ name, template })
   else print(template.trimEnd())
 }
 
-async function printData(options: TemplateOptions): Promise<void> {
+async function printTemplateData(options: TemplateOptions): Promise<void> {
   const { configFile: path } = options
   const files = path === undefined ? [] : [{ kind: 'file', path } as const]
-  const { templateValues } = await import('../../agent/index.ts')
+  const { buildTemplateValues: templateValues } = await import('../../agent/index.ts')
   const values = await templateValues(loadConfig({ files, env: process.env }))
-  if (formatOf(options) === 'json') return printJson(values)
+  if (resolveOutputFormat(options) === 'json') return printJson(values)
   const { stringify } = await import('yaml')
   const pool = 'the same pools by name: {{#each pool.web.servers}}'
   print(`${HEAD}\n${stringify(Object.assign({}, values, { pool }), { lineWidth: 0 }).trimEnd()}`)

@@ -1,3 +1,3 @@
-import { agentCommand } from './agent.ts'
+import { createAgentCommand } from './agent.ts'
 
-export const command = agentCommand('muster up', 'muster.yaml')
+export const command = createAgentCommand('muster up', 'muster.yaml')

@@ -1,10 +1,10 @@
 import { UsageError } from '../../base/tools/index.ts'
 import { apiRequest } from '../../cluster/api/index.ts'
 import type { VolumesOptions } from '../client/volumes.ts'
-import { socketOf } from '../options/api-options.ts'
+import { resolveSocketPath } from '../options/api-options.ts'
 import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
 import { volumesText } from '../output/data-text.ts'
-import { formatOf, print, printJson } from '../output/output.ts'
+import { resolveOutputFormat, print, printJson } from '../output/output.ts'
 
 const ACTIONS = ['export', 'import', 'delete']
 
@@ -46,7 +46,7 @@ Write APPLICATION/VOLUME for a volume of another application, for example after 
   },
   async run(options: VolumesOptions, [application, ...args]) {
     if (application === 'delete' && args.length === 1)
-      return await (await import('../client/volumes.ts')).deleteOnThisHost(args[0] ?? '', options)
+      return await (await import('../client/volumes.ts')).deleteLocalVolume(args[0] ?? '', options)
     if (application === undefined)
       throw new UsageError(
         "run this command in your application's directory. On a host, name the application, as in: muster volumes shop",
@@ -57,8 +57,8 @@ Write APPLICATION/VOLUME for a volume of another application, for example after 
           ? "run this command in your application's directory"
           : `the action must be one of ${ACTIONS.join(', ')}; omit it to list the volumes`,
       )
-    const list = await apiRequest(socketOf(options), 'GET /internal/volumes', { application })
-    if (formatOf(options) === 'json') printJson(list)
+    const list = await apiRequest(resolveSocketPath(options), 'GET /internal/volumes', { application })
+    if (resolveOutputFormat(options) === 'json') printJson(list)
     else print(volumesText(list) || `${application} has no volumes`)
   },
 }

@@ -2,18 +2,22 @@ import {
   apiRequest,
   type WhyEvidence,
   type WhyFact,
-  whyLines,
+  buildWhyLines,
   type WhyReport,
 } from '../../cluster/api/index.ts'
 import { formatAge, isFault, printable } from '../../base/tools/index.ts'
 import { resolveHostName } from '../client/member-name.ts'
-import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
 import { joinNames } from '../output/drain-text.ts'
 import { EXIT } from '../output/exit.ts'
-import { failureLines, failuresTitle, slowLines } from '../output/failures-text.ts'
+import {
+  formatFailedRequests,
+  formatFailuresTitle,
+  formatSlowRequests,
+} from '../output/failures-text.ts'
 import { NEEDS_KEY } from '../output/checks-text.ts'
 import { historyTable } from './history.ts'
-import { formatOf, print, printJson, printMessage } from '../output/output.ts'
+import { resolveOutputFormat, print, printJson, printMessage } from '../output/output.ts'
 import { formatTable } from '../output/table.ts'
 import type { CommandSpec } from '../options/command-spec.ts'
 
@@ -38,9 +42,9 @@ const FAILURES_SHOWN = 10
  * @param what a name or an address. Defaults to this node
  */
 async function runWhy(what: string | undefined, options: ApiOptions): Promise<void> {
-  const isJson = formatOf(options) === 'json'
+  const isJson = resolveOutputFormat(options) === 'json'
   const query = what === undefined ? {} : { what }
-  const report = await apiRequest(socketOf(options), 'GET /v1/why', query)
+  const report = await apiRequest(resolveSocketPath(options), 'GET /v1/why', query)
   if (report.isGone === true || report.alerts.some(isFault)) process.exitCode = EXIT.failed
   if (isJson) return printJson(report)
   print(whyText(report, Date.now()))
@@ -51,15 +55,17 @@ async function runWhy(what: string | undefined, options: ApiOptions): Promise<vo
 /** Formats the output of `muster why`: first the reason, then the facts. */
 export function whyText(report: WhyReport, nowMs: number): string {
   const { failures = [], evidence, records } = report
-  const [answer, ...also] = whyLines(report)
+  const [answer, ...also] = buildWhyLines(report)
   const parts = [printable(answer?.text ?? '')]
   // Faults are marked with `-`, and all other lines with `+`.
   const others = also.map(line => `  ${line.isFault ? '-' : '+'} ${printable(line.text)}`)
   if (others.length > 0) parts.push(['and also:', ...others].join('\n'))
   for (const list of failures) {
     if (list.failed > 0)
-      parts.push([`${failuresTitle(list)}:`, ...failureLines(list, FAILURES_SHOWN)].join('\n  '))
-    if (list.slow !== undefined) parts.push(slowLines(list, FAILURES_SHOWN).join('\n  '))
+      parts.push(
+        [`${formatFailuresTitle(list)}:`, ...formatFailedRequests(list, FAILURES_SHOWN)].join('\n  '),
+      )
+    if (list.slow !== undefined) parts.push(formatSlowRequests(list, FAILURES_SHOWN).join('\n  '))
   }
   parts.push(...evidence.map(evidenceText))
   if (records.length > 0) parts.push(historyTable(records, nowMs))
@@ -68,7 +74,7 @@ export function whyText(report: WhyReport, nowMs: number): string {
 
 function evidenceText({ from, about, seenBy, facts }: WhyEvidence): string {
   const rows = Object.entries(facts).flatMap(([key, fact]) =>
-    factLines(key, fact).map((line, index) => [index === 0 ? `  ${labelOf(key)}` : '', line]),
+    factLines(key, fact).map((line, index) => [index === 0 ? `  ${formatFactLabel(key)}` : '', line]),
   )
   return `${from}: ${printable(about)}, as ${printable(seenBy)} sees it\n${formatTable(rows)}`
 }
@@ -77,7 +83,7 @@ function evidenceText({ from, about, seenBy, facts }: WhyEvidence): string {
  * Turns the name of a fact into words: `checkTookMs` → `check took`,
  * `errors5xx` → `errors 5xx`.
  */
-function labelOf(key: string): string {
+function formatFactLabel(key: string): string {
   const name = key.replace(/Ms$/, '')
   return name.replaceAll(/[A-Z]|(?<=[a-z])\d/g, start => ` ${start.toLowerCase()}`)
 }

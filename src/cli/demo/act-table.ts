@@ -21,23 +21,23 @@ export interface ActResult {
  * Formats a table that shows, for each act, how quickly the traffic adjusted and what happened to the
  * requests sent during the act.
  */
-export function actTable(acts: readonly ActResult[], stats: LoadStats): string {
+export function formatActTable(acts: readonly ActResult[], stats: LoadStats): string {
   const head = ['ACT', 'FOLLOWED MS', 'REQUESTS', 'LOST', 'DOUBLED', 'UNKNOWN', 'P99 MS', 'MAX MS']
   const rows = stats.acts.map(window => {
     const act = acts.find(candidate => candidate.name === window.name)
-    return rowOf(window, act === undefined ? '-' : (act.followedMs?.toFixed(0) ?? 'never'))
+    return formatActRow(window, act === undefined ? '-' : (act.followedMs?.toFixed(0) ?? 'never'))
   })
-  return formatTable([head, ...rows, rowOf(stats, '-')])
+  return formatTable([head, ...rows, formatActRow(stats, '-')])
 }
 
 /**
  * Returns the results of all acts as an object for JSON output. `followedMs` is null if the traffic
  * never adjusted, and absent for a period in which no act was performed.
  */
-export function actDocument(
+export function buildActsJson(
   acts: readonly ActResult[],
   { acts: actStats, failures, ...stats }: LoadStats,
-  against: readonly string[],
+  failureReasons: readonly string[],
 ): object {
   const results = new Map(
     acts.map(({ name, followedMs = null, problem }) => [
@@ -47,19 +47,19 @@ export function actDocument(
   )
   const { sent, lost, doubled, unknown, latencies } = stats
   return {
-    passed: against.length === 0,
-    objections: against,
-    acts: actStats.map(act => ({ ...countsOf(act), ...results.get(act.name) })),
+    passed: failureReasons.length === 0,
+    objections: failureReasons,
+    acts: actStats.map(act => ({ ...pickCounts(act), ...results.get(act.name) })),
     total: { sent, lost, doubled, unknown, latencies },
     failures,
   }
 }
 
-function countsOf({ name, sent, lost, doubled, unknown, latencies }: ActStats): object {
+function pickCounts({ name, sent, lost, doubled, unknown, latencies }: ActStats): object {
   return { name, sent, lost, doubled, unknown, latencies }
 }
 
-function rowOf(window: ActStats, followed: string): string[] {
+function formatActRow(window: ActStats, followed: string): string[] {
   const { name, sent, lost, doubled, unknown, latencies } = window
   const counts = [sent, lost, doubled, unknown].map(String)
   return [name, followed, ...counts, latencies.p99Ms.toFixed(0), latencies.maxMs.toFixed(0)]
@@ -70,7 +70,7 @@ function rowOf(window: ActStats, followed: string): string[] {
  * no retry settings, so with that template, lost requests are tolerated during kills, but not during
  * other acts.
  */
-export function objections(
+export function listCheckFailures(
   acts: readonly ActResult[],
   stats: LoadStats,
   options: Pick<DemoOptions, 'template'> & { readonly ranForMs: number; readonly rateMin: number },

@@ -26,13 +26,13 @@ export async function performActs(
 ): Promise<ActResult[]> {
   const { clock, load, say } = deps
   const startedAtMs = clock.nowMs()
-  const acts = actsOf(deps, options)
+  const acts = createActs(deps, options)
   const results: ActResult[] = []
   const pauseMs = (options.seconds * 1000) / (acts.length + 1)
   for (const [i, act] of acts.entries()) {
     await sleep(clock, Math.max(0, startedAtMs + pauseMs * (i + 0.7) - clock.nowMs()), signal)
     load.beginAct(act.name)
-    const result = await resultOf(act, clock, signal)
+    const result = await runAct(act, clock, signal)
     results.push(result)
     say(
       `${act.name}: ${result.problem ?? `traffic followed after ${result.followedMs?.toFixed(0)} ms`}`,
@@ -42,7 +42,7 @@ export async function performActs(
   return results
 }
 
-async function resultOf(act: Act, clock: Clock, signal: AbortSignal): Promise<ActResult> {
+async function runAct(act: Act, clock: Clock, signal: AbortSignal): Promise<ActResult> {
   const { name, kill = false } = act
   try {
     return { name, kill, followedMs: await withDeadline(clock, ACT_MS_MAX, signal, act.perform) }
@@ -52,7 +52,7 @@ async function resultOf(act: Act, clock: Clock, signal: AbortSignal): Promise<Ac
   }
 }
 
-function actsOf(deps: { sandbox: Sandbox; load: Load; clock: Clock }, options: DemoOptions): Act[] {
+function createActs(deps: { sandbox: Sandbox; load: Load; clock: Clock }, options: DemoOptions): Act[] {
   const { sandbox, load, clock } = deps
   const [first, second, third] = sandbox.servers as [SandboxServer, SandboxServer, SandboxServer]
   let fourth: SandboxServer | undefined
@@ -65,8 +65,8 @@ function actsOf(deps: { sandbox: Sandbox; load: Load; clock: Clock }, options: D
   }
   const stop = (server: SandboxServer) => async (signal: AbortSignal) => {
     const [followedMs] = await Promise.all([
-      followsStop(load, sandbox, server, signal),
-      ended(server, signal),
+      measureServerStop(load, sandbox, server, signal),
+      waitForAgentExit(server, signal),
     ])
     return followedMs
   }
@@ -100,7 +100,7 @@ function actsOf(deps: { sandbox: Sandbox; load: Load; clock: Clock }, options: D
  * Stops a server, and measures the time until its last response. The server must have stopped
  * responding by the time its agent exits.
  */
-async function followsStop(
+async function measureServerStop(
   load: Load,
   sandbox: Sandbox,
   server: SandboxServer,
@@ -108,15 +108,15 @@ async function followsStop(
 ): Promise<number> {
   const stopped = sandbox.stopServer(server)
   const followedMs = await load.untilNotServed(server.name, {}, signal)
-  await Promise.race([stopped, aborted(signal)])
+  await Promise.race([stopped, rejectOnAbort(signal)])
   return followedMs
 }
 
-async function ended(server: SandboxServer, signal: AbortSignal): Promise<void> {
-  await Promise.race([server.agent.process.exited, aborted(signal)])
+async function waitForAgentExit(server: SandboxServer, signal: AbortSignal): Promise<void> {
+  await Promise.race([server.agent.process.exited, rejectOnAbort(signal)])
 }
 
-function aborted(signal: AbortSignal): Promise<never> {
+function rejectOnAbort(signal: AbortSignal): Promise<never> {
   return new Promise((_, reject) => {
     const fail = () => reject(new Error('it took too long', { cause: signal.reason }))
     if (signal.aborted) fail()
@@ -149,7 +149,7 @@ async function killWeb(
   let now: ProcessIdentity | undefined
   do {
     await sleep(clock, POLL_MS, signal)
-    now = await sandbox.webOf(server)
+    now = await sandbox.findWebProcess(server)
   } while (now === undefined || now.pid === killed.pid)
   await load.untilServed(server.name, signal)
   return clock.nowMs() - startedAtMs

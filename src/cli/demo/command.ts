@@ -6,7 +6,7 @@
 import { systemClock } from '../../base/tools/index.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 import { GUARD_FLAG, runGuard } from '../../sandbox/index.ts'
-import { demoOptions, type TypedOptions } from './options.ts'
+import { parseDemoOptions, type TypedOptions } from './options.ts'
 
 export const command: CommandSpec = {
   options: [
@@ -33,7 +33,7 @@ before its verdict.`,
   async run(typed: TypedOptions & { readonly guard?: readonly string[] }) {
     const [run, directory] = typed.guard ?? []
     if (run !== undefined && directory !== undefined) return await runGuard(run, directory, systemClock)
-    const options = demoOptions(typed)
+    const options = parseDemoOptions(typed)
     process.exitCode = await (await import('./run.ts')).runDemo(options)
   },
 }

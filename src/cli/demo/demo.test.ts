@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { runMuster } from '../program.ts'
 import { RequestLog } from '../../load/index.ts'
-import { actDocument, actTable, objections } from './act-table.ts'
-import { demoOptions } from './options.ts'
+import { buildActsJson, formatActTable, listCheckFailures } from './act-table.ts'
+import { parseDemoOptions } from './options.ts'
 
 const good = { kind: 'good', server: 'web-1' } as const
 const lost = { kind: 'bad', error: 'status 503', mayHaveRun: false } as const
@@ -18,24 +18,24 @@ function run(outcomeAtKill: typeof good | typeof lost) {
 }
 
 test('the check only passes if no request was lost, the load balancer followed every act, and enough load with POSTs was sent', () => {
-  expect(objections([kill], run(good), asked)).toEqual([])
-  expect(objections([kill], run(lost), asked)).toEqual(['1 requests were lost'])
+  expect(listCheckFailures([kill], run(good), asked)).toEqual([])
+  expect(listCheckFailures([kill], run(lost), asked)).toEqual(['1 requests were lost'])
   const never = { ...kill, followedMs: undefined, problem: 'it still serves' }
-  expect(objections([never], run(good), asked)).toEqual(['kill web-1: it still serves'])
-  expect(objections([kill], run(good), { ...asked, rateMin: 500 })).toHaveLength(1)
-  expect(objections([kill], new RequestLog('r').stats(0), { ...asked, rateMin: 0 })[0]).toMatch(
+  expect(listCheckFailures([never], run(good), asked)).toEqual(['kill web-1: it still serves'])
+  expect(listCheckFailures([kill], run(good), { ...asked, rateMin: 500 })).toHaveLength(1)
+  expect(listCheckFailures([kill], new RequestLog('r').stats(0), { ...asked, rateMin: 0 })[0]).toMatch(
     'no POST',
   )
 })
 
 test('a classic template may lose requests when a server is killed, but at no other time', () => {
   const classic = { ...asked, template: 'classic' } as const
-  expect(objections([kill], run(lost), classic)).toEqual([])
-  expect(objections([{ ...kill, kill: false }], run(lost), classic)).toHaveLength(1)
+  expect(listCheckFailures([kill], run(lost), classic)).toEqual([])
+  expect(listCheckFailures([{ ...kill, kill: false }], run(lost), classic)).toHaveLength(1)
 })
 
 test('the act table shows each act with its requests', () => {
-  const lines = actTable([kill], run(lost)).split('\n')
+  const lines = formatActTable([kill], run(lost)).split('\n')
   expect(lines.map(line => line.split(/\s{2,}/).slice(0, 4))).toEqual([
     ['ACT', 'FOLLOWED MS', 'REQUESTS', 'LOST'],
     ['start', '-', '1', '0'],
@@ -46,7 +46,7 @@ test('the act table shows each act with its requests', () => {
 
 test('with -o json, the act table is printed as a JSON document', () => {
   const stats = run(lost)
-  expect(actDocument([kill], stats, ['1 requests were lost'])).toMatchObject({
+  expect(buildActsJson([kill], stats, ['1 requests were lost'])).toMatchObject({
     passed: false,
     objections: ['1 requests were lost'],
     total: { sent: 2, lost: 1 },
@@ -56,16 +56,16 @@ test('with -o json, the act table is printed as a JSON document', () => {
     ],
   })
   const never = { ...kill, followedMs: undefined, problem: 'it still serves' }
-  expect(actDocument([never], stats, [])).toMatchObject({
+  expect(buildActsJson([never], stats, [])).toMatchObject({
     acts: [{}, { followedMs: null, problem: 'it still serves' }],
   })
-  expect(demoOptions({ check: true, output: 'json' })).toMatchObject({ output: 'json' })
-  expect(() => demoOptions({ output: 'json' })).toThrow('-o json only works together with --check')
+  expect(parseDemoOptions({ check: true, output: 'json' })).toMatchObject({ output: 'json' })
+  expect(() => parseDemoOptions({ output: 'json' })).toThrow('-o json only works together with --check')
 })
 
 test("the demo's options have defaults, and --check raises the request rate", () => {
-  expect(demoOptions({})).toMatchObject({ check: false, template: 'slots', ratePerSecond: 50 })
-  expect(demoOptions({ check: true, template: 'named' })).toMatchObject({
+  expect(parseDemoOptions({})).toMatchObject({ check: false, template: 'slots', ratePerSecond: 50 })
+  expect(parseDemoOptions({ check: true, template: 'named' })).toMatchObject({
     template: 'named',
     ratePerSecond: 600,
   })

@@ -5,7 +5,7 @@ import { type Sandbox, withDeadline } from '../../sandbox/index.ts'
 const FRAME_MS = 500
 const LINE_EVERY_FRAMES = 20
 /** Moves to the top of the screen and clears it. */
-const HOME = '\u001b[H\u001b[J'
+const CLEAR_SCREEN = '\u001b[H\u001b[J'
 
 /**
  * Shows which servers are responding, until the user quits. In a terminal, it also handles key presses.
@@ -21,13 +21,14 @@ export async function watchLive(
   if (signal.aborted) onAbort()
   const ended = quit.signal
   const state = { note: '', busy: false }
-  const onKey = (key: string) => void press(key, deps, state, quit)
+  const onKey = (key: string) => void handleKeyPress(key, deps, state, quit)
   const terminal = process.stdin.isTTY === true && process.stdout.isTTY === true
   if (terminal) process.stdin.setRawMode(true).setEncoding('utf8').on('data', onKey).resume()
   try {
     for (let frame = 0; !ended.aborted; frame++) {
-      if (terminal) process.stdout.write(HOME + frameOf(deps, state.note))
-      else if (frame % LINE_EVERY_FRAMES === 0) process.stdout.write(`${lineOf(deps.load.stats())}\n`)
+      if (terminal) process.stdout.write(CLEAR_SCREEN + renderFrame(deps, state.note))
+      else if (frame % LINE_EVERY_FRAMES === 0)
+        process.stdout.write(`${formatStatsLine(deps.load.stats())}\n`)
       await sleep(deps.clock, FRAME_MS, ended).catch(() => {}) // rejects only on abort, which ends the loop
     }
   } finally {
@@ -36,7 +37,7 @@ export async function watchLive(
   }
 }
 
-async function press(
+async function handleKeyPress(
   key: string,
   deps: { sandbox: Sandbox; load: Load; clock: Clock },
   state: { note: string; busy: boolean },
@@ -46,7 +47,7 @@ async function press(
   if (state.busy || !'ask'.includes(key)) return
   state.busy = true
   try {
-    state.note = await act(key, deps, quit.signal, note => {
+    state.note = await performKeyAction(key, deps, quit.signal, note => {
       state.note = note
     })
   } catch (failure) {
@@ -56,7 +57,7 @@ async function press(
   }
 }
 
-async function act(
+async function performKeyAction(
   key: string,
   deps: { sandbox: Sandbox; load: Load; clock: Clock },
   quit: AbortSignal,
@@ -85,7 +86,7 @@ async function act(
   return `the process of ${server.name} was killed; its agent will restart it`
 }
 
-function frameOf(deps: { sandbox: Sandbox; load: Load; banner: string }, note: string): string {
+function renderFrame(deps: { sandbox: Sandbox; load: Load; banner: string }, note: string): string {
   const stats = deps.load.stats()
   const servers = deps.sandbox.servers.map(
     ({ name, ip, port }) =>
@@ -96,7 +97,7 @@ function frameOf(deps: { sandbox: Sandbox; load: Load; banner: string }, note: s
     '',
     ...servers,
     '',
-    lineOf(stats),
+    formatStatsLine(stats),
     note,
     '',
     'a add   s stop   k kill -9   q quit',
@@ -104,7 +105,7 @@ function frameOf(deps: { sandbox: Sandbox; load: Load; banner: string }, note: s
   ].join('\n')
 }
 
-function lineOf(stats: LoadStats): string {
+function formatStatsLine(stats: LoadStats): string {
   const { perSecond, sent, lost, unknown, latencies } = stats
   return `${perSecond} requests/s, ${sent} sent, ${lost} lost, ${unknown} unknown, p99 ${latencies.p99Ms.toFixed(0)} ms`
 }

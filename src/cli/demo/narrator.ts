@@ -1,4 +1,9 @@
-import { apiRequest, columnsOf, type HistoryRecord, type RequestOf } from '../../cluster/api/index.ts'
+import {
+  apiRequest,
+  formatRecordColumns,
+  type HistoryRecord,
+  type RequestOf,
+} from '../../cluster/api/index.ts'
 import { type SandboxAgent } from '../../sandbox/index.ts'
 
 export type HistoryKinds = NonNullable<RequestOf<'GET /v1/history'>['kind']>
@@ -10,7 +15,7 @@ export type HistoryKinds = NonNullable<RequestOf<'GET /v1/history'>['kind']>
 export class Narrator {
   readonly #print: (line: string) => void
   #beganAtMs = Date.now()
-  #retellsFromMs = this.#beganAtMs
+  #recordsSinceMs = this.#beganAtMs
   /** The index of the last record read from each agent, keyed by agent name. */
   readonly #lastIndex = new Map<string, number>()
 
@@ -25,7 +30,7 @@ export class Narrator {
   }
 
   skipEarlierRecords(): void {
-    this.#retellsFromMs = Date.now()
+    this.#recordsSinceMs = Date.now()
   }
 
   say(who: string, sentence: string, atMs = Date.now()): void {
@@ -38,27 +43,27 @@ export class Narrator {
    * Prints new event log records of the given kinds, worded as in `muster history`. Every agent records
    * a change in the replica count, so only the load balancer's copy of such a record is printed.
    */
-  async retell(
+  async printNewRecords(
     balancer: SandboxAgent,
     hosts: readonly SandboxAgent[],
     kind: HistoryKinds,
   ): Promise<void> {
     const news = await Promise.all(
       [balancer, ...hosts].map(async agent =>
-        (await this.#newRecords(agent, kind))
+        (await this.#readNewRecords(agent, kind))
           .filter(record => (agent === balancer) === isAboutAllHosts(record))
           .map(record => ({
             who: agent.name,
             atMs: Date.parse(record.at),
-            sentence: sentenceOf(record),
+            sentence: describeRecord(record),
           })),
       ),
     )
     for (const { who, atMs, sentence } of news.flat().sort((a, b) => a.atMs - b.atMs))
-      if (atMs >= this.#retellsFromMs) this.say(who, sentence, atMs)
+      if (atMs >= this.#recordsSinceMs) this.say(who, sentence, atMs)
   }
 
-  async #newRecords(
+  async #readNewRecords(
     { name, socket }: SandboxAgent,
     kind: HistoryKinds,
   ): Promise<readonly HistoryRecord[]> {
@@ -78,7 +83,7 @@ function isAboutAllHosts(record: HistoryRecord): boolean {
   return record.kind === 'receipt' || (record.kind === 'scale' && 'after' in record)
 }
 
-function sentenceOf(record: HistoryRecord): string {
-  const { what, why } = columnsOf(record)
+function describeRecord(record: HistoryRecord): string {
+  const { what, why } = formatRecordColumns(record)
   return why === '' ? what : `${what}. ${why}`
 }

@@ -1,7 +1,7 @@
 import { UsageError } from '../../base/tools/index.ts'
 import { toChoice } from '../options/to-choice.ts'
 import { toInteger } from '../options/to-integer.ts'
-import { type Format, formatOf, type OutputOptions } from '../output/output.ts'
+import { type Format, resolveOutputFormat, type OutputOptions } from '../output/output.ts'
 
 const SETTINGS = ['template', 'seconds', 'rate'] as const
 const TEMPLATES = ['slots', 'named', 'classic'] as const
@@ -38,10 +38,10 @@ export interface TypedOptions
  * Validates the options, and fills in their defaults.
  * @throws UsageError
  */
-export function demoOptions(typed: TypedOptions): DemoOptions {
+export function parseDemoOptions(typed: TypedOptions): DemoOptions {
   const check = typed.check === true
   const keys = typed.keys === true
-  const output = formatOf(typed)
+  const output = resolveOutputFormat(typed)
   if (check && keys) throw new UsageError('give only one of --check and --keys')
   if (output === 'json' && !check) throw new UsageError('-o json only works together with --check')
   const options = {

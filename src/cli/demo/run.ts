@@ -2,11 +2,11 @@ import { constants, setPriority } from 'node:os'
 import { Scope, systemClock, systemRandom } from '../../base/tools/index.ts'
 import { type Load, startLoad } from '../../load/index.ts'
 import { describeFailure } from '../prove/report.ts'
-import { actDocument, actTable, objections } from './act-table.ts'
+import { buildActsJson, formatActTable, listCheckFailures } from './act-table.ts'
 import { performActs } from './check.ts'
 import { watchLive } from './live.ts'
 import type { DemoOptions } from './options.ts'
-import { tellStory } from './story.ts'
+import { runDemoStory } from './story.ts'
 import { EXIT } from '../output/exit.ts'
 import { print, printJson } from '../output/output.ts'
 import { type Sandbox, startSandbox } from '../../sandbox/index.ts'
@@ -40,14 +40,14 @@ export async function runDemo(options: DemoOptions): Promise<number> {
 async function demonstrate(options: DemoOptions, signal: AbortSignal): Promise<number> {
   await using scope = new Scope()
   if (!options.check && !options.keys)
-    return await tellStory({ scope, clock, random: systemRandom }, signal)
+    return await runDemoStory({ scope, clock, random: systemRandom }, signal)
   const { template } = options
   const sandbox = await startSandbox(
     { template, servers: SERVERS },
     { scope, clock, random: systemRandom, say },
     signal,
   )
-  const banner = bannerOf(sandbox)
+  const banner = formatBanner(sandbox)
   say(banner)
   const load = scope.use(
     startLoad(
@@ -61,12 +61,12 @@ async function demonstrate(options: DemoOptions, signal: AbortSignal): Promise<n
       signal,
     ),
   )
-  if (options.check) return await check(sandbox, load, options, signal)
+  if (options.check) return await runCheck(sandbox, load, options, signal)
   await watchLive({ sandbox, load, clock, banner }, signal)
   return EXIT.ok
 }
 
-async function check(
+async function runCheck(
   sandbox: Sandbox,
   load: Load,
   options: DemoOptions,
@@ -81,19 +81,23 @@ async function check(
   const acts = await performActs({ sandbox, load, clock, say }, options, signal)
   const ranForMs = clock.nowMs() - startedAtMs
   await load.stop()
-  load.reconcile(sandbox.executed())
+  load.reconcile(sandbox.readExecutedIds())
   const stats = load.stats()
-  const against = objections(acts, stats, { template: options.template, ranForMs, rateMin: RATE_MIN })
-  if (options.output === 'json') printJson(actDocument(acts, stats, against))
-  else print(actTable(acts, stats))
+  const failureReasons = listCheckFailures(acts, stats, {
+    template: options.template,
+    ranForMs,
+    rateMin: RATE_MIN,
+  })
+  if (options.output === 'json') printJson(buildActsJson(acts, stats, failureReasons))
+  else print(formatActTable(acts, stats))
   for (const failure of stats.failures) say(describeFailure(failure))
-  for (const objection of against) say(`failed: ${objection}`)
-  if (against.length > 0) say(`--- balancer\n${sandbox.lastLinesOf('balancer', 30)}`)
+  for (const objection of failureReasons) say(`failed: ${objection}`)
+  if (failureReasons.length > 0) say(`--- balancer\n${sandbox.readLogTail('balancer', 30)}`)
   else
     say(
       `passed: ${stats.sent} requests, ${stats.posts} of them POSTs; ${stats.unknown} with an unknown outcome because their server was killed`,
     )
-  return against.length === 0 ? EXIT.ok : EXIT.failed
+  return failureReasons.length === 0 ? EXIT.ok : EXIT.failed
 }
 
 /**
@@ -108,7 +112,7 @@ function raisePriority(): void {
   }
 }
 
-function bannerOf(sandbox: Sandbox): string {
+function formatBanner(sandbox: Sandbox): string {
   const servers = sandbox.servers.map(
     ({ name, ip, port }) => `${name.padEnd(10)} http://${ip}:${port}/`,
   )

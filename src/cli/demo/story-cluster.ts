@@ -3,7 +3,7 @@
  * replicas of `web`.
  */
 import { apiRequest, type ScaleReport } from '../../cluster/api/index.ts'
-import { linkOf } from '../commands/dashboard.ts'
+import { buildLoginLink } from '../commands/dashboard.ts'
 import { userName } from '../options/user-name.ts'
 import { type Sandbox, type SandboxAgent, WORKERS_APP } from '../../sandbox/index.ts'
 
@@ -19,7 +19,7 @@ export interface Replicas {
   /** The load balancer's scaling report, as shown by `muster status`. */
   readonly report: ScaleReport
   /** The addresses of the servers that are in rotation, including their ports. */
-  readonly inTraffic: readonly string[]
+  readonly inRotation: readonly string[]
 }
 
 export class StoryCluster {
@@ -36,7 +36,7 @@ export class StoryCluster {
     this.hosts = Array.from({ length: HOSTS }, (_, index) => {
       const [name, host] = [`host-${index + 1}`, index + 2]
       return sandbox.addHost(name, host, {
-        services: { web: serviceOf(sandbox, name, host) },
+        services: { web: buildServiceConfig(sandbox, name, host) },
       })
     })
   }
@@ -47,7 +47,7 @@ export class StoryCluster {
    */
   async dashboardLink(): Promise<string> {
     const order = { role: 'operator', user: userName() } as const
-    return linkOf(await apiRequest(this.balancer.socket, 'POST /v1/keys', order))
+    return buildLoginLink(await apiRequest(this.balancer.socket, 'POST /v1/keys', order))
   }
 
   /**
@@ -59,7 +59,7 @@ export class StoryCluster {
     const [report] = status.scale ?? []
     const servers = status.balancer?.pools[0]?.servers ?? []
     const inTraffic = servers.filter(({ state }) => state === 'ready').map(({ address }) => address)
-    return report && { report, inTraffic }
+    return report && { report, inRotation: inTraffic }
   }
 
   /** Finds a running replica, for the user to kill. */
@@ -79,7 +79,7 @@ export class StoryCluster {
   }
 }
 
-function serviceOf(sandbox: Sandbox, name: string, host: number): object {
+function buildServiceConfig(sandbox: Sandbox, name: string, host: number): object {
   const env = {
     HOST: sandbox.ip(host),
     SERVER_NAME: name,

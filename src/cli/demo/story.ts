@@ -3,7 +3,7 @@
  * only prints its own actions and measurements. All other lines of its output come from the agents'
  * event logs.
  */
-import { placesOf } from '../../cluster/api/index.ts'
+import { describeReplicasByHost } from '../../cluster/api/index.ts'
 import {
   type Clock,
   formatCount,
@@ -17,7 +17,7 @@ import { EXIT } from '../output/exit.ts'
 import { print, printMessage } from '../output/output.ts'
 import {
   createSandbox,
-  freePort,
+  findFreePort,
   MUSTER,
   type Sandbox,
   type SandboxAgent,
@@ -42,7 +42,7 @@ const PAUSE_MS = 12_000
 /** The timeout for each step of the demo. */
 const STEP_MS_MAX = 90_000
 const POLL_MS = 200
-const RETELL_MS = 1000
+const EVENT_POLL_MS = 1000
 const DASHBOARD_PORT = 7375
 
 /**
@@ -50,7 +50,7 @@ const DASHBOARD_PORT = 7375
  * running until the user presses Ctrl-C.
  * @returns the exit code
  */
-export async function tellStory(
+export async function runDemoStory(
   deps: { scope: Scope; clock: Clock; random: Random },
   signal: AbortSignal,
 ): Promise<number> {
@@ -58,9 +58,9 @@ export async function tellStory(
   // line of output, and it includes the port anyway.
   const say = () => {}
   const sandbox = await createSandbox({ servers: HOSTS }, { ...deps, say })
-  const dashboardPort = await freePort('the dashboard', DASHBOARD_PORT, [sandbox.ip(1)], [], say)
+  const dashboardPort = await findFreePort('the dashboard', DASHBOARD_PORT, [sandbox.ip(1)], [], say)
   const story = new Story(sandbox, new StoryCluster(sandbox, dashboardPort), deps, signal)
-  if (!(await story.tell())) return EXIT.failed
+  if (!(await story.play())) return EXIT.failed
   if (process.stdout.isTTY) await story.keepRunning()
   return EXIT.ok
 }
@@ -88,23 +88,23 @@ class Story {
    * Runs the steps of the demo and prints the result.
    * @returns true if the demo passed
    */
-  async tell(): Promise<boolean> {
+  async play(): Promise<boolean> {
     const objections: string[] = []
     let load: Load | undefined
     try {
       load = await this.#begin()
-      await this.#rise(load)
+      await this.#raiseTraffic(load)
       await this.#killHost(load)
-      await this.#fall(load)
+      await this.#lowerTraffic(load)
     } catch (failure) {
       this.#signal.throwIfAborted()
       objections.push(messageOf(failure))
       for (const { name } of [this.#cluster.balancer, ...this.#cluster.hosts])
-        printMessage(`Log of ${name}:\n${this.#sandbox.lastLinesOf(name)}`)
+        printMessage(`Log of ${name}:\n${this.#sandbox.readLogTail(name)}`)
     }
     if (load !== undefined) {
       await load.stop()
-      load.reconcile(this.#sandbox.executed())
+      load.reconcile(this.#sandbox.readExecutedIds())
       const stats = load.stats()
       this.#sayResult(stats)
       objections.push(...findObjections(stats))
@@ -126,10 +126,10 @@ class Story {
       await this.#suggestExperiments()
       this.#narrator.skipEarlierRecords()
       for (;;) {
-        await sleep(this.#deps.clock, RETELL_MS, this.#signal)
+        await sleep(this.#deps.clock, EVENT_POLL_MS, this.#signal)
         // Ignore errors, because the user may have killed an agent, and the rest of the cluster is
         // still worth watching.
-        await this.#retell(['scale', 'service', 'receipt']).catch(() => {})
+        await this.#printNewEvents(['scale', 'service', 'receipt']).catch(() => {})
       }
     } catch (failure) {
       if (!this.#signal.aborted) throw failure
@@ -177,7 +177,9 @@ The demo passed. It keeps running with ${CALM_PER_SECOND} GET requests/s until y
     )
     await this.#poll('the first replicas did not start', async () => {
       const replicas = await this.#cluster.replicas()
-      return replicas?.report.hosts.length === HOSTS && isComplete(replicas) ? replicas : undefined
+      return replicas?.report.hosts.length === HOSTS && hasDesiredReplicasInRotation(replicas)
+        ? replicas
+        : undefined
     })
     this.#narrator.begin()
     const config = {
@@ -193,7 +195,7 @@ The demo passed. It keeps running with ${CALM_PER_SECOND} GET requests/s until y
     return load
   }
 
-  async #rise(load: Load): Promise<void> {
+  async #raiseTraffic(load: Load): Promise<void> {
     load.beginAct('rising traffic')
     this.#say(`The traffic rises to ${BUSY_PER_SECOND} requests/s.`)
     for (let step = 1; step <= RISE_STEPS; step++) {
@@ -209,7 +211,7 @@ The demo passed. It keeps running with ${CALM_PER_SECOND} GET requests/s until y
 
   async #killHost(load: Load): Promise<void> {
     const { clock } = this.#deps
-    const before = await this.#until('the replicas did not settle', () => true)
+    const before = await this.#waitForReplicas('the replicas did not settle', () => true)
     const fullest = before.report.hosts.reduce((a, b) => (b.serving > a.serving ? b : a))
     const victim = this.#cluster.hosts.find(({ name }) => name === fullest.name) as SandboxAgent
     this.#say(`Killing ${victim.name}: its agent and ${formatCount(fullest.serving, 'replica')}.`)
@@ -217,16 +219,16 @@ The demo passed. It keeps running with ${CALM_PER_SECOND} GET requests/s until y
     load.beginAct('the host failure')
     load.killBegins()
     await this.#cluster.kill(victim).finally(() => load.killEnds())
-    const { inTraffic } = await this.#until(
+    const { inRotation: inTraffic } = await this.#waitForReplicas(
       `the replicas of ${victim.name} were not replaced`,
-      ({ inTraffic }) => !inTraffic.some(address => address.startsWith(`${victim.ip}:`)),
+      ({ inRotation: inTraffic }) => !inTraffic.some(address => address.startsWith(`${victim.ip}:`)),
     )
     const seconds = ((clock.nowMs() - killedAtMs) / 1000).toFixed(1)
     this.#say(`${inTraffic.length} replicas are in rotation again, ${seconds} s after the kill.`)
     await this.#pause(PAUSE_MS)
   }
 
-  async #fall(load: Load): Promise<void> {
+  async #lowerTraffic(load: Load): Promise<void> {
     this.#say(`The traffic falls to ${CALM_PER_SECOND} requests/s.`)
     load.beginAct('falling traffic')
     load.rateFactor = 1
@@ -240,21 +242,26 @@ The demo passed. It keeps running with ${CALM_PER_SECOND} GET requests/s until y
     this.#narrator.say('demo', sentence)
   }
 
-  /** Waits for the replicas as `#until` does, and then prints their status as `muster status` would. */
-  async #sayStatus(failure: string, isSo: (replicas: Replicas) => boolean): Promise<void> {
-    const { report } = await this.#until(failure, isSo)
-    this.#narrator.say('status', `${report.sentence} ${placesOf(report.hosts)}.`)
+  /** Waits for the replicas as `#waitForReplicas` does, and then prints their status as `muster status` would. */
+  async #sayStatus(failureMessage: string, condition: (replicas: Replicas) => boolean): Promise<void> {
+    const { report } = await this.#waitForReplicas(failureMessage, condition)
+    this.#narrator.say('status', `${report.sentence} ${describeReplicasByHost(report.hosts)}.`)
   }
 
   /**
-   * Waits until the desired number of replicas is in rotation and `isSo` returns true. In the meantime,
+   * Waits until the desired number of replicas is in rotation and `condition` returns true. In the meantime,
    * it prints new records from the agents' event logs.
    */
-  #until(failure: string, isSo: (replicas: Replicas) => boolean): Promise<Replicas> {
-    return this.#poll(failure, async () => {
+  #waitForReplicas(
+    failureMessage: string,
+    condition: (replicas: Replicas) => boolean,
+  ): Promise<Replicas> {
+    return this.#poll(failureMessage, async () => {
       const replicas = await this.#cluster.replicas()
-      await this.#retell()
-      return replicas !== undefined && isComplete(replicas) && isSo(replicas) ? replicas : undefined
+      await this.#printNewEvents()
+      return replicas !== undefined && hasDesiredReplicasInRotation(replicas) && condition(replicas)
+        ? replicas
+        : undefined
     })
   }
 
@@ -262,20 +269,20 @@ The demo passed. It keeps running with ${CALM_PER_SECOND} GET requests/s until y
     const { clock } = this.#deps
     const endMs = clock.nowMs() + ms
     while (clock.nowMs() < endMs) {
-      await sleep(clock, Math.min(RETELL_MS, endMs - clock.nowMs()), this.#signal)
-      await this.#retell()
+      await sleep(clock, Math.min(EVENT_POLL_MS, endMs - clock.nowMs()), this.#signal)
+      await this.#printNewEvents()
     }
   }
 
-  #retell(kinds: HistoryKinds = ['scale']): Promise<void> {
-    return this.#narrator.retell(this.#cluster.balancer, this.#cluster.hosts, kinds)
+  #printNewEvents(kinds: HistoryKinds = ['scale']): Promise<void> {
+    return this.#narrator.printNewRecords(this.#cluster.balancer, this.#cluster.hosts, kinds)
   }
 
   /**
    * Calls `ask` repeatedly until it returns something other than undefined.
-   * @throws an error whose message begins with `failure`, if `ask` throws or `STEP_MS_MAX` passes
+   * @throws an error whose message begins with `failureMessage`, if `ask` throws or `STEP_MS_MAX` passes
    */
-  async #poll<T>(failure: string, ask: () => Promise<T | undefined>): Promise<T> {
+  async #poll<T>(failureMessage: string, ask: () => Promise<T | undefined>): Promise<T> {
     const { clock } = this.#deps
     return await withDeadline(clock, STEP_MS_MAX, this.#signal, async signal => {
       for (;;) {
@@ -284,11 +291,11 @@ The demo passed. It keeps running with ${CALM_PER_SECOND} GET requests/s until y
         await sleep(clock, POLL_MS, signal)
       }
     }).catch((cause: unknown) => {
-      throw new Error(`${failure}: ${messageOf(cause)}`, { cause })
+      throw new Error(`${failureMessage}: ${messageOf(cause)}`, { cause })
     })
   }
 }
 
-function isComplete({ report, inTraffic }: Replicas): boolean {
+function hasDesiredReplicasInRotation({ report, inRotation: inTraffic }: Replicas): boolean {
   return inTraffic.length === report.desired && report.serving === report.desired
 }

@@ -1,8 +1,14 @@
 /** Gives `muster import` access to this host's name, files and user accounts. */
 import { readdirSync, readFileSync, realpathSync } from 'node:fs'
 import { hostname } from 'node:os'
-import { findAccount, foreignEntriesOf, hasCode, isRoot, messageOf } from '../../base/tools/index.ts'
-import { systemWorld } from '../../config/index.ts'
+import {
+  findAccount,
+  listNonRootWritableEntries,
+  hasCode,
+  isRoot,
+  messageOf,
+} from '../../base/tools/index.ts'
+import { systemHostAccess } from '../../config/index.ts'
 import { type ImportHost, ImportError, type SourceFile } from '../../operator/import/index.ts'
 
 export const thisHost: ImportHost = {
@@ -10,21 +16,21 @@ export const thisHost: ImportHost = {
   readFile: path => unlessMissing(path, () => readText(path)),
   listDirectory: path => unlessMissing(path, () => readdirSync(path)),
   findAccount,
-  writersOf,
+  listWriters,
 }
 
 /**
  * Reads a file that the operator asked to import.
  * @throws ImportError if the file is missing or unreadable
  */
-export function sourceFile(path: string): SourceFile {
+export function readSourceFile(path: string): SourceFile {
   const text = thisHost.readFile(path)
   if (text === undefined) throw new ImportError(`cannot read ${path}: there is no such file`)
   return { path, text }
 }
 
-function writersOf(path: string): (string | undefined)[] {
-  const entries = isRoot() ? foreignEntriesOf(path).toReversed() : []
+function listWriters(path: string): (string | undefined)[] {
+  const entries = isRoot() ? listNonRootWritableEntries(path).toReversed() : []
   // Write access for the owner's primary group doesn't count as an additional writer, because many
   // systems use the umask 002.
   const writers = entries.flatMap(({ uid, gid, sharedWith }) => {
@@ -41,8 +47,9 @@ function writersOf(path: string): (string | undefined)[] {
  * secrets.
  */
 function readText(path: string): string {
-  const isForeign = isRoot() && realpathSync(path) !== '/dev/null' && foreignEntriesOf(path).length > 0
-  return isForeign ? systemWorld.readEnvFile(path, undefined) : readFileSync(path, 'utf8')
+  const isForeign =
+    isRoot() && realpathSync(path) !== '/dev/null' && listNonRootWritableEntries(path).length > 0
+  return isForeign ? systemHostAccess.readEnvFile(path, undefined) : readFileSync(path, 'utf8')
 }
 
 /**

@@ -8,7 +8,7 @@ import {
   systemClock,
 } from '../../base/tools/index.ts'
 import type { LogLine } from '../../host/logs/index.ts'
-import { localIso } from '../output/local-time.ts'
+import { formatLocalIso } from '../output/local-time.ts'
 
 type Level = AgentConfig['log']['level']
 
@@ -43,7 +43,7 @@ const FIRST_LINES_MAX = 16
  * another member could fill the disk by sending packets that get logged.
  */
 const LEVEL_QUOTA = { bytes: 4 * 2 ** 20, perMs: 6 * 3_600_000 }
-const LEFT_OUT = 'the agent exceeded its log rate limit, so some lines were dropped'
+const RATE_LIMIT_WARNING = 'the agent exceeded its log rate limit, so some lines were dropped'
 
 /**
  * Creates the logger for this process. The logger writes one line per record to standard error, either
@@ -64,13 +64,13 @@ export function createLog(
     if (firstRecords.push(record) === FIRST_LINES_MAX) onOwnRecord = undefined
   }
   const quota = new Quota(systemClock, LEVEL_QUOTA, (level, count) =>
-    logger.warn({ of: level, count }, LEFT_OUT),
+    logger.warn({ of: level, count }, RATE_LIMIT_WARNING),
   )
   const isAllowed = (level: number, record: string) =>
     level < 30 || // debug and trace lines aren't rate limited
     SERVICE_OUTPUT.test(record) ||
-    record.endsWith(`"msg":"${LEFT_OUT}"}\n`) ||
-    quota.take(pino.levels.labels[level] ?? '', record.length)
+    record.endsWith(`"msg":"${RATE_LIMIT_WARNING}"}\n`) ||
+    quota.tryConsume(pino.levels.labels[level] ?? '', record.length)
   const destination = {
     [Symbol.for('pino.metadata')]: true, // pino then sets `lastLevel` before each `write`
     lastLevel: 0,
@@ -90,7 +90,7 @@ export function createLog(
     minimumLevel = pino.levels.values[level] ?? 0
   }
   const onOwnLine: ProcessLog['onOwnLine'] = listener => {
-    onOwnRecord = record => listener(ownLineOf(record))
+    onOwnRecord = record => listener(parseLogLine(record))
     for (const record of firstRecords.splice(0)) onOwnRecord(record)
     return () => void (onOwnRecord = undefined)
   }
@@ -98,9 +98,9 @@ export function createLog(
   return Object.assign(logger, { lines, setLevel, onOwnLine })
 }
 
-function ownLineOf(json: string): Required<LogLine> {
+function parseLogLine(json: string): Required<LogLine> {
   const { level, time, ...content } = JSON.parse(json) as Record<string, unknown>
-  return { atMs: Number(time), severity: SEVERITIES[Number(level)] ?? 6, text: contentText(content) }
+  return { atMs: Number(time), severity: SEVERITIES[Number(level)] ?? 6, text: formatContent(content) }
 }
 
 /** The number of log lines that are kept for `serf monitor`. Serf keeps the same number. */
@@ -150,24 +150,24 @@ const LEVELS: Readonly<Record<number, string>> = {
  */
 export function formatRecord(json: string): string {
   const { level, time, ...content } = JSON.parse(json) as Record<string, unknown>
-  const date = localIso(Number(time)).slice(0, 19).replaceAll('-', '/').replace('T', ' ')
-  return `${date} [${LEVELS[Number(level)] ?? 'INFO'}] ${contentText(content)}`
+  const date = formatLocalIso(Number(time)).slice(0, 19).replaceAll('-', '/').replace('T', ' ')
+  return `${date} [${LEVELS[Number(level)] ?? 'INFO'}] ${formatContent(content)}`
 }
 
 /** Formats a record without date and level, which syslog adds itself: `serf: text a=b`. */
-export function messageText(json: string): string {
+export function formatSyslogMessage(json: string): string {
   const { level: _level, time: _time, ...content } = JSON.parse(json) as Record<string, unknown>
-  return contentText(content)
+  return formatContent(content)
 }
 
 /** Formats a record as `component: message key=value`. */
-function contentText({ msg, component, service, ...fields }: Record<string, unknown>): string {
+function formatContent({ msg, component, service, ...fields }: Record<string, unknown>): string {
   const source = service === undefined ? String(component ?? 'agent') : `service ${String(service)}`
-  const fieldTexts = Object.entries(fields).map(([key, value]) => ` ${key}=${fieldText(value)}`)
+  const fieldTexts = Object.entries(fields).map(([key, value]) => ` ${key}=${formatFieldValue(value)}`)
   return escapeControlCharacters(`${source}: ${String(msg ?? '')}${fieldTexts.join('')}`)
 }
 
-function fieldText(value: unknown): string {
+function formatFieldValue(value: unknown): string {
   if (typeof value === 'string' && /^[^\s"=\p{Cc}]+$/u.test(value)) return value
   return JSON.stringify(value) ?? 'undefined'
 }

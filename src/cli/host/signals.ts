@@ -1,5 +1,5 @@
 import type { Agent } from '../../agent/index.ts'
-import { isMainOfContainer, isRestartOfUnit, type Log } from '../../base/tools/index.ts'
+import { isContainerMainProcess, isUnitRestarting, type Log } from '../../base/tools/index.ts'
 
 /**
  * Handles the process's signals, including those that arrive while the agent is still starting:
@@ -32,7 +32,7 @@ export class Signals {
   /** `#agent` and `#reload` are undefined until the agent is up. */
   #agent: Agent | undefined
   #reload: (() => void) | undefined
-  #endSignalCount = 0
+  #stopSignalCount = 0
   /** True if the agent should leave the cluster when it stops. */
   #mustLeave = true
   #hasPendingReload = false
@@ -40,7 +40,9 @@ export class Signals {
   constructor(log: Log, skipsLeaveOnInterrupt: boolean) {
     this.#log = log
     this.#skipsLeaveOnInterrupt = skipsLeaveOnInterrupt
-    process.on('SIGTERM', name => void this.#terminate(name)).on('SIGINT', name => this.#end(name))
+    process
+      .on('SIGTERM', name => void this.#handleSigterm(name))
+      .on('SIGINT', name => this.#stopAgent(name))
     process.on('SIGUSR2', () => this.#handOver())
     process.on('SIGHUP', () => {
       if (this.#reload === undefined) this.#hasPendingReload = true
@@ -60,11 +62,11 @@ export class Signals {
   attach(agent: Agent, reload: () => void): void {
     this.#agent = agent
     this.#reload = reload
-    const mustEnd = this.#startAborter.signal.aborted // a signal arrived during startup
-    if (mustEnd && this.startupAbort.keepsServices) this.#handleFailure(agent.handover())
-    else if (mustEnd) this.#handleFailure(agent.stop({ leave: this.#mustLeave }))
+    const mustStop = this.#startAborter.signal.aborted // a signal arrived during startup
+    if (mustStop && this.startupAbort.keepsServices) this.#reportIfShutdownFails(agent.handover())
+    else if (mustStop) this.#reportIfShutdownFails(agent.stop({ leave: this.#mustLeave }))
     // Calling `stop` a second time stops the agent immediately.
-    if (this.#forceAborter.signal.aborted) this.#handleFailure(agent.stop({ leave: false }))
+    if (this.#forceAborter.signal.aborted) this.#reportIfShutdownFails(agent.stop({ leave: false }))
     if (this.#hasPendingReload) reload()
   }
 
@@ -78,19 +80,19 @@ export class Signals {
     this.#hasPendingReload = false
   }
 
-  async #terminate(name: NodeJS.Signals): Promise<void> {
+  async #handleSigterm(name: NodeJS.Signals): Promise<void> {
     const agent = this.#agent
-    if (agent === undefined || this.#endSignalCount > 0 || !(await isRestartOfUnit()))
-      return this.#end(name)
+    if (agent === undefined || this.#stopSignalCount > 0 || !(await isUnitRestarting()))
+      return this.#stopAgent(name)
     this.#log.info(
       {},
       'systemd is restarting the agent; HAProxy keeps running, and the services keep running until the next agent restarts them',
     )
-    this.#handleFailure(agent.handover({ restartServices: true }))
+    this.#reportIfShutdownFails(agent.handover({ restartServices: true }))
   }
 
-  #end(name: NodeJS.Signals): void {
-    const isFirst = this.#endSignalCount++ === 0
+  #stopAgent(name: NodeJS.Signals): void {
+    const isFirst = this.#stopSignalCount++ === 0
     const message = isFirst
       ? 'caught a signal; the agent is draining and will then stop. Send a second signal to stop it immediately'
       : 'caught a second signal; stopping now'
@@ -98,26 +100,26 @@ export class Signals {
     const skipsLeave = name === 'SIGINT' && this.#skipsLeaveOnInterrupt
     this.#mustLeave = isFirst && !skipsLeave
     if (this.#agent !== undefined)
-      return this.#handleFailure(this.#agent.stop({ leave: this.#mustLeave }))
+      return this.#reportIfShutdownFails(this.#agent.stop({ leave: this.#mustLeave }))
     this.#startAborter.abort(new Error(`received ${name} while the agent was starting`))
     if (!isFirst) this.#forceAborter.abort()
   }
 
   #handOver(): void {
-    if (isMainOfContainer())
+    if (isContainerMainProcess())
       return this.#log.warn(
         {},
         'ignoring SIGUSR2, because a handover would stop the container along with the agent',
       )
     this.#log.info({}, 'caught SIGUSR2; handing over')
-    if (this.#agent !== undefined) return this.#handleFailure(this.#agent.handover())
+    if (this.#agent !== undefined) return this.#reportIfShutdownFails(this.#agent.handover())
     // After SIGTERM or SIGINT, the services are already being stopped.
     if (!this.#startAborter.signal.aborted) this.startupAbort.keepsServices = true
     this.#startAborter.abort(new Error('received SIGUSR2 while the agent was starting'))
   }
 
-  #handleFailure(ending: Promise<void>): void {
-    ending.catch((error: unknown) => {
+  #reportIfShutdownFails(shutdown: Promise<void>): void {
+    shutdown.catch((error: unknown) => {
       this.exitCode = 1
       this.#log.error({ error: String(error) }, 'the agent did not shut down cleanly')
     })

@@ -1,6 +1,6 @@
 import { type Clock, Scope } from '../../base/tools/index.ts'
 import { type CopyAttempt, copyLog, MemoryLog, syslogSink } from '../../host/logs/index.ts'
-import { messageText } from './log.ts'
+import { formatSyslogMessage } from './log.ts'
 
 /**
  * Maps pino's levels to syslog's severities, as Serf does: DEBUG becomes info, INFO becomes
@@ -37,7 +37,7 @@ export class Syslog {
   /** Queues a log record for syslog. Never throws. */
   write(level: number, record: string): void {
     const severity = SEVERITIES[level] ?? NOTICE
-    const line = { atMs: this.#clock.wallMs(), text: messageText(record), severity }
+    const line = { atMs: this.#clock.wallMs(), text: formatSyslogMessage(record), severity }
     if (!this.#waiting.add(line))
       this.#reportFailure('the logger command is too slow: its backlog of log lines exceeds 1 MiB')
   }

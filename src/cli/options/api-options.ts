@@ -1,5 +1,5 @@
 import { UsageError } from '../../base/tools/index.ts'
-import { reasonProblem } from '../../cluster/api/index.ts'
+import { findReasonProblem } from '../../cluster/api/index.ts'
 import type { OutputOptions } from '../output/output.ts'
 import { defaultSocket } from './standard-dirs.ts'
 
@@ -9,7 +9,7 @@ export interface ApiOptions extends OutputOptions {
 }
 
 /** Returns the path of the agent's socket, which is the value of `--socket` or the default path. */
-export function socketOf(options: ApiOptions): string {
+export function resolveSocketPath(options: ApiOptions): string {
   return options.socket ?? defaultSocket(process.env)
 }
 
@@ -22,12 +22,12 @@ export interface ReasonOptions {
  * Converts `--force` and `--reason` to request parameters.
  * @throws UsageError if the reason is invalid, or if `--force` is used without a reason
  */
-export function reasonParams({ force, reason }: ReasonOptions): ReasonOptions {
+export function toReasonParams({ force, reason }: ReasonOptions): ReasonOptions {
   if (force === true && reason === undefined)
     throw new UsageError(
       '--force needs a reason, which is recorded in the event log: --force --reason "why"',
     )
-  const problem = reasonProblem(reason)
+  const problem = findReasonProblem(reason)
   if (problem !== undefined) throw new UsageError(`--reason: ${problem}`)
   return { force, reason }
 }

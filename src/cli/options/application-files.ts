@@ -6,7 +6,7 @@ import { parseEnvFile, shell, UsageError } from '../../base/tools/index.ts'
 import {
   APPLICATION_FILE,
   type ApplicationSpec,
-  fileOptionOf,
+  formatFileOption,
   readApplication,
   VARIABLES_FILE,
 } from '../../application/index.ts'
@@ -26,7 +26,7 @@ export interface FileOptions {
  * Returns the override file, such as `staging.yaml`, that the user chose with `--file` or
  * `MUSTER_FILE`.
  */
-export function secondFileOf({ file }: FileOptions): string | undefined {
+export function findOverrideFile({ file }: FileOptions): string | undefined {
   return file ?? process.env['MUSTER_FILE']
 }
 
@@ -34,10 +34,10 @@ export function secondFileOf({ file }: FileOptions): string | undefined {
  * Returns the path of `muster.yaml`, followed by the path of the override file if the user chose one.
  * @throws UsageError if the override file isn't a YAML file in the current directory
  */
-export function filesOf(options: FileOptions): string[] {
-  const file = secondFileOf(options)
+export function resolveApplicationFiles(options: FileOptions): string[] {
+  const file = findOverrideFile(options)
   if (file === undefined || resolve(file) === resolve(APPLICATION_FILE)) return [APPLICATION_FILE]
-  // The override file must be a YAML file in the current directory, because `filesWithOwnHosts` only
+  // The override file must be a YAML file in the current directory, because `listOverrideFilesWithHosts` only
   // looks for those.
   if (dirname(resolve(file)) !== resolve('.') || !isYaml(file))
     throw new UsageError(
@@ -54,7 +54,7 @@ export function filesOf(options: FileOptions): string[] {
  *   attacker. Git has `safe.directory` for the same reason.
  */
 export function hasApplicationFile(): boolean {
-  if (keysIn(APPLICATION_FILE).length === 0) return false
+  if (readIdentifyingKeys(APPLICATION_FILE).length === 0) return false
   const trusted = [0, Number(process.env['SUDO_UID'])]
   if (process.getuid?.() !== 0 || trusted.includes(lstatSync(APPLICATION_FILE).uid)) return true
   throw new UsageError(
@@ -66,9 +66,9 @@ export function hasApplicationFile(): boolean {
  * Lists the override files that set both `name` and `hosts`. Such a file may refer to a different
  * cluster, such as a staging environment.
  */
-export function filesWithOwnHosts(): string[] {
+export function listOverrideFilesWithHosts(): string[] {
   return readdirSync('.').filter(
-    path => isYaml(path) && path !== APPLICATION_FILE && keysIn(path).length === 2,
+    path => isYaml(path) && path !== APPLICATION_FILE && readIdentifyingKeys(path).length === 2,
   )
 }
 
@@ -77,15 +77,15 @@ export function filesWithOwnHosts(): string[] {
  * @throws UsageError or ConfigError if a file is missing or invalid
  */
 export function loadApplication(options: FileOptions): ApplicationSpec {
-  const files = filesOf(options).map(path => {
+  const files = resolveApplicationFiles(options).map(path => {
     if (!existsSync(path))
       throw new UsageError(`there is no ${path} here. Run this command in your application's directory`)
     return { path, text: readFileSync(path, 'utf8') }
   })
-  const application = readApplication(files, variables())
+  const application = readApplication(files, readInterpolationVariables())
   const needsOption = options.file !== undefined && application.secondFile !== undefined
   printMessage(
-    `application ${application.name}${needsOption ? `; commands for it need${fileOptionOf(application)}` : ''}`,
+    `application ${application.name}${needsOption ? `; commands for it need${formatFileOption(application)}` : ''}`,
   )
   return application
 }
@@ -94,7 +94,7 @@ export function loadApplication(options: FileOptions): ApplicationSpec {
  * Returns the values to substitute for `${NAME}` in `muster.yaml`. As in Compose, environment variables
  * take precedence over the values in `VARIABLES_FILE`.
  */
-export function variables(): Readonly<Record<string, string | undefined>> {
+export function readInterpolationVariables(): Readonly<Record<string, string | undefined>> {
   const stats = lstatSync(VARIABLES_FILE, { throwIfNoEntry: false })
   // Refuse symlinks, because a symlink in a repository could point to any secret on the user's machine.
   if (stats?.isFile() === false)
@@ -110,7 +110,7 @@ function isYaml(path: string): boolean {
  * Returns which of the top-level keys `name` and `hosts` a YAML file contains, even if the file has
  * errors.
  */
-function keysIn(path: string): string[] {
+function readIdentifyingKeys(path: string): string[] {
   const stats = statSync(path, { throwIfNoEntry: false })
   if (!stats?.isFile() || stats.size > FILE_BYTES_MAX) return []
   const document = parseDocument(readFileSync(path, 'utf8'))

@@ -1,4 +1,4 @@
-import { nearest, UsageError } from '../../base/tools/index.ts'
+import { findClosestMatch, UsageError } from '../../base/tools/index.ts'
 
 const OPEN_SHELL = "to open a shell with a service's code and environment: muster run SERVICE -- sh"
 /**
@@ -25,7 +25,7 @@ const EQUIVALENTS = new Map([
  * Converts Serf's single-dash long options, such as `-node`, to `--node`, because Commander would read
  * `-node` as `-n -o -d -e`. Single-letter options and all arguments after `--` are left unchanged.
  */
-export function withTwoDashes(args: readonly string[]): string[] {
+export function normalizeLongOptions(args: readonly string[]): string[] {
   const end = args.includes('--') ? args.indexOf('--') : args.length
   return args.map((text, index) =>
     index < end && /^-[A-Za-z][A-Za-z_.-]/.test(text) ? `-${text}` : text,
@@ -40,7 +40,7 @@ export function withTwoDashes(args: readonly string[]): string[] {
 export function checkCommand(args: readonly string[], commands: readonly string[]): void {
   const name = args[0] === 'help' ? args[1] : args[0]
   if (name === undefined || name.startsWith('-') || name === 'help' || commands.includes(name)) return
-  const similar = nearest(name, commands)
+  const similar = findClosestMatch(name, commands)
   const hint =
     EQUIVALENTS.get(name) ??
     (similar === undefined ? 'muster help --all lists all commands' : `did you mean "${similar}"?`)
@@ -48,6 +48,6 @@ export function checkCommand(args: readonly string[], commands: readonly string[
 }
 
 /** Returns the name of the command in `args`: `drain` for both `drain web-2` and `help drain`. */
-export function commandNameIn(args: readonly string[]): string | undefined {
+export function findCommandName(args: readonly string[]): string | undefined {
   return args.find(text => text !== 'help' && !text.startsWith('-'))
 }

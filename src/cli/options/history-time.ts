@@ -1,5 +1,5 @@
 import { parseDuration, UsageError } from '../../base/tools/index.ts'
-import { localIso } from '../output/local-time.ts'
+import { formatLocalIso } from '../output/local-time.ts'
 
 /** Examples of the accepted time formats, for use in help texts. */
 export const TIME_EXAMPLES = '10m (ago), 12:03:07 (today), yesterday, 2026-11-21T12:03:07'
@@ -66,6 +66,6 @@ function parseDate(text: string): number | undefined {
  * otherwise. The `--at` option accepts both formats.
  */
 export function formatTime(ms: number, nowMs: number): string {
-  const [text, today] = [localIso(ms), localIso(nowMs).slice(0, 10)]
+  const [text, today] = [formatLocalIso(ms), formatLocalIso(nowMs).slice(0, 10)]
   return text.startsWith(today) ? text.slice(11) : text.replace('T', ' ')
 }

@@ -1,5 +1,5 @@
 import { text } from 'node:stream/consumers'
-import { systemWorld } from '../../config/index.ts'
+import { systemHostAccess } from '../../config/index.ts'
 import { messageOf, UsageError } from '../../base/tools/index.ts'
 import { option } from './command-spec.ts'
 
@@ -17,7 +17,7 @@ export interface KeyOptions {
  * balancer key. Both keys are undefined if the option isn't set.
  * @throws UsageError if the file is unreadable or empty
  */
-export async function givenKeys({ keyFile }: KeyOptions) {
+export async function readKeyFileOption({ keyFile }: KeyOptions) {
   const [key, balancerKey] = keyFile === undefined ? [] : await readKeys(keyFile)
   return { key, balancerKey }
 }
@@ -31,7 +31,7 @@ export async function givenKeys({ keyFile }: KeyOptions) {
 export async function readKeys(path: string): Promise<string[]> {
   const name = path === '-' ? 'standard input' : path
   try {
-    const content = path === '-' ? await text(process.stdin) : systemWorld.readText(path)
+    const content = path === '-' ? await text(process.stdin) : systemHostAccess.readText(path)
     const keys = content.match(/\S+/g)
     if (keys === null) throw new Error('it is empty')
     return keys

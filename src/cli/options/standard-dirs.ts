@@ -10,15 +10,15 @@ interface Dirs {
  * The fallback run directory for an agent that runs in a container as a user other than root. Commands
  * also look for the agent's socket here.
  */
-const OWN_RUN_DIR = '/tmp/muster'
+const FALLBACK_RUN_DIR = '/tmp/muster'
 
 /**
  * Returns fallback directories in /tmp if this user cannot write to the standard directories. Otherwise
  * returns undefined.
  */
-export function dirsForContainer(): Dirs | undefined {
+export function chooseFallbackDirs(): Dirs | undefined {
   const isStandard = ensureWritable('/run/muster') && ensureWritable('/var/lib/muster')
-  return isStandard ? undefined : { state: join(OWN_RUN_DIR, 'state'), run: OWN_RUN_DIR }
+  return isStandard ? undefined : { state: join(FALLBACK_RUN_DIR, 'state'), run: FALLBACK_RUN_DIR }
 }
 
 /**
@@ -31,14 +31,14 @@ export function defaultSocket(env: Readonly<Record<string, string | undefined>>)
 
 /**
  * Returns the directory in which to look for the agent's socket, which is normally `standard`.
- * @param own the directory of an agent that can't write to /run, for example in a container. It is only
+ * @param fallback the directory of an agent that can't write to /run, for example in a container. It is only
  *   returned if it contains a socket and `standard` doesn't. It must also belong to the current user,
  *   because anyone could have created it.
  */
-export function defaultRunDir(standard = '/run/muster', own = OWN_RUN_DIR): string {
-  const isOwn = lstatSync(own, { throwIfNoEntry: false })?.uid === process.getuid?.()
+export function defaultRunDir(standard = '/run/muster', fallback = FALLBACK_RUN_DIR): string {
+  const isOwn = lstatSync(fallback, { throwIfNoEntry: false })?.uid === process.getuid?.()
   const hasSocket = (directory: string) => existsSync(`${directory}/agent.sock`)
-  return isOwn && hasSocket(own) && !hasSocket(standard) ? own : standard
+  return isOwn && hasSocket(fallback) && !hasSocket(standard) ? fallback : standard
 }
 
 function ensureWritable(path: string): boolean {

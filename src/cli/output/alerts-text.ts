@@ -1,4 +1,4 @@
-import { type Alert, alertHeadline, plainAlert, type Summary } from '../../cluster/api/index.ts'
+import { type Alert, alertHeadline, toPlainAlert, type Summary } from '../../cluster/api/index.ts'
 import {
   alertText,
   bySeverity,
@@ -11,7 +11,7 @@ import {
 } from '../../base/tools/index.ts'
 
 /** At most this many alerts with the same code are shown. */
-const ALIKE_MAX = 3
+const SIMILAR_ALERTS_MAX = 3
 
 export function headlineText({ headline, status }: Summary): string {
   return printable(`${headline} (status: ${status})`)
@@ -25,17 +25,20 @@ export function alertsText(alerts: readonly Alert[], nowMs: number): string {
   const shown = alerts.filter(({ isInhibited }) => !isInhibited).toSorted(bySeverity)
   const lines = [...groupBy(shown, ({ code, severity }) => `${code} ${severity}`).values()].flatMap(
     alike => {
-      const more = alike.length - ALIKE_MAX
+      const more = alike.length - SIMILAR_ALERTS_MAX
       const rest =
         more > 0 ? [`  and ${more} more of the same kind; to see them all: muster doctor`] : []
-      return [...alike.slice(0, ALIKE_MAX).flatMap(alert => linesOf(alert, nowMs)), ...rest]
+      return [
+        ...alike.slice(0, SIMILAR_ALERTS_MAX).flatMap(alert => formatAlertLines(alert, nowMs)),
+        ...rest,
+      ]
     },
   )
   return lines.map(printable).join('\n')
 }
 
-function linesOf(alert: Alert, nowMs: number): string[] {
-  const { sources, ...plain } = plainAlert(alert)
+function formatAlertLines(alert: Alert, nowMs: number): string[] {
+  const { sources, ...plain } = toPlainAlert(alert)
   const { severity, sinceMs, description, next } = plain
   if (!isFault(alert)) return [`${severity}: ${alertText(alert)}`]
   const since = sinceMs === undefined ? '' : `, for ${formatAge(Math.max(0, nowMs - sinceMs))}`

@@ -3,9 +3,9 @@
  */
 import {
   type ApplicationStatus,
-  deployOrigin,
-  deployOutcome,
-  deployTitle,
+  formatDeployOrigin,
+  formatDeployOutcome,
+  formatDeployTitle,
   lastRunText,
   nextRunText,
   type ReportDeploy,
@@ -29,19 +29,22 @@ const DEPLOYS_SHOWN = 4
 export function applicationText(
   application: ApplicationStatus,
   nowMs: number,
-  list?: VolumeList,
+  volumeList?: VolumeList,
   visits = '',
 ): string {
   const { summary, alerts, domains, active, recent, services, deploys, backups = [] } = application
   const variables = [...new Set(services.flatMap(service => service.variables))]
-  const lasting = services.filter(({ schedule }) => schedule === undefined)
+  const longRunning = services.filter(({ schedule }) => schedule === undefined)
   const schedules = services.flatMap(({ name, schedule }) =>
     schedule ? { ...schedule, service: name } : [],
   )
   const facts = [
     ['domains', visits ? '' : domains.join(' ')],
-    ['release', active ? `${deployTitle(active)} (${deployOrigin(active, nowMs)})` : 'none yet'],
-    ['requests', recent ? countsText(recent) : ''],
+    [
+      'release',
+      active ? `${formatDeployTitle(active)} (${formatDeployOrigin(active, nowMs)})` : 'none yet',
+    ],
+    ['requests', recent ? formatRequestCounts(recent) : ''],
     ['environment', variables.join(' ')],
   ]
   const parts = [
@@ -51,10 +54,10 @@ export function applicationText(
     recent?.failed && 'To see which requests failed, and why, run: muster why',
     visits,
     formatTable(facts.filter(([, text]) => text !== '')),
-    lasting.length > 0 &&
-      formatTable([['SERVICE', 'REPLICAS', 'HOSTS'], ...lasting.flatMap(serviceRows)]),
+    longRunning.length > 0 &&
+      formatTable([['SERVICE', 'REPLICAS', 'HOSTS'], ...longRunning.flatMap(formatServiceRows)]),
     schedules.length > 0 && schedulesText(schedules, nowMs),
-    list?.volumes.length && volumesText(list, { backups, nowMs }),
+    volumeList?.volumes.length && volumesText(volumeList, { backups, nowMs }),
     deploysText(deploys.slice(0, DEPLOYS_SHOWN), nowMs),
   ]
   return parts.filter(Boolean).join('\n\n')
@@ -65,7 +68,7 @@ export function schedulesText(schedules: readonly ScheduleReport[], nowMs: numbe
   return formatTable([['SCHEDULED', 'NEXT RUN', 'LAST RUN'], ...rows])
 }
 
-function countsText({ requests, failed, clientErrors, times }: RequestCounts): string {
+function formatRequestCounts({ requests, failed, clientErrors, times }: RequestCounts): string {
   const [all, bad, refused] = [requests, failed, clientErrors].map(formatNumber)
   const speed =
     times && `; median ${Math.ceil(times.medianMs)} ms, 95% within ${Math.ceil(times.p95Ms)} ms`
@@ -73,7 +76,7 @@ function countsText({ requests, failed, clientErrors, times }: RequestCounts): s
 }
 
 /** Returns the table rows for a service. Replicas with the same state and the same note share a row. */
-function serviceRows({ name, replicas }: ReportService): string[][] {
+function formatServiceRows({ name, replicas }: ReportService): string[][] {
   if (replicas.length === 0) return [[name, 'none', '-']]
   return [...groupBy(replicas, ({ state, note }) => `${state} ${note}`).values()].map(alike => {
     const hosts = [...groupBy(alike, ({ host }) => host)].map(([host, { length }]) =>
@@ -86,9 +89,9 @@ function serviceRows({ name, replicas }: ReportService): string[][] {
 
 function deploysText(deploys: readonly ReportDeploy[], nowMs: number): string {
   const rows = deploys.map(deploy => [
-    deployOutcome(deploy),
-    deployOrigin(deploy, nowMs),
-    deployTitle(deploy),
+    formatDeployOutcome(deploy),
+    formatDeployOrigin(deploy, nowMs),
+    formatDeployTitle(deploy),
   ])
   const lines = formatTable([['DEPLOY', 'COMMIT', 'SUBJECT'], ...rows]).split('\n')
   const reasons = [undefined, ...deploys.map(({ reason }) => reason)]

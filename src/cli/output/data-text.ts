@@ -19,7 +19,7 @@ export function volumesText(
   { volumes, silentHosts }: VolumeList,
   status?: { backups: readonly VolumeReport[]; nowMs: number },
 ): string {
-  const backupOf = (name: string, host: string) =>
+  const formatBackupCells = (name: string, host: string) =>
     status && [
       status.backups
         .flatMap(each =>
@@ -30,9 +30,9 @@ export function volumesText(
   const rows = volumes.map(({ name, host, bytes, state, usedBy, generation, folder }) => [
     name,
     host,
-    sizeText(bytes),
+    formatSize(bytes),
     STATES[state] + usedBy.join(', '),
-    ...(backupOf(name, host) ?? [String(generation ?? '-'), folder ?? '?']),
+    ...(formatBackupCells(name, host) ?? [String(generation ?? '-'), folder ?? '?']),
   ])
   const table = [
     ['VOLUME', 'HOST', 'SIZE', 'STATE', ...(status ? ['LAST BACKUP'] : ['GENERATION', 'DIRECTORY'])],
@@ -48,6 +48,6 @@ export function volumesText(
   return lines.join('\n')
 }
 
-export function sizeText(bytes = Infinity): string {
+export function formatSize(bytes = Infinity): string {
   return Number.isFinite(bytes) ? formatBytes(bytes) : '?'
 }

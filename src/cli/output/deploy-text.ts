@@ -7,7 +7,7 @@ import { printable, printableLine, shell } from '../../base/tools/index.ts'
  * @param name the name that the message begins with: the service's name, or the host's name if the user
  *   specified hosts
  */
-export function outcomeText(name: string, outcome: RolloutOutcome): string {
+export function describeRestartOutcome(name: string, outcome: RolloutOutcome): string {
   const { state, sentence, why, output, service } = outcome
   if (state === 'done') return `${name}: ${printable(sentence)}`
   if (state === 'stuck') {
@@ -27,6 +27,6 @@ export function outcomeText(name: string, outcome: RolloutOutcome): string {
  * @param name the name that the message begins with: the service's name, or the host's name if the user
  *   specified hosts
  */
-export function stopsFirstText(name: string): string {
+export function formatStopFirstWarning(name: string): string {
   return `${printable(name)}: the old and new instances cannot run side by side on this host, so the old one stops first, and the service is one replica short until the new one is ready. To avoid this, don't use a fixed port`
 }

@@ -4,7 +4,7 @@ import { connectionsText } from '../../balancer/vip/sentences.ts'
 import { formatTable } from './table.ts'
 
 /** Describes what a drain is still waiting for, for example `12 sessions left on lb-1, oldest 3 m`. */
-export function progressText(drain: DrainReport): string {
+export function describeDrainProgress(drain: DrainReport): string {
   const { balancers, sessions, oldestMs, heldBack: poolWithSuspendedDrain, silent } = drain
   const namesOf = (some: DrainReport['balancers']) => joinNames(some.map(({ name }) => name))
   const withSessions = namesOf(balancers.filter(balancer => balancer.sessions > 0))
@@ -22,7 +22,7 @@ export function progressText(drain: DrainReport): string {
   // Replicas are meant to keep accepting new clients until they are replaced, so there is nothing else
   // to report yet.
   if (parts.length > 0 && !drain.forced) return parts.join('; ')
-  parts.push(...addressProgress(drain))
+  parts.push(...describeVirtualIpProgress(drain))
   if (withSessions !== '')
     parts.push(`${formatCount(sessions, 'session')} left on ${withSessions}${oldest}`)
   if (withCookies !== '')
@@ -39,7 +39,7 @@ export function progressText(drain: DrainReport): string {
   return parts.length === 0 ? 'nothing left' : parts.join('; ')
 }
 
-function addressProgress({ server, addresses }: DrainReport): string[] {
+function describeVirtualIpProgress({ server, addresses }: DrainReport): string[] {
   if (addresses === undefined) return []
   const { held, connections } = addresses
   return [
@@ -54,7 +54,8 @@ export function drainsText({ drains, silent }: Pick<DrainList, 'drains' | 'silen
   const rows = drains.map(drain => {
     const isSuspended = drain.heldBack !== undefined
     const suspension = isSuspended ? 'still in rotation: its pool has no other live server' : ''
-    const progress = drain.replicas !== undefined || drain.addresses?.held ? progressText(drain) : ''
+    const progress =
+      drain.replicas !== undefined || drain.addresses?.held ? describeDrainProgress(drain) : ''
     const reason = [drain.reason, suspension, progress].filter(Boolean).join('; ')
     const since = drain.since.slice(0, 19).replace('T', ' ')
     const ages = [drain.oldestMs, drain.addresses?.oldestMs].filter(ageMs => ageMs !== undefined)

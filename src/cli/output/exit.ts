@@ -29,7 +29,7 @@ const USAGE_ERRORS: ReadonlySet<string> = new Set([
 ])
 
 /** Chooses the exit code based on the error's `code`. An unknown error results in exit code 1. */
-export function exitCodeOf(thrown: unknown): number {
+export function chooseExitCode(thrown: unknown): number {
   const code = codeOf(thrown)
   if (USAGE_ERRORS.has(code) || isInvalidRequest(thrown)) return EXIT.usage
   if (code === 'AGENT_UNREACHABLE' || code === 'RPC_UNREACHABLE') return EXIT.unreachable
@@ -42,7 +42,7 @@ export function exitCodeOf(thrown: unknown): number {
  * Converts the way a program exited to an exit code, as a shell does. For a program that was killed by
  * a signal, this is 128 plus the signal's number.
  */
-export function statusAfter(reason: NonNullable<Agent['failure']>): number {
+export function toShellExitCode(reason: NonNullable<Agent['failure']>): number {
   if (reason.code === 'killed') return 128 + (constants.signals[reason.signal as NodeJS.Signals] ?? 0)
   return reason.code === 'exited' ? (reason.status ?? EXIT.failed) : EXIT.failed
 }
@@ -73,7 +73,7 @@ export function errorText(thrown: unknown): string {
 /** Prints an error with its secrets hidden, and sets the exit code. The process keeps running. */
 export function fail(thrown: unknown): void {
   process.stderr.write(`muster: ${printableLines(hideSecrets(errorText(thrown)))}\n`)
-  process.exitCode = exitCodeOf(thrown)
+  process.exitCode = chooseExitCode(thrown)
 }
 
 function codeOf(thrown: unknown): string {

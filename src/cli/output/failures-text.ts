@@ -3,7 +3,7 @@ import { formatAge, formatCount, printable } from '../../base/tools/index.ts'
 import { formatTable } from './table.ts'
 
 /** Says how many requests have failed. */
-export function failuresTitle({ failed, fromMs, untilMs }: FailureList): string {
+export function formatFailuresTitle({ failed, fromMs, untilMs }: FailureList): string {
   return `${formatCount(failed, 'request')} failed in the last ${formatAge(untilMs - fromMs)}`
 }
 
@@ -11,7 +11,7 @@ export function failuresTitle({ failed, fromMs, untilMs }: FailureList): string 
  * Formats up to `rowsMax` failed requests as a table, followed by notes about requests that the table
  * doesn't show.
  */
-export function failureLines(
+export function formatFailedRequests(
   { requests, untilMs, missing, notes, failed }: FailureList,
   rowsMax: number,
 ): string[] {
@@ -36,7 +36,10 @@ export function failureLines(
 /**
  * Formats the slowest paths as a table with a title. Returns no lines if there were no slow responses.
  */
-export function slowLines({ slow = [], fromMs, untilMs }: FailureList, rowsMax: number): string[] {
+export function formatSlowRequests(
+  { slow = [], fromMs, untilMs }: FailureList,
+  rowsMax: number,
+): string[] {
   if (slow.length === 0) return []
   const rows = slow
     .slice(0, rowsMax)

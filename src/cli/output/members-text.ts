@@ -1,7 +1,7 @@
 import { formatAddress, printable } from '../../base/tools/index.ts'
 import { readableTags } from '../../cluster/tags/tags.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
-import { usesColour } from './output.ts'
+import { usesColor } from './output.ts'
 import { sortedRecord } from './sorted.ts'
 import { formatTable } from './table.ts'
 
@@ -16,7 +16,7 @@ export function membersText(members: readonly SerfMember[], isDetailed: boolean)
     const held = member.isHeld === true ? ', held back' : ''
     return isDetailed && member.flaps !== undefined ? [...row, `Flaps: ${member.flaps}${held}`] : row
   })
-  return formatTable(rows, usesColour() ? paintStatus : undefined).trim()
+  return formatTable(rows, usesColor() ? paintStatus : undefined).trim()
 }
 
 /** Returns the cells of a member's row, as in the table of `serf members`. */
@@ -36,21 +36,21 @@ function tagsText(tags: Readonly<Record<string, string>>): string {
 
 const STATUS_COLUMN = 2
 /** The ANSI codes for green, yellow, faint and red. */
-const COLOURS: Readonly<Record<string, number>> = { alive: 32, leaving: 33, left: 2, failed: 31 }
+const COLORS: Readonly<Record<string, number>> = { alive: 32, leaving: 33, left: 2, failed: 31 }
 
 function paintStatus(cell: string, column: number): string {
-  const colour = column === STATUS_COLUMN ? COLOURS[cell.trim()] : undefined
-  return colour === undefined ? cell : `\u001b[${colour}m${cell}\u001b[0m`
+  const color = column === STATUS_COLUMN ? COLORS[cell.trim()] : undefined
+  return color === undefined ? cell : `\u001b[${color}m${cell}\u001b[0m`
 }
 
 /** Converts the members to Serf's JSON format, which uses null instead of an empty list. */
-export function membersJson(members: readonly SerfMember[]): object {
-  return { members: members.length === 0 ? null : [...members].sort(byName).map(printableMember) }
+export function toMembersJson(members: readonly SerfMember[]): object {
+  return { members: members.length === 0 ? null : [...members].sort(byName).map(toPrintableMemberJson) }
 }
 
 /** Converts a member to Serf's JSON format, without control characters in its name. */
-export function printableMember(member: SerfMember): object {
-  return { ...memberJson(member), name: printable(member.name) }
+export function toPrintableMemberJson(member: SerfMember): object {
+  return { ...toMemberJson(member), name: printable(member.name) }
 }
 
 function byName(a: SerfMember, b: SerfMember): number {
@@ -58,7 +58,7 @@ function byName(a: SerfMember, b: SerfMember): number {
 }
 
 /** Converts a member to Serf's JSON format, with the keys in the same order as in Serf. */
-function memberJson(member: SerfMember) {
+function toMemberJson(member: SerfMember) {
   const { name, port, status } = member
   const protocol = { max: member.delegateMax, min: member.delegateMin, version: member.delegateCur }
   return { name, addr: formatAddress(member), port, tags: sortedRecord(member.tags), status, protocol }
@@ -71,7 +71,7 @@ export interface WatchedChange {
 }
 
 /** Finds members that are new or gone, or whose status, address or tags have changed. */
-export function changesBetween(before: readonly SerfMember[], after: readonly SerfMember[]) {
+export function diffMembers(before: readonly SerfMember[], after: readonly SerfMember[]) {
   const previous = new Map(before.map(member => [member.name, member]))
   const names = new Set(after.map(({ name }) => name))
   const changes: WatchedChange[] = []
@@ -79,18 +79,19 @@ export function changesBetween(before: readonly SerfMember[], after: readonly Se
     const old = previous.get(member.name)
     if (old === undefined) changes.push({ change: 'joined', member })
     else if (old.status !== member.status) changes.push({ change: member.status, member })
-    else if (addressAndTags(old) !== addressAndTags(member)) changes.push({ change: 'updated', member })
+    else if (formatAddressAndTags(old) !== formatAddressAndTags(member))
+      changes.push({ change: 'updated', member })
   }
   for (const member of before) if (!names.has(member.name)) changes.push({ change: 'gone', member })
   return changes
 }
 
-function addressAndTags(member: SerfMember): string {
+function formatAddressAndTags(member: SerfMember): string {
   return `${formatAddress(member)}  ${tagsText(readableTags(member.tags))}`
 }
 
 /** Formats a change: `2026-11-21T09:34:47Z  n2  failed  10.0.0.2:7946  role=db`. */
-export function changeLine({ change, member }: WatchedChange, wallMs: number): string {
+export function formatMemberChange({ change, member }: WatchedChange, wallMs: number): string {
   const time = `${new Date(wallMs).toISOString().slice(0, 19)}Z`
-  return printable(`${time}  ${member.name}  ${change}  ${addressAndTags(member)}`).trimEnd()
+  return printable(`${time}  ${member.name}  ${change}  ${formatAddressAndTags(member)}`).trimEnd()
 }

@@ -10,7 +10,7 @@ export interface OutputOptions {
 
 export type Format = 'text' | 'json'
 
-export function formatOf({ output, format }: OutputOptions): Format {
+export function resolveOutputFormat({ output, format }: OutputOptions): Format {
   return output ?? format ?? 'text'
 }
 
@@ -60,8 +60,8 @@ export function printMessage(text: string): void {
  * Prints `data` as JSON if the user passed `-o json`, and otherwise prints `sentence` to standard
  * error.
  */
-export function report(options: OutputOptions, sentence: string, data: object): void {
-  if (formatOf(options) === 'json') printJson(data)
+export function printMessageOrJson(options: OutputOptions, sentence: string, data: object): void {
+  if (resolveOutputFormat(options) === 'json') printJson(data)
   else printMessage(sentence)
 }
 
@@ -69,7 +69,7 @@ export function report(options: OutputOptions, sentence: string, data: object): 
  * Returns true if standard output is a terminal that supports color, unless `NO_COLOR` is set
  * (https://no-color.org).
  */
-export function usesColour(): boolean {
+export function usesColor(): boolean {
   return process.stdout.isTTY === true && !process.env['NO_COLOR'] && process.env['TERM'] !== 'dumb'
 }
 

@@ -1,7 +1,14 @@
 /** Prints the output of `muster plan` and `muster apply`. */
 import { printable, printableLines } from '../../base/tools/index.ts'
 import type { ApplyReport, PlanReport } from '../../cluster/api/index.ts'
-import { formatOf, type OutputOptions, print, printJson, printMessage, usesColour } from './output.ts'
+import {
+  resolveOutputFormat,
+  type OutputOptions,
+  print,
+  printJson,
+  printMessage,
+  usesColor,
+} from './output.ts'
 import { formatTable } from './table.ts'
 
 /** The options that decide how a plan is printed. */
@@ -16,11 +23,11 @@ export async function printPlan(plan: PlanReport, { diff }: PlanTextOptions): Pr
 }
 
 /** Prints the changes that `muster apply` made. */
-export function printResult(result: ApplyReport, options: OutputOptions): void {
+export function printApplyResult(result: ApplyReport, options: OutputOptions): void {
   const { plan, receipt } = result
-  if (formatOf(options) === 'json') return printJson(result)
+  if (resolveOutputFormat(options) === 'json') return printJson(result)
   if (plan.warning !== undefined) printMessage(`warning: ${printable(plan.warning)}`)
-  if (plan.restart.length > 0) printMessage(restartText(plan.restart))
+  if (plan.restart.length > 0) printMessage(formatRestartNotice(plan.restart))
   if (plan.services.length > 0)
     printMessage(printable(`services on this host: ${plan.services.join('; ')}`))
   if (receipt === undefined) {
@@ -56,13 +63,15 @@ function planText(plan: PlanReport): string {
     parts.push('this host already has this configuration')
   if (warning !== undefined) parts.push(`warning: ${printable(warning)}`)
   if (reasons.length > 0) parts.push(reasons.map(reason => `  because ${printable(reason)}`).join('\n'))
-  if (settings.length > 0) parts.push(`settings\n${indent(formatTable(settings.map(settingRow)))}`)
-  if (refusal === undefined) parts.push(...addressTexts(settings), ...certificateTexts(settings))
+  if (settings.length > 0)
+    parts.push(`settings\n${indent(formatTable(settings.map(formatSettingRow)))}`)
+  if (refusal === undefined)
+    parts.push(...describeVirtualIpChanges(settings), ...describeCertificateChanges(settings))
   if (commands.length > 0)
     parts.push(`commands for HAProxy's socket, in order\n${indent(commands.map(printable).join('\n'))}`)
   if (services.length > 0)
     parts.push(`services on this host\n${indent(services.map(printable).join('\n'))}`)
-  if (restart.length > 0) parts.push(restartText(restart))
+  if (restart.length > 0) parts.push(formatRestartNotice(restart))
   return parts.join('\n\n')
 }
 
@@ -75,12 +84,12 @@ export function hasBalancer({ id }: PlanReport): boolean {
  * Describes the effects of changes to `balancer.address` and `balancer.failover`. These settings do not
  * affect HAProxy, so the rest of the plan does not show their effects.
  */
-function addressTexts(settings: PlanReport['settings']): string[] {
+function describeVirtualIpChanges(settings: PlanReport['settings']): string[] {
   const change = settings.find(({ path }) => path === 'balancer.address')
   if (change === undefined && !settings.some(({ path }) => path.startsWith('balancer.failover.')))
     return []
-  const listOf = (value: unknown) => [value ?? []].flat().map(String)
-  const [before, after] = [listOf(change?.from), listOf(change?.to)]
+  const toStringList = (value: unknown) => [value ?? []].flat().map(String)
+  const [before, after] = [toStringList(change?.from), toStringList(change?.to)]
   const lines = [
     ...after
       .filter(ip => !before.includes(ip))
@@ -99,7 +108,7 @@ function addressTexts(settings: PlanReport['settings']): string[] {
   return [`virtual IPs\n${indent(lines.map(printable).join('\n'))}`]
 }
 
-function certificateTexts(settings: PlanReport['settings']): string[] {
+function describeCertificateChanges(settings: PlanReport['settings']): string[] {
   if (!settings.some(({ path }) => path === 'acme.directory')) return []
   const lines = [
     'all certificates for tls.hosts will be ordered again from the new certificate authority. The old certificates stay in use until the new ones are issued',
@@ -108,7 +117,7 @@ function certificateTexts(settings: PlanReport['settings']): string[] {
   return [`certificates\n${indent(lines.join('\n'))}`]
 }
 
-function restartText(settings: readonly string[]): string {
+function formatRestartNotice(settings: readonly string[]): string {
   const how = 'run systemctl restart muster, or run muster handover and start the agent again'
   return printable(`needs an agent restart (${how}): ${settings.join(', ')}`)
 }
@@ -129,7 +138,7 @@ const METHOD_TEXTS: Readonly<Record<PlanReport['method'], (id: string) => string
     `plan ${id}: only HAProxy's configuration file changes, because the running process already has these values`,
 }
 
-function settingRow({ path, from, to, where }: PlanReport['settings'][number]): string[] {
+function formatSettingRow({ path, from, to, where }: PlanReport['settings'][number]): string[] {
   return [path, `${valueText(from)} → ${valueText(to)}`, where === undefined ? '' : `(${where})`]
 }
 
@@ -149,7 +158,7 @@ async function diffText({ before, after }: PlanReport): Promise<string> {
   const { createTwoFilesPatch } = await import('diff')
   const patch = createTwoFilesPatch('haproxy.cfg', 'haproxy.cfg (planned)', before, after)
   const text = printableLines(patch).replace(/^=+\n/, '').trimEnd() // `diff -u` doesn't print a `===` line
-  if (!usesColour()) return text
+  if (!usesColor()) return text
   return text
     .replaceAll(/^\+.*$/gm, line => `\u001b[32m${line}\u001b[0m`)
     .replaceAll(/^-.*$/gm, line => `\u001b[31m${line}\u001b[0m`)

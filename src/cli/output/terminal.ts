@@ -7,15 +7,15 @@ import { dirname, join } from 'node:path'
 import {
   APPLICATION_FILE,
   type ApplicationSpec,
-  fileOptionOf,
-  labelOf,
+  formatFileOption,
+  toHostLabel,
 } from '../../application/index.ts'
-import { formatDuration, hideValues, printableLines, shorten } from '../../base/tools/index.ts'
+import { formatDuration, hideKnownSecrets, printableLines, shorten } from '../../base/tools/index.ts'
 import {
-  cacheFolder,
+  getCacheDirectory,
   isLater,
   isRefusal,
-  manualFolder,
+  manualDirectory,
   type Output,
   type Remark,
   remarkText,
@@ -37,7 +37,7 @@ export class Terminal implements Output, Disposable {
   readonly #isVerbose: boolean
   readonly #width: number
   readonly #secrets: readonly string[]
-  readonly #heartbeat = setInterval(() => this.#beat(), HEARTBEAT_MS).unref()
+  readonly #heartbeat = setInterval(() => this.#printHeartbeat(), HEARTBEAT_MS).unref()
   readonly #startMs = performance.now()
   #progress = ''
 
@@ -47,14 +47,14 @@ export class Terminal implements Output, Disposable {
     this.wording = {
       application: name,
       file: secondFile,
-      fileOption: fileOptionOf(application),
-      manual: manualFolder(),
+      fileOption: formatFileOption(application),
+      manual: manualDirectory(),
     }
     this.#secrets = secrets
     this.#isVerbose = options.verbose === true
-    this.#width = Math.max(...hosts.map(({ destination }) => labelOf(destination).length))
+    this.#width = Math.max(...hosts.map(({ destination }) => toHostLabel(destination).length))
     try {
-      const path = join(cacheFolder(), `deploy-${name}.log`)
+      const path = join(getCacheDirectory(), `deploy-${name}.log`)
       mkdirSync(dirname(path), { recursive: true, mode: 0o700 })
       writeFileSync(path, '', { mode: 0o600 })
       this.logPath = path
@@ -108,7 +108,7 @@ export class Terminal implements Output, Disposable {
   safe(text: string): string {
     // eslint-disable-next-line no-control-regex -- the colours of a build
     const plain = text.replace(/\x1b\[[\d;?]*[A-Za-z]|\r/g, '')
-    return printableLines(hideValues(plain, this.#secrets))
+    return printableLines(hideKnownSecrets(plain, this.#secrets))
   }
 
   [Symbol.dispose](): void {
@@ -134,7 +134,7 @@ export class Terminal implements Output, Disposable {
     this.#progress = line
   }
 
-  #beat(): void {
+  #printHeartbeat(): void {
     const time = formatDuration(performance.now() - this.#startMs)
     if (!canRedraw())
       process.stderr.write(`${shorten(this.#progress || 'still working', 200)} (after ${time})\n`)

@@ -1,6 +1,6 @@
 import { messageOf, type ProcessIdentity, signalProcess, sleep } from '../../base/tools/index.ts'
-import { get, programOf, type SandboxServer, workersOf } from '../../sandbox/index.ts'
-import { keepReloads, type World } from './world.ts'
+import { get, readExecutablePath, type SandboxServer, listWorkerPids } from '../../sandbox/index.ts'
+import { saveReloadCount, type World } from './world.ts'
 
 /**
  * One action of a scenario, such as killing a server, that is performed on the sandbox while it is
@@ -19,10 +19,10 @@ export interface Act {
  * Prepares an act, or returns undefined if the act isn't possible right now, for example because no
  * server is available for it.
  */
-type Draw = (world: World) => Act | undefined
+type PrepareAct = (world: World) => Act | undefined
 
 /** The minimum number of servers that must be unaffected by any act at all times. */
-const SPARED = 2
+const IDLE_SERVERS_MIN = 2
 export const SERVERS_MAX = 6
 const POLL_MS = 20
 /**
@@ -44,32 +44,35 @@ export const ACTS = {
     }
     return { name: 'join a server', log: 'balancer', target: undefined, perform }
   },
-  leave: world => onServer(world, 'leave', (server, signal) => stop(world, server, signal)),
+  leave: world =>
+    createServerAct(world, 'leave', (server, signal) => stopServerAndWait(world, server, signal)),
   drain: world =>
-    onServer(world, 'muster drain and --undo', async (server, signal) => {
-      await until(world, signal, () => world.sandbox.drain(server))
-      await until(world, signal, () => world.sandbox.undrain(server))
+    createServerAct(world, 'muster drain and --undo', async (server, signal) => {
+      await waitUntil(world, signal, () => world.sandbox.drain(server))
+      await waitUntil(world, signal, () => world.sandbox.undrain(server))
       await untilServed(world, server, signal)
     }),
   replace: world =>
-    onServer(world, 'stop and replace', async (server, signal) => {
-      await stop(world, server, signal)
-      world.sandbox.returnServer(server)
+    createServerAct(world, 'stop and replace', async (server, signal) => {
+      await stopServerAndWait(world, server, signal)
+      world.sandbox.restartServer(server)
       await untilServed(world, server, signal)
     }),
   'crash process': world =>
-    onFallible(world, 'kill -9 the process of', async (server, signal) => {
+    createServerFailureAct(world, 'kill -9 the process of', async (server, signal) => {
       const killed = await duringKill(world, server, () => world.sandbox.killWeb(server))
-      await until(world, signal, async () => isAnother(await world.sandbox.webOf(server), killed))
+      await waitUntil(world, signal, async () =>
+        isNewProcess(await world.sandbox.findWebProcess(server), killed),
+      )
       await untilServed(world, server, signal)
     }),
   'crash host': world =>
-    onFallible(world, 'kill -9 agent and process of', async (server, signal) => {
+    createServerFailureAct(world, 'kill -9 agent and process of', async (server, signal) => {
       await duringKill(world, server, () => world.sandbox.killServer(server))
       await world.load.untilNotServed(server.name, {}, signal)
     }),
   freeze: world =>
-    onFallible(world, 'freeze', async (server, signal) => {
+    createServerFailureAct(world, 'freeze', async (server, signal) => {
       await duringKill(world, server, async () => {
         const thaw = await world.sandbox.freeze(server)
         try {
@@ -86,68 +89,76 @@ export const ACTS = {
     const weight = 1 + world.random.below(WEIGHT_MAX)
     const perform = async (signal: AbortSignal) => {
       world.sandbox.changeWeight(server, weight)
-      await until(world, signal, async () => (await world.sandbox.weightOf(server)) === weight)
+      await waitUntil(world, signal, async () => (await world.sandbox.readWeight(server)) === weight)
     }
     return { name: `weight of ${server.name} ${weight}`, log: 'balancer', target: server, perform }
   },
   template: world =>
-    onBalancer(world, 'change the template', async signal => {
+    createBalancerAct(world, 'change the template', async signal => {
       const generation = ++world.counts.generation
       world.counts.templateChanges++
       world.sandbox.writeTemplate(generation)
       signalProcess(world.sandbox.balancerAgent.process.identity, 'SIGHUP')
-      await until(world, signal, async () => (await generationOf(world)) === String(generation))
+      await waitUntil(
+        world,
+        signal,
+        async () => (await fetchTemplateGeneration(world)) === String(generation),
+      )
     }),
   configuration: world =>
-    onBalancer(world, 'change the configuration', async signal => {
+    createBalancerAct(world, 'change the configuration', async signal => {
       const ms = 5000 + ++world.counts.generation
       world.counts.templateChanges++
-      const before = workersOf(world.haproxy)
+      const before = listWorkerPids(world.haproxy)
       world.sandbox.changeQueueTimeout(ms)
-      await until(world, signal, () => {
-        const isNew = workersOf(world.haproxy).some(pid => !before.includes(pid))
-        return Promise.resolve(isNew && world.sandbox.haproxyFile().includes(`timeout queue ${ms}ms`))
+      await waitUntil(world, signal, () => {
+        const isNew = listWorkerPids(world.haproxy).some(pid => !before.includes(pid))
+        return Promise.resolve(
+          isNew && world.sandbox.readHaproxyConfig().includes(`timeout queue ${ms}ms`),
+        )
       })
     }),
   'broken template': world =>
-    onBalancer(world, 'break the template', async signal => {
+    createBalancerAct(world, 'break the template', async signal => {
       const refusals = () =>
-        world.sandbox.lastLinesOf('balancer', 10_000).split('failed to reload').length
+        world.sandbox.readLogTail('balancer', 10_000).split('failed to reload').length
       const before = refusals()
       world.sandbox.writeTemplate(world.counts.generation, '{{#if broken')
       signalProcess(world.sandbox.balancerAgent.process.identity, 'SIGHUP')
-      await until(world, signal, () => Promise.resolve(refusals() > before))
+      await waitUntil(world, signal, () => Promise.resolve(refusals() > before))
       world.sandbox.writeTemplate(world.counts.generation)
     }),
   'haproxy reload': world =>
-    onBalancer(world, 'reload HAProxy', signal => reloadHaproxy(world, signal)),
+    createBalancerAct(world, 'reload HAProxy', signal => reloadHaproxy(world, signal)),
   'haproxy upgrade': world =>
-    onBalancer(world, 'upgrade HAProxy', async signal => {
-      world.sandbox.installHaproxy(programOf(world.haproxy).replace(/ \(deleted\)$/, ''))
+    createBalancerAct(world, 'upgrade HAProxy', async signal => {
+      world.sandbox.installHaproxy(readExecutablePath(world.haproxy).replace(/ \(deleted\)$/, ''))
       await reloadHaproxy(world, signal)
-      await until(world, signal, () => Promise.resolve(!programOf(world.haproxy).endsWith('(deleted)')))
+      await waitUntil(world, signal, () =>
+        Promise.resolve(!readExecutablePath(world.haproxy).endsWith('(deleted)')),
+      )
     }),
   'balancer agent killed': world =>
-    onBalancer(world, "kill -9 the balancer's agent", async signal => {
-      await keepReloads(world)
+    createBalancerAct(world, "kill -9 the balancer's agent", async signal => {
+      await saveReloadCount(world)
       await world.sandbox.killBalancerAgent()
-      await nextBalancerAgent(world, signal)
+      await startNextBalancerAgent(world, signal)
     }),
   'balancer agent handed over': world =>
-    onBalancer(world, "hand over the balancer's agent", async signal => {
-      await keepReloads(world)
+    createBalancerAct(world, "hand over the balancer's agent", async signal => {
+      await saveReloadCount(world)
       await world.sandbox.handOver(world.sandbox.balancerAgent)
-      await nextBalancerAgent(world, signal)
+      await startNextBalancerAgent(world, signal)
     }),
   'agent killed': world =>
-    onServer(world, 'kill -9 the agent of', (server, signal) =>
-      nextAgent(world, server, signal, () => world.sandbox.killAgent(server)),
+    createServerAct(world, 'kill -9 the agent of', (server, signal) =>
+      replaceAgent(world, server, signal, () => world.sandbox.killAgent(server)),
     ),
   'agent handed over': world =>
-    onServer(world, 'hand over the agent of', (server, signal) =>
-      nextAgent(world, server, signal, () => world.sandbox.handOver(server.agent)),
+    createServerAct(world, 'hand over the agent of', (server, signal) =>
+      replaceAgent(world, server, signal, () => world.sandbox.handOver(server.agent)),
     ),
-} satisfies Record<string, Draw>
+} satisfies Record<string, PrepareAct>
 
 export type ActKind = keyof typeof ACTS
 
@@ -155,17 +166,17 @@ export type ActKind = keyof typeof ACTS
  * Creates an act that targets a randomly chosen idle server. Returns undefined if no idle server is
  * suitable, or if too few idle servers would remain.
  */
-function onServer(
+function createServerAct(
   world: World,
   action: string,
   perform: (server: SandboxServer, signal: AbortSignal) => Promise<unknown>,
-  suits: (server: SandboxServer) => boolean = () => true,
+  isSuitable: (server: SandboxServer) => boolean = () => true,
 ): Act | undefined {
   const idle = world.sandbox.servers.filter(
     server => !world.busy.has(server) && server.plain === undefined,
   )
-  const suitable = idle.filter(suits)
-  if (idle.length <= SPARED || suitable.length === 0) return undefined
+  const suitable = idle.filter(isSuitable)
+  if (idle.length <= IDLE_SERVERS_MIN || suitable.length === 0) return undefined
   const server = suitable[world.random.below(suitable.length)] as SandboxServer
   return {
     name: `${action} ${server.name}`,
@@ -179,7 +190,7 @@ function onServer(
  * Creates an act that makes an idle server fail. Servers that failed recently aren't chosen, because
  * the load balancer would treat them as flapping.
  */
-function onFallible(
+function createServerFailureAct(
   world: World,
   action: string,
   perform: (server: SandboxServer, signal: AbortSignal) => Promise<unknown>,
@@ -187,12 +198,12 @@ function onFallible(
   const sinceMs = world.clock.nowMs() - FAILURES_MS_MIN
   const hasFailed = (server: SandboxServer) =>
     (world.fellAtMs.get(server.name) ?? Number.NEGATIVE_INFINITY) > sinceMs
-  const act = onServer(world, action, perform, server => !hasFailed(server))
+  const act = createServerAct(world, action, perform, server => !hasFailed(server))
   if (act !== undefined) world.fellAtMs.set(act.log, world.clock.nowMs())
   return act
 }
 
-function onBalancer(
+function createBalancerAct(
   world: World,
   name: string,
   perform: (signal: AbortSignal) => Promise<unknown>,
@@ -200,10 +211,14 @@ function onBalancer(
   return world.busy.has('balancer') ? undefined : { name, log: 'balancer', target: 'balancer', perform }
 }
 
-async function stop(world: World, server: SandboxServer, signal: AbortSignal): Promise<void> {
+async function stopServerAndWait(
+  world: World,
+  server: SandboxServer,
+  signal: AbortSignal,
+): Promise<void> {
   const stopped = world.sandbox.stopServer(server)
   await world.load.untilNotServed(server.name, {}, signal)
-  await abortable(stopped, signal)
+  await waitForAgentExit(stopped, signal)
 }
 
 async function untilServed(world: World, server: SandboxServer, signal: AbortSignal): Promise<void> {
@@ -231,13 +246,13 @@ async function duringKill<T>(
  * Starts a new agent on the load balancer, and checks that the agent adopts the running HAProxy
  * process.
  */
-async function nextBalancerAgent(world: World, signal: AbortSignal): Promise<void> {
+async function startNextBalancerAgent(world: World, signal: AbortSignal): Promise<void> {
   const agent = world.sandbox.startBalancer()
-  await until(world, signal, async () => {
+  await waitUntil(world, signal, async () => {
     const { balancer, members } = await agent.status()
     if (balancer?.haproxy.pid === undefined) return false
     if (balancer.haproxy.pid !== world.haproxy.pid)
-      throw new NotThisWay(
+      throw new PermanentError(
         `HAProxy was not adopted: its pid changed from ${world.haproxy.pid} to ${balancer.haproxy.pid}`,
       )
     return members.alive > 1 // the agent has received the member list
@@ -245,67 +260,71 @@ async function nextBalancerAgent(world: World, signal: AbortSignal): Promise<voi
 }
 
 /**
- * Stops a server's agent by calling `end`, starts a new agent, and checks that the web server's process
+ * Stops a server's agent by calling `stopAgent`, starts a new agent, and checks that the web server's process
  * kept running.
  */
-async function nextAgent(
+async function replaceAgent(
   world: World,
   server: SandboxServer,
   signal: AbortSignal,
-  end: () => Promise<void>,
+  stopAgent: () => Promise<void>,
 ): Promise<void> {
-  const before = await world.sandbox.webOf(server)
-  await end()
+  const before = await world.sandbox.findWebProcess(server)
+  await stopAgent()
   world.sandbox.restartAgent(server)
-  await until(world, signal, async () => {
+  await waitUntil(world, signal, async () => {
     const { services } = await server.agent.status()
     const web = services.find(({ name }) => name === 'web')
     if (web?.state !== 'ready') return false
     if (web.pid !== before?.pid)
-      throw new NotThisWay(`its process ID changed from ${before?.pid} to ${web.pid}`)
+      throw new PermanentError(`its process ID changed from ${before?.pid} to ${web.pid}`)
     return true
   })
 }
 
 async function reloadHaproxy(world: World, signal: AbortSignal): Promise<void> {
-  const before = workersOf(world.haproxy)
+  const before = listWorkerPids(world.haproxy)
   signalProcess(world.haproxy, 'SIGUSR2')
-  await until(world, signal, () =>
-    Promise.resolve(workersOf(world.haproxy).some(pid => !before.includes(pid))),
+  await waitUntil(world, signal, () =>
+    Promise.resolve(listWorkerPids(world.haproxy).some(pid => !before.includes(pid))),
   )
 }
 
-async function generationOf({ sandbox }: World): Promise<unknown> {
+async function fetchTemplateGeneration({ sandbox }: World): Promise<unknown> {
   return (await get(sandbox.site)).headers['x-generation']
 }
 
 /** A failure that waiting longer won't fix. */
-class NotThisWay extends Error {}
+class PermanentError extends Error {}
 
 /**
- * Polls until `isSo` returns true. If `isSo` throws, polling continues, unless the error is a
- * `NotThisWay`.
+ * Polls until `condition` returns true. If `condition` throws, polling continues, unless the error is a
+ * `PermanentError`.
  */
-async function until(world: World, signal: AbortSignal, isSo: () => Promise<boolean>): Promise<void> {
-  let last = ''
+async function waitUntil(
+  world: World,
+  signal: AbortSignal,
+  condition: () => Promise<boolean>,
+): Promise<void> {
+  let lastError = ''
   for (;;) {
     try {
-      if (await isSo()) return
+      if (await condition()) return
     } catch (failure) {
-      if (failure instanceof NotThisWay) throw failure
-      last = messageOf(failure)
+      if (failure instanceof PermanentError) throw failure
+      lastError = messageOf(failure)
     }
     await sleep(world.clock, POLL_MS, signal).catch((cause: unknown) => {
-      throw new Error(`${messageOf(cause)}${last && `; last error: ${last}`}`, { cause })
+      throw new Error(`${messageOf(cause)}${lastError && `; last error: ${lastError}`}`, { cause })
     })
   }
 }
 
-function isAnother(now: ProcessIdentity | undefined, before: ProcessIdentity): boolean {
+function isNewProcess(now: ProcessIdentity | undefined, before: ProcessIdentity): boolean {
   return now !== undefined && now.pid !== before.pid
 }
 
-async function abortable(work: Promise<void>, signal: AbortSignal): Promise<void> {
+async function waitForAgentExit(work: Promise<void>, signal: AbortSignal): Promise<void> {
   signal.throwIfAborted()
   await new Promise<void>((resolve, reject) => {
     const fail = () => reject(new Error(`its agent did not exit: ${messageOf(signal.reason)}`))

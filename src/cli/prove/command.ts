@@ -6,7 +6,14 @@ import { type CommandSpec, listOption, option, splitAtDashes } from '../options/
 import { EXIT } from '../output/exit.ts'
 import { printMessage } from '../output/output.ts'
 import { KINDS } from '../../load/index.ts'
-import { type ProveCommand, RATE_MAX, readProve, SCENARIOS, SOCKET_VARIABLE, WORDS } from './options.ts'
+import {
+  type ProveCommand,
+  RATE_MAX,
+  parseProveCommand,
+  SCENARIOS,
+  SOCKET_VARIABLE,
+  NOTIFICATIONS,
+} from './options.ts'
 
 export const command: CommandSpec = {
   options: [
@@ -49,7 +56,7 @@ export const command: CommandSpec = {
       'for scenarios: the HAProxy template, either "slots" (built in) or "file" (a typical custom template)',
     ),
   ],
-  choices: [...SCENARIOS, ...WORDS],
+  choices: [...SCENARIOS, ...NOTIFICATIONS],
   notes: `muster prove --url URL [options] -- COMMAND …   send requests to a site while COMMAND runs
 muster prove --url URL --duration 60s           only send requests
 muster prove SCENARIO [options]                 start a sandbox on this machine, and run one of these scenarios:
@@ -83,7 +90,7 @@ See docs/guides/proving.md`,
   async run(typed, _args, parsed) {
     const { args, program } = splitAtDashes(parsed)
     if (parsed.args.length === 0 && Object.keys(typed).length === 0) parsed.help()
-    process.exitCode = await runProve(readProve(typed, args, program))
+    process.exitCode = await runProve(parseProveCommand(typed, args, program))
   },
 }
 
@@ -92,7 +99,7 @@ See docs/guides/proving.md`,
  * @returns the exit code
  */
 async function runProve(proof: ProveCommand): Promise<number> {
-  if (proof.kind === 'tell') return await tellProver(proof.words)
+  if (proof.kind === 'tell') return await notifyParentProve(proof.words)
   const interrupted = new AbortController()
   const onSignal = () => interrupted.abort(new Error('interrupted'))
   const signals = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
@@ -111,7 +118,7 @@ async function runProve(proof: ProveCommand): Promise<number> {
  * started the script. If the script wasn't started by `muster prove`, this prints a notice and
  * succeeds, so that the script continues.
  */
-async function tellProver(words: readonly string[]): Promise<number> {
+async function notifyParentProve(words: readonly string[]): Promise<number> {
   const path = process.env[SOCKET_VARIABLE]
   if (path === undefined || path === '') {
     printMessage(
@@ -119,6 +126,6 @@ async function tellProver(words: readonly string[]): Promise<number> {
     )
     return EXIT.ok
   }
-  await (await import('./marks.ts')).tellProver(path, words)
+  await (await import('./marks.ts')).sendToProveSocket(path, words)
   return EXIT.ok
 }

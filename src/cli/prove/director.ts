@@ -91,7 +91,7 @@ const SETTLE_SHARE = 0.15
  * Performs the script's acts at even intervals over `durationMs`, and waits until each act has taken
  * effect. An act is postponed if no server is available for it.
  */
-export async function direct(
+export async function performScript(
   world: World,
   script: Script,
   { durationMs, template }: { readonly durationMs: number; readonly template: Script['template'] },
@@ -101,14 +101,14 @@ export async function direct(
   const { clock } = world
   const startedAtMs = clock.nowMs()
   const all = script.kinds.map(kind => (kind === 'change' ? CHANGE[template] : kind))
-  const kinds = drawn(all, Math.ceil(durationMs / 1000 / script.everySeconds), world)
+  const kinds = drawActKinds(all, Math.ceil(durationMs / 1000 / script.everySeconds), world)
   const stepMs = (durationMs * (1 - SETTLE_SHARE)) / kinds.length
   const running = new Set<Promise<void>>()
   const results: ActResult[] = []
   try {
     for (let i = 0; kinds.length > 0; i++) {
       await sleep(clock, Math.max(0, startedAtMs + stepMs * (i + 0.5) - clock.nowMs()), signal)
-      const act = await nextAct(
+      const act = await waitForNextAct(
         world,
         kinds,
         () => script.atATime - running.size,
@@ -118,7 +118,7 @@ export async function direct(
       const name = `${i + 1} ${act.name}`
       world.load.beginAct(name)
       if (act.target !== undefined) world.busy.add(act.target)
-      const done = resultOf(world, act, name, say, signal).then(result => {
+      const done = performAct(world, act, name, say, signal).then(result => {
         if (act.target !== undefined) world.busy.delete(act.target)
         running.delete(done)
         results.push(result)
@@ -139,15 +139,15 @@ export async function direct(
  * none. If waiting doesn't help because there are too few or too many servers, a server joins or leaves
  * instead.
  */
-async function nextAct(
+async function waitForNextAct(
   world: World,
   kinds: ActKind[],
-  free: () => number,
+  countFreeSlots: () => number,
   atATime: number,
   signal: AbortSignal,
 ): Promise<Act> {
-  for (let idleMs = 0; ; idleMs = free() === atATime ? idleMs + WAIT_MS : 0) {
-    if (free() > 0) {
+  for (let idleMs = 0; ; idleMs = countFreeSlots() === atATime ? idleMs + WAIT_MS : 0) {
+    if (countFreeSlots() > 0) {
       for (const [i, kind] of kinds.entries()) {
         const act = ACTS[kind](world)
         if (act === undefined) continue
@@ -167,7 +167,7 @@ async function nextAct(
   }
 }
 
-async function resultOf(
+async function performAct(
   world: World,
   act: Act,
   name: string,
@@ -184,7 +184,7 @@ async function resultOf(
   } catch (failure) {
     const problem = messageOf(failure)
     if (!signal.aborted)
-      say(`${name}: ${problem}\nLog of ${act.log}:\n${sandbox.lastLinesOf(act.log, 30)}`)
+      say(`${name}: ${problem}\nLog of ${act.log}:\n${sandbox.readLogTail(act.log, 30)}`)
     return { name, followedMs: undefined, problem }
   }
 }
@@ -193,7 +193,7 @@ async function resultOf(
  * Returns `count` act kinds in random order. Every entry of `kinds` is used once before any entry is
  * repeated.
  */
-function drawn(kinds: readonly ActKind[], count: number, { random }: World): ActKind[] {
+function drawActKinds(kinds: readonly ActKind[], count: number, { random }: World): ActKind[] {
   const bags = Math.ceil(count / kinds.length)
   return Array.from({ length: bags }, () => shuffle([...kinds], random))
     .flat()

@@ -30,7 +30,7 @@ export async function listenForMarks(
   const open = new Set<Socket>()
   const server = createServer(socket => {
     open.add(socket.on('close', () => void open.delete(socket)))
-    answerLines(socket, line => applyLine(line, load))
+    respondToLines(socket, line => applyLine(line, load))
   })
   await new Promise<void>((resolve, reject) => server.once('error', reject).listen(path, resolve))
   return {
@@ -43,7 +43,7 @@ export async function listenForMarks(
   }
 }
 
-function answerLines(socket: Socket, responseTo: (line: string) => string): void {
+function respondToLines(socket: Socket, responseTo: (line: string) => string): void {
   let text = ''
   socket.setEncoding('utf8')
   socket.on('error', () => socket.destroy())
@@ -78,7 +78,7 @@ function applyLine(line: string, load: MarkedLoad): string {
  * Sends a line to the socket of a running `muster prove`.
  * @throws if the line is rejected, or if there is no response
  */
-export function tellProver(path: string, words: readonly string[]): Promise<void> {
+export function sendToProveSocket(path: string, words: readonly string[]): Promise<void> {
   return new Promise((resolve, reject) => {
     const socket = connect(path, () => socket.write(`${words.join(' ').replaceAll('\n', ' ')}\n`))
     let response = ''

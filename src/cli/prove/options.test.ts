@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { splitAtDashes } from '../options/command-spec.ts'
 import { runMuster } from '../program.ts'
 import { command } from './command.ts'
-import { type ProveCommand, readProve } from './options.ts'
+import { type ProveCommand, parseProveCommand } from './options.ts'
 
 /** Parses the arguments of `muster prove` without running the command. */
 function parseProve(words: readonly string[]): ProveCommand {
@@ -15,7 +15,7 @@ function parseProve(words: readonly string[]): ProveCommand {
   for (const option of command.options) prove.addOption(option)
   muster.parse(['prove', ...words], { from: 'user' })
   const { args, program } = splitAtDashes(prove)
-  return readProve(prove.opts(), args, program)
+  return parseProveCommand(prove.opts(), args, program)
 }
 
 test('everything after -- is the command, even arguments that look like options', () => {

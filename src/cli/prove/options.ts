@@ -1,6 +1,6 @@
 import { parseDuration, UsageError } from '../../base/tools/index.ts'
 import { type Kind, KINDS } from '../../load/index.ts'
-import { type Format, formatOf, type OutputOptions } from '../output/output.ts'
+import { type Format, resolveOutputFormat, type OutputOptions } from '../output/output.ts'
 import { toChoice } from '../options/to-choice.ts'
 import { toInteger } from '../options/to-integer.ts'
 
@@ -60,7 +60,7 @@ export type ProveCommand =
  * The notifications that the user's command can send to `muster prove`, for example by running
  * `muster prove mark NAME`.
  */
-export const WORDS = ['mark', 'kill-begins', 'kill-ends'] as const
+export const NOTIFICATIONS = ['mark', 'kill-begins', 'kill-ends'] as const
 export const SOCKET_VARIABLE = 'PROVE_SOCKET'
 export const RATE_MAX = 5000
 const SEED_MAX = 2 ** 32 - 1
@@ -90,45 +90,48 @@ export interface TypedOptions extends OutputOptions, Partial<Record<TextOption, 
  * @param command the arguments after `--`, or undefined if there is no `--`
  * @throws UsageError if an argument or option is invalid
  */
-export function readProve(
+export function parseProveCommand(
   typed: TypedOptions,
   args: readonly string[],
   command: readonly string[] | undefined,
 ): ProveCommand {
   const [first, ...more] = args
-  if (WORDS.some(word => word === first)) return tellOf([...args, ...(command ?? [])])
+  if (NOTIFICATIONS.some(word => word === first))
+    return parseNotification([...args, ...(command ?? [])])
   if (more.length > 0)
-    throw new UsageError(`unexpected ${more.join(' ')}; write the command after --${SEE}`)
-  return first === undefined ? runOf(typed, command) : scenarioOf(first, typed, command)
+    throw new UsageError(`unexpected ${more.join(' ')}; write the command after --${SEE_HELP}`)
+  return first === undefined
+    ? parseRunOptions(typed, command)
+    : parseScenarioOptions(first, typed, command)
 }
 
-const SEE = '; see muster prove --help'
+const SEE_HELP = '; see muster prove --help'
 
-function tellOf(words: readonly string[]): ProveCommand {
+function parseNotification(words: readonly string[]): ProveCommand {
   if (words[0] === 'mark' && words[1] === undefined)
-    throw new UsageError(`mark: the act needs a name${SEE}`)
+    throw new UsageError(`mark: the act needs a name${SEE_HELP}`)
   return { kind: 'tell', words }
 }
 
-function runOf(typed: TypedOptions, command: readonly string[] | undefined): ProveCommand {
+function parseRunOptions(typed: TypedOptions, command: readonly string[] | undefined): ProveCommand {
   const { url, duration } = typed
-  if (url === undefined || !/^https?:$/.test(protocolOf(url)))
+  if (url === undefined || !/^https?:$/.test(parseProtocol(url)))
     throw new UsageError(
-      `--url: ${url === undefined ? 'is missing' : `"${url}" is not http:// or https://`}${SEE}`,
+      `--url: ${url === undefined ? 'is missing' : `"${url}" is not http:// or https://`}${SEE_HELP}`,
     )
-  refuse({ seed: typed.seed, template: typed.template }, 'is only for scenarios')
+  assertOptionsUnset({ seed: typed.seed, template: typed.template }, 'is only for scenarios')
   if (command !== undefined && command.length === 0)
-    throw new UsageError(`the command after -- is missing${SEE}`)
+    throw new UsageError(`the command after -- is missing${SEE_HELP}`)
   if (command !== undefined && duration !== undefined)
     throw new UsageError('--duration cannot be combined with a COMMAND')
-  const kinds = kindsOf(typed.kinds ?? 'close,keep-alive')
+  const kinds = parseKinds(typed.kinds ?? 'close,keep-alive')
   return {
     kind: 'run',
     url,
     command,
-    ...shared(typed, 50, kinds),
-    durationMs: durationOf('duration', duration ?? '60s', 1000),
-    tailMs: durationOf('tail', typed.tail ?? '2s', 0),
+    ...parseLoadOptions(typed, 50, kinds),
+    durationMs: parseDurationOption('duration', duration ?? '60s', 1000),
+    tailMs: parseDurationOption('tail', typed.tail ?? '2s', 0),
     socketPath: typed.wsPath ?? '/ws',
     serverHeader: (typed.serverHeader ?? 'x-backend-name').toLowerCase(),
     echo: typed.echo === true,
@@ -137,34 +140,34 @@ function runOf(typed: TypedOptions, command: readonly string[] | undefined): Pro
   }
 }
 
-function scenarioOf(
+function parseScenarioOptions(
   name: string,
   typed: TypedOptions,
   command: readonly string[] | undefined,
 ): ProveCommand {
   const scenario = SCENARIOS.find(known => known === name)
   if (scenario === undefined)
-    throw new UsageError(`"${name}" is not one of ${SCENARIOS.join(', ')}${SEE}`)
-  refuseOwnSite(name, typed, command)
+    throw new UsageError(`"${name}" is not one of ${SCENARIOS.join(', ')}${SEE_HELP}`)
+  assertNoSiteOptions(name, typed, command)
   return {
     kind: 'scenario',
     scenario,
-    ...shared(typed, 100, kindsOf(typed.kinds ?? KINDS.join(','))),
-    durationMs: durationOf('duration', typed.duration ?? '60s', 10_000),
-    template: templateOf(typed.template, scenario),
+    ...parseLoadOptions(typed, 100, parseKinds(typed.kinds ?? KINDS.join(','))),
+    durationMs: parseDurationOption('duration', typed.duration ?? '60s', 10_000),
+    template: parseTemplateOption(typed.template, scenario),
     seed: toInteger('seed', typed.seed, 0, SEED_MAX),
   }
 }
 
-function refuseOwnSite(
+function assertNoSiteOptions(
   name: string,
   typed: TypedOptions,
   command: readonly string[] | undefined,
 ): void {
   if (command !== undefined)
-    throw new UsageError(`the scenario ${name} does not accept a COMMAND${SEE}`)
+    throw new UsageError(`the scenario ${name} does not accept a COMMAND${SEE_HELP}`)
   const { url, wsPath, serverHeader, echo, insecure, ledger, tail } = typed
-  refuse(
+  assertOptionsUnset(
     { url, 'ws-path': wsPath, 'server-header': serverHeader, echo, insecure, ledger, tail },
     `only applies to tests of your own site, not to ${name}`,
   )
@@ -172,14 +175,17 @@ function refuseOwnSite(
 
 /**
  * Throws a `UsageError` if any of the options is set.
- * @param given the options' values, by flag name
+ * @param options the options' values, by flag name
  */
-function refuse(given: Readonly<Record<string, unknown>>, why: string): void {
-  const flag = Object.keys(given).find(name => given[name] !== undefined)
-  if (flag !== undefined) throw new UsageError(`--${flag} ${why}${SEE}`)
+function assertOptionsUnset(options: Readonly<Record<string, unknown>>, why: string): void {
+  const flag = Object.keys(options).find(name => options[name] !== undefined)
+  if (flag !== undefined) throw new UsageError(`--${flag} ${why}${SEE_HELP}`)
 }
 
-function templateOf(text: string | undefined, scenario: ScenarioName): 'slots' | 'file' | undefined {
+function parseTemplateOption(
+  text: string | undefined,
+  scenario: ScenarioName,
+): 'slots' | 'file' | undefined {
   if (text === undefined) return undefined
   const template = toChoice('--template', text, ['slots', 'file'])
   if (template === 'slots' && scenario === 'reload')
@@ -187,26 +193,30 @@ function templateOf(text: string | undefined, scenario: ScenarioName): 'slots' |
   return template
 }
 
-function shared(typed: TypedOptions, rate: number, kinds: readonly Kind[]): LoadOptions {
+function parseLoadOptions(
+  typed: TypedOptions,
+  defaultRate: number,
+  kinds: readonly Kind[],
+): LoadOptions {
   return {
-    rate: toInteger('rate', typed.rate, 1, RATE_MAX) ?? rate,
+    rate: toInteger('rate', typed.rate, 1, RATE_MAX) ?? defaultRate,
     kinds,
-    timeoutMs: durationOf('timeout', typed.timeout ?? '15s', 100),
-    socketLifeMs: durationOf('ws-life', typed.wsLife ?? '10s', 100),
-    output: formatOf(typed),
+    timeoutMs: parseDurationOption('timeout', typed.timeout ?? '15s', 100),
+    socketLifeMs: parseDurationOption('ws-life', typed.wsLife ?? '10s', 100),
+    output: resolveOutputFormat(typed),
   }
 }
 
-function protocolOf(url: string): string {
+function parseProtocol(url: string): string {
   return URL.canParse(url) ? new URL(url).protocol : ''
 }
 
-function kindsOf(text: string): Kind[] {
+function parseKinds(text: string): Kind[] {
   const words = text.split(',').map(word => toChoice('--kinds', word, KINDS))
   return KINDS.filter(kind => words.includes(kind))
 }
 
-function durationOf(flag: string, text: string, minMs: number): number {
+function parseDurationOption(flag: string, text: string, minMs: number): number {
   const ms = parseDuration(text)
   if (ms !== undefined && ms >= minMs) return ms
   throw new UsageError(`--${flag}: "${text}" is not a duration of at least ${minMs} ms, such as 10s`)

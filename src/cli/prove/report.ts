@@ -35,7 +35,7 @@ export interface Findings {
   readonly more?: object
 }
 
-const HEAD = [
+const TABLE_HEADER = [
   'ACT',
   'KIND',
   'SENT',
@@ -65,7 +65,7 @@ export function showProgress(load: Load, clock: Clock): Disposable {
   const everyMs = onTerminal ? FRAME_MS : LINE_EVERY_MS
   const startedAtMs = clock.nowMs()
   const show = () => {
-    const line = progressLine(load.stats(), (clock.nowMs() - startedAtMs) / 1000)
+    const line = formatProgressLine(load.stats(), (clock.nowMs() - startedAtMs) / 1000)
     process.stderr.write(onTerminal ? `\r\u001b[K${line}` : `${line}\n`)
     timer = clock.after(everyMs, show)
   }
@@ -78,7 +78,7 @@ export function showProgress(load: Load, clock: Clock): Disposable {
   }
 }
 
-function progressLine(
+function formatProgressLine(
   { perSecond, sent, lost, doubled, unknown, inFlight, acts }: LoadStats,
   seconds: number,
 ): string {
@@ -87,10 +87,10 @@ function progressLine(
 }
 
 /** Prints the table on standard output, and the failures and the verdict on standard error. */
-export function present(findings: Findings, format: Format): void {
+export function printFindings(findings: Findings, format: Format): void {
   const { stats, objections, notes } = findings
-  if (format === 'json') printJson(documentOf(findings))
-  else print(resultTable(stats, findings.acts))
+  if (format === 'json') printJson(toJsonReport(findings))
+  else print(formatResultTable(stats, findings.acts))
   for (const failure of stats.failures.slice(0, LISTED_MAX)) printMessage(describeFailure(failure))
   if (stats.failures.length > LISTED_MAX)
     printMessage(`… and ${stats.failures.length - LISTED_MAX} more; -o json lists them`)
@@ -114,12 +114,12 @@ export function describeFailure(failure: LoadStats['failures'][number]): string 
   const { id, kind, act, what, countedAs, how, tookMs, sentAtMs, server } = failure
   const where = [how, server].filter(Boolean).join(', ')
   return printable(
-    `${countedAs}: ${timeOfDay(sentAtMs)} ${kind} ${id} in "${act}": ${what} after ${tookMs.toFixed(0)} ms${where && `, ${where}`}`,
+    `${countedAs}: ${formatTimeOfDay(sentAtMs)} ${kind} ${id} in "${act}": ${what} after ${tookMs.toFixed(0)} ms${where && `, ${where}`}`,
   )
 }
 
 /** Formats a reading of the monotonic clock as the time of day in UTC, as in the logs. */
-function timeOfDay(atMs: number): string {
+function formatTimeOfDay(atMs: number): string {
   const wallMs = systemClock.wallMs() - (systemClock.nowMs() - atMs)
   return new Date(wallMs).toISOString().slice(11, 23)
 }
@@ -128,33 +128,35 @@ function timeOfDay(atMs: number): string {
  * Formats the results as a table that lists the acts in order, followed by the total for each kind of
  * request and the overall total.
  */
-export function resultTable(stats: LoadStats, acts?: readonly ActResult[]): string {
+export function formatResultTable(stats: LoadStats, acts?: readonly ActResult[]): string {
   const windows = stats.acts.filter(
     window => window.sent > 0 || acts?.some(act => act.name === window.name),
   )
   const byKind = windows.length <= ACTS_BY_KIND_MAX && acts === undefined
   const rows = [
-    ...windows.flatMap(window => (byKind ? kindRows(window) : [rowOf(window.name, 'all', window)])),
-    ...kindRows(stats),
-    rowOf('total', 'all', stats),
+    ...windows.flatMap(window =>
+      byKind ? formatRowsByKind(window) : [formatStatsRow(window.name, 'all', window)],
+    ),
+    ...formatRowsByKind(stats),
+    formatStatsRow('total', 'all', stats),
   ]
-  if (acts === undefined) return formatTable([HEAD, ...rows])
-  const followedOf = (name: string) => {
+  if (acts === undefined) return formatTable([TABLE_HEADER, ...rows])
+  const formatTimeToEffect = (name: string) => {
     const act = acts.find(candidate => candidate.name === name)
     return act === undefined ? '-' : (act.followedMs?.toFixed(0) ?? 'never')
   }
   return formatTable([
-    ['ACT', 'FOLLOWED MS', ...HEAD.slice(1)],
-    ...rows.map(([name = '', ...rest]) => [name, followedOf(name), ...rest]),
+    ['ACT', 'FOLLOWED MS', ...TABLE_HEADER.slice(1)],
+    ...rows.map(([name = '', ...rest]) => [name, formatTimeToEffect(name), ...rest]),
   ])
 }
 
-function kindRows(window: ActStats): string[][] {
+function formatRowsByKind(window: ActStats): string[][] {
   const used = KINDS.filter(kind => window.kinds[kind] !== undefined)
-  return used.map(kind => rowOf(window.name, kind, window.kinds[kind] as KindStats))
+  return used.map(kind => formatStatsRow(window.name, kind, window.kinds[kind] as KindStats))
 }
 
-function rowOf(name: string, kind: string, stats: KindStats): string[] {
+function formatStatsRow(name: string, kind: string, stats: KindStats): string[] {
   const { sent, good, lost, doubled, unknown, latencies } = stats
   const times = [latencies.p50Ms, latencies.p99Ms, latencies.maxMs].map(ms =>
     ms.toFixed(ms < 10 ? 1 : 0),
@@ -162,7 +164,7 @@ function rowOf(name: string, kind: string, stats: KindStats): string[] {
   return [name, kind, ...[sent, good, lost, doubled, unknown].map(String), ...times]
 }
 
-function documentOf({ stats, ownLag, objections, notes, acts, interrupted, more }: Findings): object {
+function toJsonReport({ stats, ownLag, objections, notes, acts, interrupted, more }: Findings): object {
   const {
     acts: actStats,
     failures,

@@ -1,6 +1,6 @@
 import { spawn } from 'node:child_process'
 import {
-  identify,
+  identifyProcess,
   Scope,
   signalGroup,
   signalProcess,
@@ -10,16 +10,16 @@ import {
 } from '../../base/tools/index.ts'
 import {
   isPost,
-  collectExecuted,
+  collectExecutedIds,
   type Load,
   findObjections,
-  lagWarning,
+  formatLagWarning,
   startLoad,
 } from '../../load/index.ts'
 import { EXIT } from '../output/exit.ts'
 import { listenForMarks } from './marks.ts'
 import { type RunOptions, SOCKET_VARIABLE } from './options.ts'
-import { type Findings, present, showProgress } from './report.ts'
+import { type Findings, printFindings, showProgress } from './report.ts'
 
 /**
  * How long requests are sent before the user's command starts, to provide a baseline for comparison.
@@ -31,10 +31,10 @@ const INTERRUPTED = 130
 /** In the results table, the user's command is truncated to this many characters. */
 const ACT_LENGTH_MAX = 40
 /** How long the user's command has to exit after SIGTERM before it is sent SIGKILL. */
-const END_MS_MAX = 5000
+const EXIT_MS_MAX = 5000
 const clock = systemClock
 
-interface CommandEnd {
+interface CommandExit {
   readonly exitCode: number | null
   readonly signal: NodeJS.Signals | null
 }
@@ -45,21 +45,21 @@ interface CommandEnd {
  */
 export async function runProof(options: RunOptions, signal: AbortSignal): Promise<number> {
   await using scope = new Scope()
-  const load = scope.use(startLoad(loadConfigOf(options), { clock, random: systemRandom }))
+  const load = scope.use(startLoad(toLoadConfig(options), { clock, random: systemRandom }))
   const marks = scope.use(await listenForMarks(load))
   const progress = scope.use(showProgress(load, clock))
-  await untilAnswered(load, options, signal)
-  const ended = await perform(load, marks.path, options, signal)
+  await waitForGoodResponse(load, options, signal)
+  const commandExit = await runCommandOrWait(load, marks.path, options, signal)
   const openKills = load.kills
-  await stopped(load)
+  await stopLoad(load)
   progress[Symbol.dispose]()
-  const findings = await findingsOf(load, options, ended, openKills)
-  present({ ...findings, interrupted: signal.aborted }, options.output)
+  const findings = await collectFindings(load, options, commandExit, openKills)
+  printFindings({ ...findings, interrupted: signal.aborted }, options.output)
   if (signal.aborted) return INTERRUPTED
   return findings.objections.length === 0 ? EXIT.ok : EXIT.failed
 }
 
-function loadConfigOf(options: RunOptions) {
+function toLoadConfig(options: RunOptions) {
   const { url, kinds, rate, timeoutMs, serverHeader, echo, insecure, socketPath, socketLifeMs } =
     options
   const rates = Object.fromEntries(kinds.map(kind => [kind, rate]))
@@ -76,7 +76,7 @@ function loadConfigOf(options: RunOptions) {
   }
 }
 
-async function untilAnswered(
+async function waitForGoodResponse(
   load: Load,
   { url, command }: RunOptions,
   signal: AbortSignal,
@@ -85,14 +85,18 @@ async function untilAnswered(
   while (load.stats().good === 0 && !signal.aborted) {
     if (clock.nowMs() > untilMs) {
       const why = load.stats().failures[0]?.what ?? 'no response at all'
-      throw new Error(silenceText(url, why, command))
+      throw new Error(describeNoGoodResponse(url, why, command))
     }
     await sleep(clock, 20)
   }
 }
 
 /** Returns the error message for a site that never returned a good response. */
-export function silenceText(url: string, why: string, command: RunOptions['command']): string {
+export function describeNoGoodResponse(
+  url: string,
+  why: string,
+  command: RunOptions['command'],
+): string {
   return `${url} did not return a good response (${why}); ${command === undefined ? 'nothing was proved' : 'COMMAND was not started'}`
 }
 
@@ -100,12 +104,12 @@ export function silenceText(url: string, why: string, command: RunOptions['comma
  * Runs the user's command, or waits for `durationMs` if there is no command. An interruption makes this
  * resolve early rather than reject.
  */
-async function perform(
+async function runCommandOrWait(
   load: Load,
   socket: string,
   options: RunOptions,
   signal: AbortSignal,
-): Promise<CommandEnd | undefined> {
+): Promise<CommandExit | undefined> {
   const pause = (ms: number) => sleep(clock, ms, signal).catch(() => {}) // an abort just ends the pause
   const { command } = options
   if (command === undefined) {
@@ -117,10 +121,14 @@ async function perform(
   if (signal.aborted) return undefined
   const act = command.join(' ')
   load.beginAct(act.length <= ACT_LENGTH_MAX ? act : `${act.slice(0, ACT_LENGTH_MAX - 2)} …`)
-  const ended = await runCommand(command, { socket, outputToStderr: options.output === 'json' }, signal)
+  const commandExit = await runCommand(
+    command,
+    { socket, outputToStderr: options.output === 'json' },
+    signal,
+  )
   load.beginAct('after')
   await pause(options.tailMs)
-  return ended
+  return commandExit
 }
 
 /**
@@ -133,7 +141,7 @@ function runCommand(
   command: readonly string[],
   options: { readonly socket: string; readonly outputToStderr: boolean },
   signal: AbortSignal,
-): Promise<CommandEnd> {
+): Promise<CommandExit> {
   const [program = '', ...argv] = command
   const isOwnGroup = process.stdin.isTTY !== true
   const child = spawn(program, argv, {
@@ -141,18 +149,18 @@ function runCommand(
     env: { ...process.env, [SOCKET_VARIABLE]: options.socket },
     detached: isOwnGroup,
   })
-  const identity = child.pid === undefined ? undefined : identify(child.pid)
-  const end = (name: NodeJS.Signals) => {
+  const identity = child.pid === undefined ? undefined : identifyProcess(child.pid)
+  const sendSignal = (name: NodeJS.Signals) => {
     if (identity !== undefined) (isOwnGroup ? signalGroup : signalProcess)(identity, name)
   }
   const onAbort = () => {
-    end('SIGTERM')
-    killer = clock.after(END_MS_MAX, () => end('SIGKILL'))
+    sendSignal('SIGTERM')
+    killer = clock.after(EXIT_MS_MAX, () => sendSignal('SIGKILL'))
   }
   let killer: { cancel(): void } | undefined
   signal.addEventListener('abort', onAbort, { once: true })
   if (signal.aborted) onAbort()
-  return new Promise<CommandEnd>((resolve, reject) => {
+  return new Promise<CommandExit>((resolve, reject) => {
     child.once('error', cause =>
       reject(new Error(`${program} cannot be started: ${cause.message}`, { cause })),
     )
@@ -160,7 +168,7 @@ function runCommand(
   }).finally(() => {
     signal.removeEventListener('abort', onAbort)
     killer?.cancel()
-    if (signal.aborted) end('SIGKILL') // kill any processes that the command left behind
+    if (signal.aborted) sendSignal('SIGKILL') // kill any processes that the command left behind
   })
 }
 
@@ -168,7 +176,7 @@ function runCommand(
  * Stops sending requests, and waits for those in flight. If SIGINT or SIGTERM arrives during the wait,
  * the remaining requests are aborted.
  */
-async function stopped(load: Load): Promise<void> {
+async function stopLoad(load: Load): Promise<void> {
   const hurry = new AbortController()
   const onSignal = () => hurry.abort()
   for (const name of ['SIGINT', 'SIGTERM'] as const) process.once(name, onSignal)
@@ -183,30 +191,30 @@ async function stopped(load: Load): Promise<void> {
   }
 }
 
-async function findingsOf(
+async function collectFindings(
   load: Load,
   { ledgers, insecure, kinds, url, rate }: RunOptions,
-  ended: CommandEnd | undefined,
+  commandExit: CommandExit | undefined,
   openKills: number,
 ): Promise<Omit<Findings, 'interrupted'>> {
-  const found = await collectExecuted(ledgers, { insecure })
-  const reconciliation = ledgers.length === 0 ? {} : load.reconcile(found.ids, found.isComplete)
+  const executed = await collectExecutedIds(ledgers, { insecure })
+  const reconciliation = ledgers.length === 0 ? {} : load.reconcile(executed.ids, executed.isComplete)
   const stats = load.stats()
-  const objections = [...findObjections(stats), ...found.objections]
+  const objections = [...findObjections(stats), ...executed.objections]
   if (openKills > 0)
     objections.push(
       '"kill-begins" was not followed by "kill-ends", so lost requests after that point may have been counted as "unknown"',
     )
-  if (ended !== undefined && ended.exitCode !== 0)
+  if (commandExit !== undefined && commandExit.exitCode !== 0)
     objections.push(
-      `COMMAND failed: ${ended.signal === null ? `exit code ${ended.exitCode}` : ended.signal}`,
+      `COMMAND failed: ${commandExit.signal === null ? `exit code ${commandExit.exitCode}` : commandExit.signal}`,
     )
-  const notes = [...found.notes]
+  const notes = [...executed.notes]
   if (kinds.some(isPost) && ledgers.length === 0)
     notes.push('without --ledger, POSTs that ran twice cannot be detected')
   const ownLag = load.processLag()
-  const self = lagWarning(stats, ownLag)
-  if (self !== undefined) notes.push(self)
-  const command = ended === undefined ? {} : { command: ended }
+  const lagNote = formatLagWarning(stats, ownLag)
+  if (lagNote !== undefined) notes.push(lagNote)
+  const command = commandExit === undefined ? {} : { command: commandExit }
   return { stats, ownLag, objections, notes, more: { url, rate, ...command, ...reconciliation } }
 }

@@ -1,6 +1,6 @@
 import type { Clock, ProcessIdentity, Random } from '../../base/tools/index.ts'
 import type { Load } from '../../load/index.ts'
-import { type Sandbox, type SandboxServer, workersOf } from '../../sandbox/index.ts'
+import { type Sandbox, type SandboxServer, listWorkerPids } from '../../sandbox/index.ts'
 
 /**
  * The state of a running scenario: the sandbox, the load that is sent to it, and the acts in progress.
@@ -42,11 +42,11 @@ export interface Counts {
 }
 
 /** Creates a scenario's initial state from its running sandbox. */
-export async function newWorld(
+export async function createWorld(
   parts: Pick<World, 'sandbox' | 'load' | 'clock' | 'random'>,
 ): Promise<World> {
   // Don't count the reloads caused by the initial members.
-  const reloadsBefore = -(await reloadsNow(parts.sandbox))
+  const reloadsBefore = -(await readAgentReloadCount(parts.sandbox))
   const counts = { generation: 0, templateChanges: 0, reloadsBefore }
   return {
     ...parts,
@@ -61,16 +61,16 @@ export async function newWorld(
  * Adds the current agent's HAProxy reloads to the scenario's total. Call this before stopping the load
  * balancer's agent, because the next agent counts from zero.
  */
-export async function keepReloads(world: World): Promise<void> {
-  world.counts.reloadsBefore += await reloadsNow(world.sandbox)
+export async function saveReloadCount(world: World): Promise<void> {
+  world.counts.reloadsBefore += await readAgentReloadCount(world.sandbox)
 }
 
 /** Counts the HAProxy reloads since the scenario began, including those by previous agents. */
-export async function reloadsOf(world: World): Promise<number> {
-  return world.counts.reloadsBefore + (await reloadsNow(world.sandbox))
+export async function countTotalReloads(world: World): Promise<number> {
+  return world.counts.reloadsBefore + (await readAgentReloadCount(world.sandbox))
 }
 
-async function reloadsNow(sandbox: Sandbox): Promise<number> {
+async function readAgentReloadCount(sandbox: Sandbox): Promise<number> {
   return (await sandbox.balancerAgent.status()).balancer?.haproxy.reloads ?? 0
 }
 
@@ -78,17 +78,17 @@ async function reloadsNow(sandbox: Sandbox): Promise<number> {
  * Lists the HAProxy problems that remain at the end of a scenario: a replaced master process, leftover
  * workers, or more reloads than expected.
  */
-export async function flawsOf(world: World): Promise<string[]> {
+export async function findHaproxyProblems(world: World): Promise<string[]> {
   const flaws: string[] = []
   const { haproxy, counts } = world
   const now = await world.sandbox.haproxy()
   if (now.pid !== haproxy.pid)
     flaws.push(`the pid of HAProxy's master process changed from ${haproxy.pid} to ${now.pid}`)
-  const workers = workersOf(now).length
+  const workers = listWorkerPids(now).length
   if (workers !== 1)
     flaws.push(`${workers} HAProxy workers are running, but there should be exactly one`)
-  const reloads = await reloadsOf(world)
-  const explained = counts.templateChanges + collisionsOf(world)
+  const reloads = await countTotalReloads(world)
+  const explained = counts.templateChanges + countReloadCollisions(world)
   if (reloads > explained)
     flaws.push(`HAProxy was reloaded ${reloads} times, but at most ${explained} reloads were expected`)
   return flaws
@@ -99,7 +99,7 @@ export async function flawsOf(world: World): Promise<string[]> {
  * worker rejects the agent's runtime commands in that case, so the agent applies the change with an
  * extra reload.
  */
-function collisionsOf({ sandbox }: World): number {
-  const log = sandbox.lastLinesOf('balancer', 10_000)
+function countReloadCollisions({ sandbox }: World): number {
+  const log = sandbox.readLogTail('balancer', 10_000)
   return log.match(/haproxy reloaded .*Proxy is disabled/g)?.length ?? 0
 }

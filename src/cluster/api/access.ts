@@ -5,8 +5,8 @@
 import { isIP } from 'node:net'
 import type { Role } from './responses/index.ts'
 import type { RawResponse, RouteTable } from './endpoints.ts'
-import { errorResponse, type Received } from './respond.ts'
-import { type ApiRoute, routeOf } from './route.ts'
+import { errorResponse, type ReceivedRequest } from './respond.ts'
+import { type ApiRoute, findRoute } from './route.ts'
 import { ROUTES } from './routes.ts'
 
 /** The result of an access check: the route if the request is allowed, otherwise the error response. */
@@ -16,15 +16,15 @@ export type Access = { readonly route: ApiRoute } | { readonly refusal: RawRespo
  * Authorizes a request that arrived on the Unix socket. Such a request needs no key, because the
  * socket's file permissions restrict who can connect.
  */
-export function socketAccess(routes: RouteTable, { method, path }: Received): Access {
-  const route = routeOf(routes, `${method} ${path}`)
+export function authorizeSocketRequest(routes: RouteTable, { method, path }: ReceivedRequest): Access {
+  const route = findRoute(routes, `${method} ${path}`)
   if (route?.rights.includes('socket')) return { route }
-  const known = Object.entries(routes)
+  const socketEndpoints = Object.entries(routes)
     .filter(([, { rights }]) => rights.includes('socket'))
     .map(([endpoint]) => endpoint.split(' '))
-  const methods = known.filter(([, knownPath]) => knownPath === path).map(([name]) => name)
+  const methods = socketEndpoints.filter(([, knownPath]) => knownPath === path).map(([name]) => name)
   if (methods.length > 0) return refuse(405, `${path} only accepts ${methods.join(', ')}`)
-  const paths = new Set(known.map(([, knownPath]) => knownPath))
+  const paths = new Set(socketEndpoints.map(([, knownPath]) => knownPath))
   return refuse(404, `this path does not exist; known paths are ${[...paths].join(', ')}`)
 }
 
@@ -32,8 +32,8 @@ export function socketAccess(routes: RouteTable, { method, path }: Received): Ac
  * Authorizes a request that carries a valid API key with the given role. An API key only gives access
  * to the public routes in `ROUTES`.
  */
-export function keyAccess({ method, path }: Received, role: Role): Access {
-  const route = routeOf(ROUTES, `${method} ${path}`)
+export function authorizeKeyRequest({ method, path }: ReceivedRequest, role: Role): Access {
+  const route = findRoute(ROUTES, `${method} ${path}`)
   if (route?.rights.includes(role)) return { route }
   if (role === 'metrics') return refuse(403, 'this key only allows GET /metrics')
   if (role === 'traefik') return refuse(403, 'this key only allows GET /v1/traefik')
@@ -46,14 +46,14 @@ export function keyAccess({ method, path }: Received, role: Role): Access {
  * Authorizes a request from another agent. Requests with the `node` parameter are refused, so that an
  * agent can't have its request relayed to a third agent.
  */
-export function agentAccess(
+export function authorizeAgentRequest(
   routes: RouteTable,
-  request: Received,
+  request: ReceivedRequest,
   hasBalancerKey: boolean,
   node = 'this host',
 ): Access {
   const { method, path, query, ip, isRestricted } = request
-  const route = query.has('node') ? undefined : routeOf(routes, `${method} ${path}`)
+  const route = query.has('node') ? undefined : findRoute(routes, `${method} ${path}`)
   if (route?.isCommand === true && isRestricted === true)
     return refuse(
       403,

@@ -16,7 +16,7 @@ const EMPTY_RELEASE = /^0+$/
  * times are taken from the slowest pool.
  * @returns undefined if `recent` is undefined or `pools` is empty
  */
-export function countsOf(
+export function sumRequestCounts(
   recent: RecentCounts | undefined,
   pools: readonly string[],
 ): RequestCounts | undefined {
@@ -34,17 +34,20 @@ export function countsOf(
  * Returns a title for a deploy, which is its commit's subject, or the release's name if there is no
  * subject.
  */
-export function deployTitle({ subject, release, keepsDatabases }: ReportDeploy): string {
+export function formatDeployTitle({ subject, release, keepsDatabases }: ReportDeploy): string {
   if (EMPTY_RELEASE.test(release)) return subject || 'No services'
   return `${keepsDatabases ? 'Rollback to: ' : ''}${subject || release}`
 }
 
-export function deployOutcome({ outcome, buildLines }: ReportDeploy): string {
+export function formatDeployOutcome({ outcome, buildLines }: ReportDeploy): string {
   return outcome === 'running' && buildLines ? 'building' : outcome
 }
 
 /** Describes where a deploy came from, for example `3f9c2a7 by anna, 2 h ago`. */
-export function deployOrigin({ commit, release, user, atMs }: ReportDeploy, nowMs: number): string {
+export function formatDeployOrigin(
+  { commit, release, user, atMs }: ReportDeploy,
+  nowMs: number,
+): string {
   const origin = `by ${user}, ${formatAge(nowMs - atMs)} ago`
   return commit === undefined && EMPTY_RELEASE.test(release) ? origin : `${commit ?? release} ${origin}`
 }
@@ -70,8 +73,13 @@ export function nextRunText({ nextMs }: ScheduleReport, nowMs: number): string {
  * Describes the age and location of a volume's latest backups, for example `3 min ago on another host`.
  */
 export function backupText({ snapshotMs, copyMs, offsiteMs }: VolumeReport, nowMs: number): string {
-  const textOf = (ms: number | undefined, place: string) =>
+  const describeCopy = (ms: number | undefined, place: string) =>
     ms ? [`${formatAge(Math.max(0, nowMs - ms))} ago ${place}`] : []
-  const copies = [...textOf(copyMs, 'on another host'), ...textOf(offsiteMs, 'in backup.repository')]
-  return (copies.length > 0 ? copies : textOf(snapshotMs, 'on its own host only')).join(', ') || 'none'
+  const copies = [
+    ...describeCopy(copyMs, 'on another host'),
+    ...describeCopy(offsiteMs, 'in backup.repository'),
+  ]
+  return (
+    (copies.length > 0 ? copies : describeCopy(snapshotMs, 'on its own host only')).join(', ') || 'none'
+  )
 }

@@ -19,7 +19,7 @@ const REFUSAL_CHARACTERS_MAX = 300
  * Builds the event log record for an action that was requested with an API key. The record shows the
  * action as a command, such as `restart web --on web-2`.
  */
-export function auditRecord(
+export function buildAuditRecord(
   { command: [verb, flag] }: Audit,
   actor: string,
   query: URLSearchParams,
@@ -46,7 +46,7 @@ export function isRecordedByHandler({ handlerRecords }: Audit, { status }: RawRe
  * Writes refused requests to the event log. It limits the rate of these records, so that they can't
  * push other records out of the log.
  */
-export class Refusals implements Disposable {
+export class RefusalLog implements Disposable {
   readonly #clock: Clock
   readonly #record: (record: AuditRecord) => void
   #timer: Timer | undefined
@@ -62,7 +62,7 @@ export class Refusals implements Disposable {
    * Counts a request without a valid key. The total is written to the event log at the end of the
    * minute.
    */
-  count(): void {
+  countRefusal(): void {
     this.#withoutKey++
     this.#startMinute()
   }
@@ -72,7 +72,7 @@ export class Refusals implements Disposable {
    * `FORBIDDEN_PER_MINUTE_MAX` records in one minute, further actions are only counted.
    */
   recordForbidden(record: AuditRecord): void {
-    if (++this.#forbidden > FORBIDDEN_PER_MINUTE_MAX) return this.count()
+    if (++this.#forbidden > FORBIDDEN_PER_MINUTE_MAX) return this.countRefusal()
     this.#record(record)
     this.#startMinute()
   }

@@ -1,7 +1,7 @@
 import * as z from 'zod'
 import { quoteAgent, shorten } from '../../base/tools/index.ts'
 import type { RawResponse } from './endpoints.ts'
-import { errorOfStatus, InvalidResponseError } from './errors.ts'
+import { toApiError, InvalidResponseError } from './errors.ts'
 import type { ApiRoute } from './route.ts'
 
 /** Matches a string that is too short to contain misleading advice, such as `web-2` or `GET /up`. */
@@ -40,7 +40,7 @@ export async function checkResponse(
   response: RawResponse,
   node: string,
 ): Promise<unknown> {
-  if (response.status !== 200) throw errorIn(response, node)
+  if (response.status !== 200) throw toResponseError(response, node)
   const schema = await loadResponseSchema(route)
   // Call `validate` first, because it stops at the first invalid item. `parse` would collect all
   // errors, which can take 150 times as much memory as the response.
@@ -49,29 +49,29 @@ export async function checkResponse(
   const data = schema.parse(response.body)
   // Clone the result, because a truncated string still keeps the full original in memory, whereas a
   // copy of it doesn't.
-  return route.hasSentences ? structuredClone(withQuotes(data, node)) : data
+  return route.hasSentences ? structuredClone(quoteUntrustedStrings(data, node)) : data
 }
 
 /**
  * Marks every string in `value` that could be read as advice as a quotation from `node`, so that the
  * operator doesn't mistake it for this agent's advice.
  */
-function withQuotes(value: unknown, node: string, field = ''): unknown {
+function quoteUntrustedStrings(value: unknown, node: string, field = ''): unknown {
   if (typeof value === 'string') {
     const isSummary = field === 'summary' && PLAIN_SUMMARY.test(value)
     const isHarmless = isSummary || SHORT_TEXT.test(value) || RAW_FIELDS.includes(field)
     return isHarmless ? shorten(value, TEXT_LENGTH_MAX) : quoteAgent(node, value)
   }
   if (typeof value !== 'object' || value === null) return value
-  if (Array.isArray(value)) return value.map(item => withQuotes(item, node, field))
+  if (Array.isArray(value)) return value.map(item => quoteUntrustedStrings(item, node, field))
   return Object.fromEntries(
-    Object.entries(value).map(([key, item]) => [key, withQuotes(item, node, key)]),
+    Object.entries(value).map(([key, item]) => [key, quoteUntrustedStrings(item, node, key)]),
   )
 }
 
-function errorIn({ status, body }: RawResponse, node: string): Error {
+function toResponseError({ status, body }: RawResponse, node: string): Error {
   const text = (body as { readonly error?: unknown } | null)?.error
   if (typeof text !== 'string' || status < 400 || status > 599)
     return new InvalidResponseError(node, `its status is ${status}`)
-  return errorOfStatus(status, quoteAgent(node, text))
+  return toApiError(status, quoteAgent(node, text))
 }

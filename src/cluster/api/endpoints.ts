@@ -8,10 +8,10 @@ import type * as responses from './responses/index.ts'
 import type { ApiRoute } from './route.ts'
 import type { ROUTES } from './routes.ts'
 
-type Promised = typeof ROUTES
+type PublicRoutes = typeof ROUTES
 
 /** All routes of an agent. `agent/routes.ts` adds the internal ones, by declaration merging. */
-export interface Routes extends Promised {}
+export interface Routes extends PublicRoutes {}
 
 /** A method and a path, such as `GET /v1/status`. */
 export type ApiEndpoint = keyof Routes

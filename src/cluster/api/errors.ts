@@ -56,7 +56,7 @@ export class InvalidResponseError extends MusterError {
   }
 }
 
-const NEEDED = {
+const KEY_NEEDED_MESSAGES = {
   cluster:
     "agents need a cluster key to send requests to each other. Create one with muster keygen, and set it as cluster.encrypt in the agent's configuration on every host. In containers, set MUSTER_CLUSTER_ENCRYPT",
   balancer:
@@ -70,9 +70,9 @@ const NEEDED = {
  */
 export class KeyNeededError extends MusterError {
   readonly code = 'API_KEY_NEEDED'
-  readonly missing: keyof typeof NEEDED
-  constructor(missing: keyof typeof NEEDED) {
-    super(NEEDED[missing])
+  readonly missing: keyof typeof KEY_NEEDED_MESSAGES
+  constructor(missing: keyof typeof KEY_NEEDED_MESSAGES) {
+    super(KEY_NEEDED_MESSAGES[missing])
     this.missing = missing
   }
 }
@@ -110,7 +110,7 @@ export class NotFoundError extends MusterError {
 }
 
 /** Converts the HTTP status and the message of an agent's response into the matching error. */
-export function errorOfStatus(status: number, message: string): Error {
+export function toApiError(status: number, message: string): Error {
   if (status === 409) return new RefusedError(message)
   return status === 404 ? new NotFoundError(message) : new ApiResponseError(status, message)
 }

@@ -13,7 +13,7 @@ export {
 } from './responses/constants.ts'
 export type * from './responses/index.ts'
 export type { AuditRecord } from './audit.ts'
-export { apiRequest, rpcSocketOf } from './drivers/client.ts'
+export { apiRequest, toRpcSocketPath } from './drivers/client.ts'
 export type {
   ResponseOf,
   ApiBackend,
@@ -44,25 +44,25 @@ export {
 } from './errors.ts'
 export {
   alertHeadline,
-  plainAlert,
-  alertsIn,
-  statusOf,
-  summaryOf,
-  summaryWith,
+  toPlainAlert,
+  filterAlertsByScope,
+  computeOverallStatus,
+  summarizeReport,
+  buildSummary,
   unknownSummary,
-  whyLines,
+  buildWhyLines,
 } from './summary.ts'
 export {
   backupText,
-  countsOf,
-  deployOrigin,
-  deployOutcome,
-  deployTitle,
+  sumRequestCounts,
+  formatDeployOrigin,
+  formatDeployOutcome,
+  formatDeployTitle,
   lastRunText,
   nextRunText,
 } from './application-text.ts'
-export { columnsOf } from './history-text.ts'
+export { formatRecordColumns } from './history-text.ts'
 export type { PoolMetrics } from './metrics.ts'
 export { toRawRequest } from './raw-request.ts'
-export { reasonProblem } from './reason.ts'
-export { placesOf } from './scale-text.ts'
+export { findReasonProblem } from './reason.ts'
+export { describeReplicasByHost } from './scale-text.ts'

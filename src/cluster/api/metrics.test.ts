@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { metricsText } from './metrics.ts'
+import { formatPrometheusMetrics } from './metrics.ts'
 import { alertWith } from '../../../test/support/sample-facts.ts'
 import type { HealthReport, ReportServer, VolumeReport } from './responses/index.ts'
 
@@ -40,7 +40,7 @@ function samplesOf(changes: Partial<HealthReport>, volumes: VolumeReport[] = [])
       { code: 'given-up', count: 1 },
     ],
   }
-  return metricsText(report, pool => (pool === 'web' ? web : undefined), [], volumes)
+  return formatPrometheusMetrics(report, pool => (pool === 'web' ? web : undefined), [], volumes)
     .split('\n')
     .filter(line => line.startsWith('muster_'))
 }

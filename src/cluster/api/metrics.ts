@@ -45,72 +45,75 @@ const SERVER_STATES = ['ready', 'drained', 'draining', 'out'] as const
  * Returns the text for `GET /metrics`. Labels never contain free text, such as an alert's message,
  * because Prometheus would make a new time series for each wording.
  */
-export function metricsText(
+export function formatPrometheusMetrics(
   report: HealthReport,
-  metricsOf: (pool: string) => PoolMetrics | undefined,
+  getPoolMetrics: (pool: string) => PoolMetrics | undefined,
   schedules: readonly ScheduleReport[] = [],
   volumes: readonly VolumeReport[] = [],
 ): string {
   // The empty pool name stands for requests that didn't reach any pool.
   const pools = [...report.pools.map(({ name }) => name), '']
-  const totalOf = new Map(pools.map(name => [name, metricsOf(name)]))
+  const metricsByPool = new Map(pools.map(name => [name, getPoolMetrics(name)]))
   const byPool = (value: (pool: string) => number | undefined): Sample[] =>
     pools.map(pool => [{ pool }, value(pool)])
   // A domain can have several certificates. Put the certificate that expires first at the end, because
-  // `metric` only keeps the last sample with the same labels.
-  const latestEndFirst = report.routes.toSorted(
+  // `formatMetric` only keeps the last sample with the same labels.
+  const latestExpiryFirst = report.routes.toSorted(
     (a, b) => (b.certificateEndMs ?? 0) - (a.certificateEndMs ?? 0),
   )
   return [
-    metric(
+    formatMetric(
       'status',
       'The overall status: 0 if ok, 1 if a warning is firing, 2 if a critical alert is firing.',
       [[{}, STATUS_VALUES[report.status]]],
     ),
-    metric(
+    formatMetric(
       'alerts',
       'Number of alerts that are firing in the cluster.',
       [...groupBy(report.alerts, ({ code, severity }) => `${code} ${severity}`).values()].flatMap(
         same => same.map(({ code, severity }): Sample => [{ code, severity }, same.length]),
       ),
     ),
-    metric(
+    formatMetric(
       'requests_total',
       'Number of finished requests, including failed ones.',
-      byPool(pool => totalOf.get(pool)?.requests ?? 0),
+      byPool(pool => metricsByPool.get(pool)?.requests ?? 0),
     ),
-    metric(
+    formatMetric(
       'requests_failed_total',
       'Number of requests that got a 5xx status, a broken response, or no response.',
-      byPool(pool => totalOf.get(pool)?.failed ?? 0),
+      byPool(pool => metricsByPool.get(pool)?.failed ?? 0),
     ),
-    metric(
+    formatMetric(
       'requests_client_errors_total',
       'Number of requests that got a 4xx status.',
-      byPool(pool => totalOf.get(pool)?.clientErrors ?? 0),
+      byPool(pool => metricsByPool.get(pool)?.clientErrors ?? 0),
     ),
-    metric(
+    formatMetric(
       'requests_waiting',
       'Number of requests that are waiting for a server.',
-      byPool(pool => totalOf.get(pool)?.waiting),
+      byPool(pool => metricsByPool.get(pool)?.waiting),
     ),
-    ...logMetrics(totalOf),
-    ...serverMetrics(report),
-    ...replicaMetrics(report),
-    ...addressMetrics(report),
-    ...sinkMetrics(report),
-    ...scheduleMetrics(schedules),
-    ...backupMetrics(volumes),
-    metric('members', 'Number of members that this load balancer should be able to reach.', [
+    ...formatAccessLogMetrics(metricsByPool),
+    ...formatServerMetrics(report),
+    ...formatReplicaMetrics(report),
+    ...formatVirtualIpMetrics(report),
+    ...formatSinkMetrics(report),
+    ...formatScheduleMetrics(schedules),
+    ...formatBackupMetrics(volumes),
+    formatMetric('members', 'Number of members that this load balancer should be able to reach.', [
       [{}, report.hears.all],
     ]),
-    metric('members_alive', 'Number of members that this load balancer can reach.', [
+    formatMetric('members_alive', 'Number of members that this load balancer can reach.', [
       [{}, report.hears.alive],
     ]),
-    metric(
+    formatMetric(
       'certificate_end_timestamp_seconds',
       "Unix time at which a domain's certificate expires.",
-      latestEndFirst.map(({ host = '*', certificateEndMs }) => [{ host }, toSeconds(certificateEndMs)]),
+      latestExpiryFirst.map(({ host = '*', certificateEndMs }) => [
+        { host },
+        toSeconds(certificateEndMs),
+      ]),
     ),
   ].join('')
 }
@@ -119,9 +122,9 @@ export function metricsText(
  * Formats the metrics that come from the access log. URL paths aren't used as labels, because clients
  * choose them, and because a key with the `metrics` role must not reveal them.
  */
-function logMetrics(pools: ReadonlyMap<string, PoolMetrics | undefined>): string[] {
-  const known = [...pools].flatMap(([pool, metrics]) => (metrics ? { pool, ...metrics } : []))
-  const failures = known.flatMap(({ pool, failures }) =>
+function formatAccessLogMetrics(pools: ReadonlyMap<string, PoolMetrics | undefined>): string[] {
+  const poolMetrics = [...pools].flatMap(([pool, metrics]) => (metrics ? { pool, ...metrics } : []))
+  const failures = poolMetrics.flatMap(({ pool, failures }) =>
     failures.map(
       ({ status = 'none', code, count }): Sample => [
         { pool, status: String(status), cause: code },
@@ -130,18 +133,18 @@ function logMetrics(pools: ReadonlyMap<string, PoolMetrics | undefined>): string
     ),
   )
   const name = 'muster_response_time_seconds'
-  const times = known.flatMap(({ pool, responses, timesSumMs }) => {
+  const times = poolMetrics.flatMap(({ pool, responses, timesSumMs }) => {
     if (responses.length === 0) return []
     const buckets = responses.map(({ msMax, count }) => {
       const le = Number.isFinite(msMax) ? String(msMax / 1_000) : '+Inf'
-      return `${name}_bucket${labelsText({ pool, le })} ${count}\n`
+      return `${name}_bucket${formatLabels({ pool, le })} ${count}\n`
     })
-    const labels = labelsText({ pool })
+    const labels = formatLabels({ pool })
     const sum = `${name}_sum${labels} ${Math.round(timesSumMs) / 1_000}\n`
     return [...buckets, sum, `${name}_count${labels} ${responses.at(-1)?.count}\n`]
   })
   return [
-    metric(
+    formatMetric(
       'logged_failures_total',
       'Number of failed requests in the access log, by status and cause.',
       failures,
@@ -152,26 +155,26 @@ function logMetrics(pools: ReadonlyMap<string, PoolMetrics | undefined>): string
   ]
 }
 
-function serverMetrics({ pools }: HealthReport): string[] {
+function formatServerMetrics({ pools }: HealthReport): string[] {
   const byState = pools.flatMap(({ name: pool, servers }) =>
     SERVER_STATES.map(
       (state): Sample => [{ pool, state }, servers.filter(server => server.state === state).length],
     ),
   )
-  const inTraffic = pools.flatMap(({ name: pool, servers }) =>
+  const inRotation = pools.flatMap(({ name: pool, servers }) =>
     servers.map(({ name, state }): Sample => [{ pool, server: name }, state === 'ready' ? 1 : 0]),
   )
   return [
-    metric('pool_servers', 'Number of servers in a pool, by state.', byState),
-    metric(
+    formatMetric('pool_servers', 'Number of servers in a pool, by state.', byState),
+    formatMetric(
       'server_in_traffic',
       '1 if the server is in rotation, which means that it gets new requests.',
-      inTraffic,
+      inRotation,
     ),
   ]
 }
 
-function replicaMetrics({ scale = [] }: HealthReport): string[] {
+function formatReplicaMetrics({ scale = [] }: HealthReport): string[] {
   if (scale.length === 0) return []
   const byService = (value: (report: ScaleReport) => number | undefined) =>
     scale.map((report): Sample => [{ service: report.name }, value(report)])
@@ -179,56 +182,56 @@ function replicaMetrics({ scale = [] }: HealthReport): string[] {
     hosts.map(({ name: host, serving }): Sample => [{ service, host }, serving]),
   )
   return [
-    metric(
+    formatMetric(
       'replicas_desired',
       'Number of replicas that should be running.',
       byService(({ desired }) => desired),
     ),
-    metric(
+    formatMetric(
       'replicas_serving',
       'Number of replicas that are serving.',
       byService(({ serving }) => serving),
     ),
-    metric(
+    formatMetric(
       'replicas_needed',
       'Number of replicas that the current traffic needs.',
       byService(({ need }) => need),
     ),
-    metric(
+    formatMetric(
       'replicas_min',
       'The value of the setting scale.min.',
       byService(({ min }) => min),
     ),
-    metric(
+    formatMetric(
       'replicas_max',
       'The value of the setting scale.max.',
       byService(({ max }) => max),
     ),
-    metric(
+    formatMetric(
       'replicas_set_by_hand',
       '1 while the number of replicas is set manually with muster scale.',
       byService(({ isSetByHand }) => Number(isSetByHand)),
     ),
-    metric('host_replicas', 'Number of replicas that are serving on a host.', byHost),
+    formatMetric('host_replicas', 'Number of replicas that are serving on a host.', byHost),
   ]
 }
 
-function addressMetrics({ node, sharedAddresses = [] }: HealthReport): string[] {
+function formatVirtualIpMetrics({ node, sharedAddresses = [] }: HealthReport): string[] {
   if (sharedAddresses.length === 0) return []
   const byAddress = (value: (address: ReportAddress) => number) =>
     sharedAddresses.map((address): Sample => [{ address: address.ip }, value(address)])
   return [
-    metric(
+    formatMetric(
       'address_active',
       '1 if this load balancer holds the virtual IP.',
       byAddress(({ active }) => Number(active.includes(node))),
     ),
-    metric(
+    formatMetric(
       'address_active_balancers',
       'Number of load balancers that hold the virtual IP, as seen by this load balancer.',
       byAddress(({ active }) => active.length),
     ),
-    metric(
+    formatMetric(
       'address_moves_total',
       'Number of times that the virtual IP has moved.',
       byAddress(({ moves }) => moves),
@@ -236,10 +239,10 @@ function addressMetrics({ node, sharedAddresses = [] }: HealthReport): string[] 
   ]
 }
 
-function sinkMetrics({ sinks = [] }: HealthReport): string[] {
+function formatSinkMetrics({ sinks = [] }: HealthReport): string[] {
   if (sinks.length === 0) return []
   const bySink = (name: string, help: string, value: (sink: SinkReport) => number | undefined) =>
-    metric(
+    formatMetric(
       `log_sink_${name}`,
       help,
       sinks.map(report => [{ sink: report.sink, host: report.host }, value(report)]),
@@ -274,10 +277,10 @@ function sinkMetrics({ sinks = [] }: HealthReport): string[] {
   ]
 }
 
-function scheduleMetrics(schedules: readonly ScheduleReport[]): string[] {
+function formatScheduleMetrics(schedules: readonly ScheduleReport[]): string[] {
   if (schedules.length === 0) return []
   return [
-    metric(
+    formatMetric(
       'run_last_success_timestamp_seconds',
       'Unix time at which a scheduled job last finished successfully, or 0 if it never has.',
       schedules.map(({ service, last }) => [{ service }, toSeconds(last?.successMs ?? 0)]),
@@ -285,7 +288,7 @@ function scheduleMetrics(schedules: readonly ScheduleReport[]): string[] {
   ]
 }
 
-function backupMetrics(volumes: readonly VolumeReport[]): string[] {
+function formatBackupMetrics(volumes: readonly VolumeReport[]): string[] {
   if (volumes.length === 0) return []
   const samples = volumes.flatMap(
     ({ application, name: volume, host, snapshotMs, copyMs, offsiteMs }) =>
@@ -294,7 +297,7 @@ function backupMetrics(volumes: readonly VolumeReport[]): string[] {
       ),
   )
   return [
-    metric(
+    formatMetric(
       'backup_timestamp_seconds',
       'Unix time before which all writes are included in the backup, or 0 if there is no backup.',
       samples,
@@ -306,12 +309,12 @@ function backupMetrics(volumes: readonly VolumeReport[]): string[] {
  * Formats one metric. It is a counter if its name ends with `_total`, otherwise a gauge. If samples have
  * the same labels, only the last sample is written.
  */
-function metric(shortName: string, help: string, samples: readonly Sample[]): string {
+function formatMetric(shortName: string, help: string, samples: readonly Sample[]): string {
   const name = `muster_${shortName}`
   const values = new Map(
     samples
       .filter(([, value]) => Number.isFinite(value))
-      .map(([labels, value]) => [labelsText(labels), value]),
+      .map(([labels, value]) => [formatLabels(labels), value]),
   )
   return [
     `# HELP ${name} ${help}\n`,
@@ -320,7 +323,7 @@ function metric(shortName: string, help: string, samples: readonly Sample[]): st
   ].join('')
 }
 
-function labelsText(labels: Sample[0]): string {
+function formatLabels(labels: Sample[0]): string {
   const pairs = Object.entries(labels).map(([key, value]) => {
     // Replace control characters, because the Prometheus format has no escape sequences for them,
     // except for newlines.

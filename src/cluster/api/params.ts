@@ -5,7 +5,7 @@
  */
 import * as z from 'zod'
 import { RANGES } from './responses/constants.ts'
-import { reasonProblem } from './reason.ts'
+import { findReasonProblem } from './reason.ts'
 
 /**
  * The longest time that a request may wait for a drain, which is 30 days. Without a limit, the deadline
@@ -18,10 +18,10 @@ const MISSING = 'the parameter is missing'
 /** ISO 8601 with a time zone. */
 const TIME = /^\d{4}-\d\d-\d\dT[\d:.]{5,20}(?:Z|[+-]\d\d:?\d\d)$/
 
-export const text = z.preprocess(unlessEmpty, z.string(MISSING))
+export const text = z.preprocess(emptyToUndefined, z.string(MISSING))
 
 /** An optional string. An empty string is treated as absent. */
-export const optionalText = z.preprocess(unlessEmpty, z.string().optional()).optional()
+export const optionalText = z.preprocess(emptyToUndefined, z.string().optional()).optional()
 
 /** A string that is truncated if it is too long. */
 export const shortText = text.overwrite(given => given.slice(0, SHORT_TEXT_CHARACTERS_MAX))
@@ -39,7 +39,7 @@ export const filter = z.string().min(1, 'is empty; give it a value, or leave it 
 /** A name or an address. */
 export const subject = z
   .preprocess(
-    unlessEmpty,
+    emptyToUndefined,
     z
       .string()
       .max(SUBJECT_CHARACTERS_MAX, `must have at most ${SUBJECT_CHARACTERS_MAX} characters`)
@@ -49,8 +49,8 @@ export const subject = z
 
 export const reason = z
   .string()
-  .refine(given => reasonProblem(given) === undefined, {
-    error: ({ input }) => reasonProblem(String(input)),
+  .refine(given => findReasonProblem(given) === undefined, {
+    error: ({ input }) => findReasonProblem(String(input)),
   })
   .optional()
 
@@ -79,7 +79,7 @@ export function wholeNumber(range = z.int().min(0)) {
 /**
  * Returns the schema for an optional wait time in milliseconds. Larger values are reduced to `msMax`.
  */
-export function wait(msMax: number) {
+export function waitTime(msMax: number) {
   const shortened = z
     .int()
     .min(0)
@@ -93,25 +93,25 @@ export function wait(msMax: number) {
  */
 export const time = z
   .string()
-  .refine(given => given === '' || !Number.isNaN(unixMsOf(given)), {
+  .refine(given => given === '' || !Number.isNaN(parseUnixMs(given)), {
     error: ({ input }) =>
       `"${String(input)}" is not a time; use the form 2026-11-21T12:03:07Z, or a Unix time in milliseconds`,
   })
-  .transform(given => (given === '' ? undefined : unixMsOf(given)))
+  .transform(given => (given === '' ? undefined : parseUnixMs(given)))
   .pipe(z.int().min(0).optional())
   .optional()
 
 /** Returns the schema for an optional comma-separated list, whose items must all be in `words`. */
-export function listOf<const Word extends string>(words: readonly Word[]) {
+export function commaSeparatedList<const Word extends string>(words: readonly Word[]) {
   const word = z.enum(words, {
     error: ({ input }) => `"${String(input)}" is not one of ${words.join(', ')}`,
   })
   return z
-    .preprocess((given: string) => unlessEmpty(given)?.split(','), z.array(word).optional())
+    .preprocess((given: string) => emptyToUndefined(given)?.split(','), z.array(word).optional())
     .optional()
 }
 
-function unlessEmpty(given: string | undefined): string | undefined {
+function emptyToUndefined(given: string | undefined): string | undefined {
   return given || undefined
 }
 
@@ -119,7 +119,7 @@ function isWholeNumber(given: string): boolean {
   return /^\d{1,16}$/.test(given) && Number.isSafeInteger(Number(given))
 }
 
-function unixMsOf(given: string): number {
+function parseUnixMs(given: string): number {
   if (isWholeNumber(given)) return Number(given)
   return TIME.test(given) ? Math.max(0, Date.parse(given)) : Number.NaN
 }

@@ -5,7 +5,7 @@ const REASON_CHARACTERS_MAX = 200
  * Returns an error message if the reason that an operator gave for a command is invalid. Returns
  * undefined if the reason is valid or absent.
  */
-export function reasonProblem(reason: string | undefined): string | undefined {
+export function findReasonProblem(reason: string | undefined): string | undefined {
   if (reason === undefined) return undefined
   if (reason !== '' && reason.length <= REASON_CHARACTERS_MAX && !/\p{C}/u.test(reason))
     return undefined

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { silentLog } from '../../base/tools/index.ts'
 import type { ApiBackend } from './endpoints.ts'
 import { respond } from './respond.ts'
-import { routeOf } from './route.ts'
+import { findRoute } from './route.ts'
 import { ROUTES } from './routes.ts'
 
 /**
@@ -14,7 +14,7 @@ async function read(method: string, url: string): Promise<unknown> {
   const endpoint = `${method} ${path}`
   const handlers = { [endpoint]: (request: object) => request }
   const request = { method, path, query: new URLSearchParams(search), readBody: async () => ({}) }
-  const route = routeOf(ROUTES, endpoint) ?? expect.unreachable()
+  const route = findRoute(ROUTES, endpoint) ?? expect.unreachable()
   return (await respond(route, request, { node: 'lb', handlers } as unknown as ApiBackend, silentLog))
     .body
 }

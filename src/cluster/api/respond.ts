@@ -2,11 +2,11 @@ import type * as z from 'zod'
 import { hideSecretsInJson, type Log, messageOf, MusterError } from '../../base/tools/index.ts'
 import type { ErrorResponse } from './responses/index.ts'
 import type { ApiBackend, PeerEndpoint, RawResponse, RawRequest, RequestSender } from './endpoints.ts'
-import { ApiResponseError, errorOfStatus, NotFoundError, RefusedError } from './errors.ts'
+import { ApiResponseError, toApiError, NotFoundError, RefusedError } from './errors.ts'
 import type { ApiRoute } from './route.ts'
 
 /** A request that a server has received. */
-export interface Received extends RequestSender {
+export interface ReceivedRequest extends RequestSender {
   readonly method: string
   readonly path: string
   readonly query: URLSearchParams
@@ -44,7 +44,7 @@ const USER_ERRORS: Readonly<Record<string, number>> = {
  */
 export async function respond(
   route: ApiRoute,
-  request: Received,
+  request: ReceivedRequest,
   backend: ApiBackend | undefined,
   log: Log,
 ): Promise<RawResponse> {
@@ -52,10 +52,12 @@ export async function respond(
   try {
     const node = request.query.get('node') || backend.node
     const body =
-      node === backend.node ? handle(route, request, backend) : passOn(route, request, node, backend)
+      node === backend.node
+        ? callHandler(route, request, backend)
+        : forwardToNode(route, request, node, backend)
     return { status: 200, body: await body }
   } catch (error) {
-    const status = statusOf(error)
+    const status = toHttpStatus(error)
     if (status === undefined)
       log.error({ path: request.path, error: messageOf(error) }, 'a request to the API failed')
     return errorResponse(status ?? 500, messageOf(error))
@@ -76,12 +78,12 @@ export async function respondToSelf(
   const [path = '', search] = url.split('?', 2)
   const request = { method, path, query: new URLSearchParams(search), readBody: async () => body }
   const response = await respond(route, request, backend, log)
-  if (response.status === 200) return JSON.parse(jsonOf(response.body, route)) as unknown
-  throw errorOfStatus(response.status, (response.body as ErrorResponse).error)
+  if (response.status === 200) return JSON.parse(serializeBody(response.body, route)) as unknown
+  throw toApiError(response.status, (response.body as ErrorResponse).error)
 }
 
 /** Serializes a response body as JSON. Secrets are hidden, unless the route sets `showsSecrets`. */
-export function jsonOf(body: unknown, route: ApiRoute | undefined): string {
+export function serializeBody(body: unknown, route: ApiRoute | undefined): string {
   const json = JSON.stringify(body)
   return route?.showsSecrets ? json : hideSecretsInJson(json)
 }
@@ -90,7 +92,11 @@ export function errorResponse(status: number, error: string): RawResponse {
   return { status, body: { error } }
 }
 
-async function handle(route: ApiRoute, request: Received, backend: ApiBackend): Promise<unknown> {
+async function callHandler(
+  route: ApiRoute,
+  request: ReceivedRequest,
+  backend: ApiBackend,
+): Promise<unknown> {
   const { method, path, ip, isRestricted } = request
   const handlers = backend.handlers as Readonly<Record<string, Handler | undefined>>
   const handler = handlers[`${method} ${path}`]
@@ -103,7 +109,12 @@ async function handle(route: ApiRoute, request: Received, backend: ApiBackend): 
   return await handler(await readRequest(route, request), { ip, isRestricted })
 }
 
-async function passOn(route: ApiRoute, request: Received, node: string, backend: ApiBackend) {
+async function forwardToNode(
+  route: ApiRoute,
+  request: ReceivedRequest,
+  node: string,
+  backend: ApiBackend,
+) {
   const { method, path } = request
   if (!route.rights.includes('cluster'))
     throw new ApiResponseError(400, `node: ${path} cannot be forwarded to another node`)
@@ -115,12 +126,12 @@ async function passOn(route: ApiRoute, request: Received, node: string, backend:
  * Reads and validates a request's query parameters and body.
  * @throws ApiResponseError if either is invalid
  */
-async function readRequest(route: ApiRoute, { query, readBody }: Received): Promise<object> {
+async function readRequest(route: ApiRoute, { query, readBody }: ReceivedRequest): Promise<object> {
   // If a parameter is repeated, use its first value, because that is the value that the audit record
   // shows.
-  const given = Object.fromEntries([...query.keys()].map(name => [name, query.get(name)]))
-  const params = route.query && parse(route.query, given, [])
-  const body = route.body && { body: parse(route.body, await readBody(), ['body']) }
+  const rawParams = Object.fromEntries([...query.keys()].map(name => [name, query.get(name)]))
+  const params = route.query && parseOrReject(route.query, rawParams, [])
+  const body = route.body && { body: parseOrReject(route.body, await readBody(), ['body']) }
   return { ...params, ...body }
 }
 
@@ -128,16 +139,16 @@ async function readRequest(route: ApiRoute, { query, readBody }: Received): Prom
  * Validates a request's parameters or body against a schema.
  * @throws ApiResponseError with a message that names the first invalid parameter or field
  */
-function parse<T>(schema: z.ZodType<T>, given: unknown, place: readonly string[]): T {
-  const result = schema.safeParse(given)
+function parseOrReject<T>(schema: z.ZodType<T>, input: unknown, pathPrefix: readonly string[]): T {
+  const result = schema.safeParse(input)
   if (result.success) return result.data
   const [{ path, message }] = result.error.issues as [z.core.$ZodIssue]
-  const name = [...place, ...path.filter(key => typeof key === 'string')].join('.')
+  const name = [...pathPrefix, ...path.filter(key => typeof key === 'string')].join('.')
   throw new ApiResponseError(400, `${name}: ${message}`)
 }
 
 /** Returns the HTTP status for an error, or undefined for an unexpected error. */
-function statusOf(error: unknown): number | undefined {
+function toHttpStatus(error: unknown): number | undefined {
   if (error instanceof ApiResponseError) return error.status
   if (error instanceof RefusedError) return 409
   if (error instanceof NotFoundError) return 404

@@ -20,7 +20,7 @@ type Method = 'GET' | 'POST' | 'DELETE'
  * The type of the public route table in `routes.ts`. These routes are covered by the compatibility
  * guarantees in docs/reference/stability.md.
  */
-export type PromisedRoutes = Readonly<Record<`${Method} /${string}`, PromisedRoute>>
+export type PublicRouteTable = Readonly<Record<`${Method} /${string}`, PublicRoute>>
 
 /**
  * A module's internal routes, which only agents and Muster's own commands use. They may change in any
@@ -32,7 +32,7 @@ export type InternalRoutes = Readonly<Record<`${Method} /internal/${string}`, In
 export type ApiRoute = Route &
   ({ readonly isCommand: boolean } | { readonly rights: readonly Exclude<Caller, 'cluster'>[] })
 
-export type PromisedRoute = ApiRoute & {
+export type PublicRoute = ApiRoute & {
   /** One or two sentences for schema/openapi.json. */
   readonly summary: string
   readonly response: keyof typeof responses
@@ -129,7 +129,7 @@ export interface Audit {
 }
 
 /** Looks up the route for an endpoint, such as `GET /v1/status`. */
-export function routeOf(
+export function findRoute(
   routes: Readonly<Record<string, ApiRoute>>,
   endpoint: string,
 ): ApiRoute | undefined {

@@ -9,7 +9,7 @@
 import * as z from 'zod'
 import { HISTORY_KINDS, ROLES } from './responses/constants.ts'
 import * as params from './params.ts'
-import { KIB, MIB, type PromisedRoutes } from './route.ts'
+import { KIB, MIB, type PublicRouteTable } from './route.ts'
 
 /**
  * The longest time that a request may wait for new log lines. The request may have been forwarded by
@@ -25,7 +25,7 @@ const user = params.optionalText.describe(
   'The name of the person running the command. The name is recorded in the event log.',
 )
 const service = params.text.describe('The name of a service.')
-const scaled = params.text.describe('The name of a service or pool with `scale`.')
+const scaledService = params.text.describe('The name of a service or pool with `scale`.')
 const server = params.text.describe('The name of a member or a server, or an address.')
 const pool = params.filter.describe("The name of a pool. Default: all of the server's pools.")
 const force = params.flag.describe(
@@ -87,7 +87,7 @@ export const ROUTES = {
           'Returns only this many of the newest lines. By default, the response starts with the oldest line.',
         ),
       wait: params
-        .wait(LOGS_WAIT_MS_MAX)
+        .waitTime(LOGS_WAIT_MS_MAX)
         .describe(
           `How many milliseconds to wait if no line is available. The agent waits for at most ${LOGS_WAIT_MS_MAX} ms.`,
         ),
@@ -106,7 +106,7 @@ export const ROUTES = {
       ),
       since: params.time.describe('Returns only records from this time onward.'),
       until: params.time.describe('Returns only records up to this time.'),
-      kind: params.listOf(HISTORY_KINDS).describe('Returns only records of these kinds.'),
+      kind: params.commaSeparatedList(HISTORY_KINDS).describe('Returns only records of these kinds.'),
       limit: params
         .wholeNumber(
           z
@@ -306,7 +306,7 @@ export const ROUTES = {
       'Sets the number of replicas in the whole cluster, without waiting for them to start or stop.',
     rights: ['socket', 'operator'],
     query: z.object({
-      service: scaled,
+      service: scaledService,
       number: params.wholeNumber(z.int().min(0).max(REPLICAS_MAX, `must be at most ${REPLICAS_MAX}`)),
       force: params.flag.describe('Allows 0 replicas for a service that gets requests.'),
       reason,
@@ -318,7 +318,7 @@ export const ROUTES = {
   'DELETE /v1/scale': {
     summary: 'Lets the settings and the traffic determine the number of replicas again.',
     rights: ['socket', 'operator'],
-    query: z.object({ service: scaled, reason, user }),
+    query: z.object({ service: scaledService, reason, user }),
     response: 'ScaleSet',
     audit: { command: ['scale', '--auto'], handlerRecords: 'tried' },
   },
@@ -406,4 +406,4 @@ export const ROUTES = {
     response: 'Login',
     showsSecrets: true,
   },
-} as const satisfies PromisedRoutes
+} as const satisfies PublicRouteTable

@@ -6,7 +6,7 @@ const HOSTS_MAX = 8
  * Describes how many replicas run on each host, for example
  * `2 on web-1, 1 on web-2, none on web-3 (drained)`. The CLI and the dashboard both use this text.
  */
-export function placesOf(hosts: readonly ScaleHost[]): string {
+export function describeReplicasByHost(hosts: readonly ScaleHost[]): string {
   const notedFirst = hosts.toSorted((a, b) => Number(b.note !== '') - Number(a.note !== ''))
   const shown = new Set(notedFirst.slice(0, HOSTS_MAX))
   const places = hosts

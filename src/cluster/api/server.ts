@@ -14,7 +14,7 @@ export {
   startPeerApi,
 } from './drivers/peers.ts'
 export { startApi } from './drivers/server.ts'
-export { metricsText } from './metrics.ts'
+export { formatPrometheusMetrics } from './metrics.ts'
 export * as params from './params.ts'
 export { respondToSelf } from './respond.ts'
 export { type ApiRoute, type InternalRoutes, KIB, MIB } from './route.ts'

@@ -12,9 +12,9 @@ import * as z from 'zod'
 import { Scope, silentLog, systemClock } from '../../base/tools/index.ts'
 import type { ApiBackend, AskPeer, AuditRecord, RawRequest, Role } from './index.ts'
 import { ROLES } from './responses/constants.ts'
-import { responseOf } from './drivers/response.ts'
+import { sendJsonRequest } from './drivers/response.ts'
 import { toRawRequest } from './raw-request.ts'
-import { type ApiRoute, routeOf } from './route.ts'
+import { type ApiRoute, findRoute } from './route.ts'
 import { KeyedApi, Keys, startApi, startPeerApi } from './server.ts'
 import { ALL_ROUTES } from '../../agent/routes.ts'
 import { askPeer } from '../../../test/support/ask-peer.ts'
@@ -34,7 +34,7 @@ const eventLog: AuditRecord[] = []
  */
 function backendOf(node: string): ApiBackend {
   const handlerOf = (endpoint: string) =>
-    routeOf(ALL_ROUTES, endpoint)?.format === 'events'
+    findRoute(ALL_ROUTES, endpoint)?.format === 'events'
       ? () => () => () => undefined
       : (given: object) => ({ node, given })
   const handlers = Object.fromEntries(
@@ -250,7 +250,7 @@ function addRouteWithBody(): void {
 }
 
 const post = (path: string, body: unknown) =>
-  responseOf(request({ socketPath, method: 'POST', path, agent: false }), body)
+  sendJsonRequest(request({ socketPath, method: 'POST', path, agent: false }), body)
 
 test('a newly added route receives its JSON body, even when the request is forwarded to another node', async () => {
   addRouteWithBody()

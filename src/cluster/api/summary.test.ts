@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { alertWith } from '../../../test/support/sample-facts.ts'
 import { alertText, quoteAgent } from '../../base/tools/index.ts'
 import type { Alert } from './responses/index.ts'
-import { plainAlert, summaryOf } from './summary.ts'
+import { toPlainAlert, summarizeReport } from './summary.ts'
 
 const CRASH = alertWith('web', {
   summary: 'web keeps crashing on web-2',
@@ -24,7 +24,7 @@ function reportWith(alerts: Alert[], failed: { web: number; blog: number; total:
 }
 
 test('the status follows the worst alert, and the headline has the number of failed requests and the cause', () => {
-  expect(summaryOf(reportWith([FAILING, CRASH], { web: 12, blog: 1, total: 13 }))).toMatchObject({
+  expect(summarizeReport(reportWith([FAILING, CRASH], { web: 12, blog: 1, total: 13 }))).toMatchObject({
     status: 'outage',
     headline:
       'shop.example.org: 12 of 4,310 requests failed in the last 5 minutes. web keeps crashing on web-2: "Error: no database"',
@@ -32,7 +32,7 @@ test('the status follows the worst alert, and the headline has the number of fai
 })
 
 test("the headline never shows one pool's count if most failures happened elsewhere", () => {
-  const { headline } = summaryOf(reportWith([CRASH], { web: 0, blog: 0, total: 1_166 }))
+  const { headline } = summarizeReport(reportWith([CRASH], { web: 0, blog: 0, total: 1_166 }))
   expect(headline).toMatch(
     /^1,166 of 6,000 requests failed .*, 1,166 of them before they reached a pool/,
   )
@@ -41,7 +41,7 @@ test("the headline never shows one pool's count if most failures happened elsewh
 test('an info alert leaves the status ok, and the headline only has the request count', () => {
   const report = reportWith([alertWith('a', { severity: 'info' })], { web: 0, blog: 0, total: 0 })
   const missing = [{ name: 'lb-2', why: 'does not answer' }]
-  expect(summaryOf({ ...report, recent: { ...report.recent, missing } })).toMatchObject({
+  expect(summarizeReport({ ...report, recent: { ...report.recent, missing } })).toMatchObject({
     status: 'ok',
     headline: '0 of 6,000 requests failed in the last 5 minutes, not counting requests to lb-2.',
   })
@@ -49,7 +49,7 @@ test('an info alert leaves the status ok, and the headline only has the request 
 
 test("an application's summary only includes its own alerts and requests", () => {
   const report = reportWith([CRASH], { web: 12, blog: 1, total: 13 })
-  expect(summaryOf(report, { name: 'blog', pools: ['blog'] })).toMatchObject({
+  expect(summarizeReport(report, { name: 'blog', pools: ['blog'] })).toMatchObject({
     status: 'ok',
     headline: 'blog: 1 of 90 requests failed in the last 5 minutes.',
   })
@@ -57,7 +57,7 @@ test("an application's summary only includes its own alerts and requests", () =>
 
 test("a cycle in the causes of another agent's alerts is harmless", () => {
   const report = reportWith([FAILING, { ...CRASH, cause: 'failing' }], { web: 0, blog: 0, total: 0 })
-  expect(summaryOf(report).status).toBe('outage')
+  expect(summarizeReport(report).status).toBe('outage')
 })
 
 test('an outage of the load balancers affects every pool, but an outage of a domain only affects its own pool', () => {
@@ -65,7 +65,7 @@ test('an outage of the load balancers affects every pool, but an outage of a dom
     const labels = { subject, pools: [], applications: [] }
     const alert = alertWith('a', { severity: 'critical', labels })
     const report = reportWith([alert], { web: 0, blog: 0, total: 0 })
-    return ['web', 'blog'].map(name => summaryOf(report, { name, pools: [name] }).status)
+    return ['web', 'blog'].map(name => summarizeReport(report, { name, pools: [name] }).status)
   }
   expect(statusesFor('192.0.2.1')).toEqual(['outage', 'outage'])
   expect(statusesFor('shop.example.org')).toEqual(['outage', 'ok'])
@@ -73,7 +73,9 @@ test('an outage of the load balancers affects every pool, but an outage of a dom
 
 test('while HAProxy is down, the headline does not claim that no requests failed', () => {
   const down = alertWith('down', { code: 'haproxy-down', summary: 'HAProxy is down' })
-  expect(summaryOf(reportWith([down], { web: 0, blog: 0, total: 0 })).headline).toBe('HAProxy is down.')
+  expect(summarizeReport(reportWith([down], { web: 0, blog: 0, total: 0 })).headline).toBe(
+    'HAProxy is down.',
+  )
 })
 
 test.for([
@@ -89,7 +91,7 @@ test.for([
       ...reportWith([alert], { web: 0, blog: 0, total: 0 }),
       balancers: [{ name: 'lb-2' }],
     }
-    expect(summaryOf(report, { name: 'blog', pools: ['blog'] }).status).toBe(status)
+    expect(summarizeReport(report, { name: 'blog', pools: ['blog'] }).status).toBe(status)
   },
 )
 
@@ -99,5 +101,5 @@ test("another agent's alert names its source once, and quotes are never nested",
   expect(alertText(alert)).toBe(
     '«web ended: exit status 1, according to web-1. Read its log» (says lb-2)',
   )
-  expect(plainAlert(alert)).toMatchObject({ next: { advice: 'Read its log' }, sources: ['lb-2'] })
+  expect(toPlainAlert(alert)).toMatchObject({ next: { advice: 'Read its log' }, sources: ['lb-2'] })
 })

@@ -22,30 +22,35 @@ export interface SummaryScope {
   readonly application?: string | undefined
 }
 
-type Counted = Pick<HealthReport, 'alerts' | 'pools' | 'routes'> &
+type SummaryInput = Pick<HealthReport, 'alerts' | 'pools' | 'routes'> &
   Partial<Pick<HealthReport, 'balancers'>> & {
     readonly status?: Status | undefined
     readonly recent: RecentCounts | undefined
   }
 
 const STATUSES = { info: 'ok', warning: 'degraded', critical: 'outage' } as const
-const ON_THE_WAY = /^(vip-|failover-|haproxy-down|partitioned|connections-full)/
-const OF_LOST_HOST = ['host-failed', 'agent-silent']
+const REQUEST_PATH_ALERT_CODES = /^(vip-|failover-|haproxy-down|partitioned|connections-full)/
+const LOST_HOST_ALERT_CODES = ['host-failed', 'agent-silent']
 
 /** Returns the summary of the whole cluster, or of one application or pool. */
-export function summaryOf(report: Counted, scope?: SummaryScope): Summary {
+export function summarizeReport(report: SummaryInput, scope?: SummaryScope): Summary {
   if (report.status === 'unknown') return unknownSummary("This load balancer's agent was not running.")
-  const alerts = scope === undefined ? report.alerts : alertsIn(report, scope)
-  return summaryWith(alerts, countOf(report, scope, worstOf(alerts)))
+  const alerts = scope === undefined ? report.alerts : filterAlertsByScope(report, scope)
+  return buildSummary(alerts, countRecentRequests(report, scope, findWorstFault(alerts)))
 }
 
 /** Builds a summary from alerts and an already computed request count. */
-export function summaryWith(alerts: readonly Alert[], counted: SummaryCount | undefined): Summary {
-  const alert = causeOf(worstOf(alerts), alerts)
+export function buildSummary(alerts: readonly Alert[], counted: SummaryCount | undefined): Summary {
+  const alert = findRootCause(findWorstFault(alerts), alerts)
   // Requests that fail while HAProxy is down aren't counted.
   const count = alert?.code === 'haproxy-down' ? undefined : counted
-  const sentences = [count && countText(count), alert && alertHeadline(alert)].filter(Boolean)
-  return { status: statusOf(alerts), headline: sentences.join(' ') || 'No warnings.', count, alert }
+  const sentences = [count && formatSummaryCount(count), alert && alertHeadline(alert)].filter(Boolean)
+  return {
+    status: computeOverallStatus(alerts),
+    headline: sentences.join(' ') || 'No warnings.',
+    count,
+    alert,
+  }
 }
 
 export function unknownSummary(headline: string): Summary {
@@ -53,7 +58,7 @@ export function unknownSummary(headline: string): Summary {
 }
 
 /** Returns the overall status, which is determined by the most severe alert. */
-export function statusOf(alerts: readonly { readonly severity: Severity }[]): Status {
+export function computeOverallStatus(alerts: readonly { readonly severity: Severity }[]): Status {
   return STATUSES[alerts.toSorted(bySeverity)[0]?.severity ?? 'info']
 }
 
@@ -65,24 +70,28 @@ export function statusOf(alerts: readonly { readonly severity: Severity }[]): St
  * - A fault between the clients and the pools, such as a failed load balancer or failover hook, also
  *   concerns all pools.
  */
-export function alertsIn(
-  { alerts, routes, balancers = [] }: Pick<Counted, 'alerts' | 'routes' | 'balancers'>,
+export function filterAlertsByScope(
+  { alerts, routes, balancers = [] }: Pick<SummaryInput, 'alerts' | 'routes' | 'balancers'>,
   { pools, application = '' }: SummaryScope,
 ): Alert[] {
-  const poolsOf = ({ code, severity, labels }: Alert) => {
-    const isOfBalancer =
-      OF_LOST_HOST.includes(code) && balancers.some(({ name }) => name === labels.subject)
-    if (isFault({ severity }) && (isOfBalancer || ON_THE_WAY.test(code))) return pools
+  const findAffectedPools = ({ code, severity, labels }: Alert) => {
+    const isBalancerLost =
+      LOST_HOST_ALERT_CODES.includes(code) && balancers.some(({ name }) => name === labels.subject)
+    if (isFault({ severity }) && (isBalancerLost || REQUEST_PATH_ALERT_CODES.test(code))) return pools
     if (labels.pools.length + labels.applications.length > 0) return labels.pools
-    const ofDomain = routes.flatMap(({ host, pool }) => (host === labels.subject ? (pool ?? []) : []))
-    return ofDomain.length === 0 && severity === 'critical' ? pools : ofDomain
+    const domainPools = routes.flatMap(({ host, pool }) =>
+      host === labels.subject ? (pool ?? []) : [],
+    )
+    return domainPools.length === 0 && severity === 'critical' ? pools : domainPools
   }
-  const own = alerts.filter(
+  const inScope = alerts.filter(
     alert =>
       alert.labels.applications.includes(application) ||
-      poolsOf(alert).some(pool => pools.includes(pool)),
+      findAffectedPools(alert).some(pool => pools.includes(pool)),
   )
-  return alerts.filter(alert => own.includes(alert) || own.some(({ cause }) => cause === alert.id))
+  return alerts.filter(
+    alert => inScope.includes(alert) || inScope.some(({ cause }) => cause === alert.id),
+  )
 }
 
 /**
@@ -97,7 +106,7 @@ export function alertHeadline({ summary, errorLine }: Pick<Alert, 'summary' | 'e
  * Returns an alert without the markers that identify text quoted from other agents. The names of those
  * agents are returned in `sources`, which the caller must display with the alert.
  */
-export function plainAlert(alert: Alert): Alert & { readonly sources: readonly string[] } {
+export function toPlainAlert(alert: Alert): Alert & { readonly sources: readonly string[] } {
   const [summary, description, advice] = [
     unquoteAgents(alert.summary),
     unquoteAgents(alert.description),
@@ -117,7 +126,13 @@ export function plainAlert(alert: Alert): Alert & { readonly sources: readonly s
  * Formats a request count as a sentence, for example `shop.example.org: 12 of 4,310 requests failed in
  * the last 5 minutes.`
  */
-export function countText({ name, requests, failed, withoutPool = 0, missing }: SummaryCount): string {
+export function formatSummaryCount({
+  name,
+  requests,
+  failed,
+  withoutPool = 0,
+  missing,
+}: SummaryCount): string {
   const count =
     requests === 0
       ? `${name === undefined ? 'No' : 'no'} requests were counted`
@@ -128,30 +143,30 @@ export function countText({ name, requests, failed, withoutPool = 0, missing }: 
 }
 
 /** Returns the lines that `muster why` prints. The first line is the main explanation. */
-export function whyLines({
+export function buildWhyLines({
   alerts,
   states,
   related,
 }: Pick<WhyReport, 'alerts' | 'states' | 'related'>) {
-  const lineOf = (alert: Alert) => ({ text: alertText(alert), isFault: isFault(alert) })
+  const toLine = (alert: Alert) => ({ text: alertText(alert), isFault: isFault(alert) })
   return [
-    ...alerts.filter(isFault).map(lineOf),
+    ...alerts.filter(isFault).map(toLine),
     ...states.map(text => ({ text, isFault: false })),
-    ...[...alerts.filter(alert => !isFault(alert)), ...related].map(lineOf),
+    ...[...alerts.filter(alert => !isFault(alert)), ...related].map(toLine),
   ]
 }
 
-function worstOf(alerts: readonly Alert[]): Alert | undefined {
+function findWorstFault(alerts: readonly Alert[]): Alert | undefined {
   return alerts.filter(isFault).toSorted(bySeverity)[0]
 }
 
-function causeOf(alert: Alert | undefined, all: readonly Alert[]): Alert | undefined {
+function findRootCause(alert: Alert | undefined, all: readonly Alert[]): Alert | undefined {
   const cause = all.find(({ id }) => id === alert?.cause)
   // Remove each visited alert from the list, because another agent could send alerts whose causes form
   // a cycle.
   return cause === undefined
     ? alert
-    : causeOf(
+    : findRootCause(
         cause,
         all.filter(other => other !== cause),
       )
@@ -162,7 +177,11 @@ function causeOf(alert: Alert | undefined, all: readonly Alert[]): Alert | undef
  * to one pool if that pool has more than half of the failures, or if nothing failed and `alert`
  * concerns only that pool.
  */
-function countOf(report: Counted, scope?: SummaryScope, alert?: Alert): SummaryCount | undefined {
+function countRecentRequests(
+  report: SummaryInput,
+  scope?: SummaryScope,
+  alert?: Alert,
+): SummaryCount | undefined {
   const { recent, routes, pools } = report
   if (recent === undefined) return undefined
   const missing = (recent.missing ?? []).map(({ name }) => name)

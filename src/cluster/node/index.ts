@@ -1,5 +1,5 @@
 /** Starts gossip for this node, and joins the cluster. */
-export { keyAlerts, startNodeGossip } from './start-gossip.ts'
+export { findMissingKeyAlerts, startNodeGossip } from './start-gossip.ts'
 export { checkQueries } from './check-queries.ts'
 export { KeyHistory } from './key-history.ts'
 export { pingBalancers } from './ping-balancers.ts'

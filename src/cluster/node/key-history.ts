@@ -29,20 +29,20 @@ export class KeyHistory {
    */
   async isNew(keys: readonly Uint8Array[] = []): Promise<boolean> {
     this.#saved = (await this.#file.read().catch(() => undefined)) ?? []
-    return this.#saved.length > 0 && !keys.some(key => this.#saved.includes(idOf(key)))
+    return this.#saved.length > 0 && !keys.some(key => this.#saved.includes(hashKey(key)))
   }
 
   /**
    * Saves the hashes of the installed keys now, and again whenever the keys change, until `scope` is
    * disposed.
    */
-  async follow(
+  async trackKeys(
     keys: () => readonly Uint8Array[],
     { clock, log }: { readonly clock: Clock; readonly log: Log },
     scope: Scope,
   ): Promise<void> {
     const save = async () => {
-      const ids = keys().map(idOf)
+      const ids = keys().map(hashKey)
       if (ids.join() === this.#saved.join()) return await this.#file.whenWritten()
       this.#saved = ids
       await this.#file.write(ids).catch((failure: unknown) => {
@@ -64,6 +64,6 @@ export class KeyHistory {
   }
 }
 
-function idOf(key: Uint8Array): string {
+function hashKey(key: Uint8Array): string {
   return createHash('sha256').update('muster state').update(key).digest('hex').slice(0, 16)
 }

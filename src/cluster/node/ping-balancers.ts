@@ -1,6 +1,6 @@
 import type { Deps, Scope, Timer } from '../../base/tools/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
-import { otherBalancers } from '../tags/index.ts'
+import { listOtherBalancers } from '../tags/index.ts'
 
 const INTERVAL_MS = 1_000
 /**
@@ -19,7 +19,7 @@ export function pingBalancers(serf: Serf, { clock, random }: Deps, scope: Scope)
   const ping = () => {
     if (serf.state() === 'shutdown') return
     timer = clock.after(INTERVAL_MS, ping)
-    const balancers = otherBalancers(serf)
+    const balancers = listOtherBalancers(serf)
     const balancer = balancers[round++ % balancers.length]
     const probability = (PINGS_PER_SECOND * balancers.length) / serf.members().length
     if (balancer !== undefined && random.float() < probability) serf.memberlist.pingMember(balancer)

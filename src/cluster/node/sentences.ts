@@ -1,5 +1,5 @@
 /** The alerts about this node's membership in the cluster, and their messages. */
-import { type AlertTypes, say, sentenceMaker } from '../../base/tools/index.ts'
+import { type AlertTypes, say, createSentenceFormatter } from '../../base/tools/index.ts'
 
 /** A problem with this node's keys, its address, or its connections to other members. */
 export type ClusterAlert =
@@ -70,10 +70,10 @@ const SHARED_STATE = {
   severity: 'warning',
   summary: 'The shared state may lose entries',
 } as const
-const NEW_KEY =
+const NEW_KEY_ADVICE =
   'you can clear the shared state by switching to a new cluster key. See docs/guides/keys.md, "If a key was stolen"'
 
-const WITHOUT_ASKING: Readonly<Record<string, string>> = {
+const CANNOT_ASK_CONSEQUENCES: Readonly<Record<string, string>> = {
   scale:
     'the number of replicas may not match the traffic, and a surplus replica may be stopped too early',
   state: 'it may miss a drain, a deploy, or a replica count set with muster scale',
@@ -113,13 +113,13 @@ export const CLUSTER_ALERTS: AlertTypes<ClusterAlert> = {
     ...SHARED_STATE,
     description:
       'the shared state is nearly full. Once it is full, every new entry evicts the oldest one, so a drain could be lost',
-    next: `Undo any drains and muster scale overrides that you no longer need. If another member filled up the shared state, ${NEW_KEY}`,
+    next: `Undo any drains and muster scale overrides that you no longer need. If another member filled up the shared state, ${NEW_KEY_ADVICE}`,
   },
   'state-ahead': {
     ...SHARED_STATE,
     description: ({ writer }) =>
       say`an entry in the shared state, attributed to ${writer}, has a timestamp in the future, so it can override newer entries`,
-    next: `Check the hosts' clocks. If they are correct, the entry was forged. In that case, ${NEW_KEY}`,
+    next: `Check the hosts' clocks. If they are correct, the entry was forged. In that case, ${NEW_KEY_ADVICE}`,
   },
   'rpc-open': {
     topic: 'host',
@@ -138,8 +138,8 @@ export const CLUSTER_ALERTS: AlertTypes<ClusterAlert> = {
     ...CANNOT_ASK,
     summary: ({ node }) => say`The agent on ${node} cannot be queried`,
     description: ({ purpose, node, problem }) =>
-      say`this agent cannot query ${node}, so ${WITHOUT_ASKING[say`${purpose}`]}: ${problem}`,
+      say`this agent cannot query ${node}, so ${CANNOT_ASK_CONSEQUENCES[say`${purpose}`]}: ${problem}`,
   },
 }
 
-export const toSentence = sentenceMaker<ClusterAlert>({ code: { ...CLUSTER_ALERTS } })
+export const toSentence = createSentenceFormatter<ClusterAlert>({ code: { ...CLUSTER_ALERTS } })

@@ -4,7 +4,7 @@ import {
   formatAddress,
   hasCode,
   MusterError,
-  ownAddressesText,
+  formatLocalAddresses,
   type Scope,
 } from '../../base/tools/index.ts'
 import { Keyring } from '../../gossip/memberlist/index.ts'
@@ -17,14 +17,16 @@ import { type ClusterAlert, toSentence } from './sentences.ts'
  * The node's settings, together with `origin.whereIs`, which returns the place where a setting was
  * written, such as `muster.yaml:12:3`.
  */
-type PlacedSettings = NodeSettings & { readonly origin: { whereIs(path: string): string | undefined } }
+type SettingsWithOrigin = NodeSettings & {
+  readonly origin: { whereIs(path: string): string | undefined }
+}
 
 /** Gossip couldn't be started, because this host doesn't have the address in `cluster.bind`. */
 class AddressGoneError extends MusterError {
   readonly code = 'AGENT_ADDRESS_GONE'
 
-  constructor({ cluster, origin }: PlacedSettings, cause: unknown) {
-    const problem = `cluster.bind (${origin.whereIs('cluster.bind')}) is set to ${cluster.bind.ip}, but this host has ${ownAddressesText()}`
+  constructor({ cluster, origin }: SettingsWithOrigin, cause: unknown) {
+    const problem = `cluster.bind (${origin.whereIs('cluster.bind')}) is set to ${cluster.bind.ip}, but this host has ${formatLocalAddresses()}`
     const advice =
       'Correct the address, or set cluster.interface instead, so that the agent follows address changes'
     super(`${problem}. ${advice}`, { cause })
@@ -36,14 +38,14 @@ class AddressGoneError extends MusterError {
  * @throws AddressGoneError, or any error from `startSerf`
  */
 export async function startNodeGossip(
-  config: PlacedSettings,
+  config: SettingsWithOrigin,
   { tags, resetsSnapshot }: { readonly tags: Record<string, string>; readonly resetsSnapshot: boolean },
   deps: Deps,
   scope: Scope,
   signal: AbortSignal,
 ): Promise<Serf> {
-  for (const alert of keyAlerts(config)) deps.log.warn({}, toSentence(alert))
-  const serfConfig = { ...serfConfigOf(config, tags), resetsSnapshot }
+  for (const alert of findMissingKeyAlerts(config)) deps.log.warn({}, toSentence(alert))
+  const serfConfig = { ...toSerfConfig(config, tags), resetsSnapshot }
   const starting = startSerf(serfConfig, deps, signal).catch((failure: unknown) => {
     const isGone = failure instanceof Error && hasCode(failure.cause, 'EADDRNOTAVAIL')
     throw isGone ? new AddressGoneError(config, failure) : failure
@@ -58,12 +60,12 @@ export async function startNodeGossip(
  * Returns an alert if gossip is unencrypted and reachable from other hosts, because anyone could then
  * join the cluster.
  */
-export function keyAlerts({ cluster: { keys, bind } }: NodeSettings): ClusterAlert[] {
+export function findMissingKeyAlerts({ cluster: { keys, bind } }: NodeSettings): ClusterAlert[] {
   const isOpen = keys === undefined && !/^127\.|^::1$/.test(bind.ip)
   return isOpen ? [{ code: 'no-cluster-key', address: formatAddress(bind) }] : []
 }
 
-function serfConfigOf({ node, cluster }: NodeSettings, tags: Record<string, string>): SerfConfig {
+function toSerfConfig({ node, cluster }: NodeSettings, tags: Record<string, string>): SerfConfig {
   return {
     name: node.name,
     tags,

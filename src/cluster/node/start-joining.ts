@@ -1,7 +1,7 @@
 import { componentLog, deferred, type Deps, Scope } from '../../base/tools/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import type { NodeSettings } from './schema.ts'
-import { type Joinable, keepJoined, clusterView } from '../../gossip/joining/index.ts'
+import { type Joinable, keepJoined, buildClusterView } from '../../gossip/joining/index.ts'
 
 interface JoiningDeps extends Deps {
   readonly serf: Serf
@@ -49,7 +49,7 @@ async function keepInCluster(
   const target: Joinable = {
     join: addresses => serf.join([...addresses], { ignoreOldEvents: !cluster.replay }),
     canJoin: () => serf.state() === 'alive',
-    view: () => clusterView(serf.members(), { ...cluster.bind, name: node.name }),
+    view: () => buildClusterView(serf.members(), { ...cluster.bind, name: node.name }),
   }
   const joinList = { addresses: cluster.join, retryIntervalMs: cluster.retry_interval }
   await keepJoined(joinList, { ...deps, log }, target, onJoined, signal)

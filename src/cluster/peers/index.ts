@@ -3,5 +3,5 @@
  * queries, which are listed in decision 48.
  */
 export { type BalancerStreams, type Peers, startPeers } from './peers.ts'
-export { type Call, isOwnQuery, type PeerQueries, peerQueries } from './queries.ts'
+export { type Call, isInternalQuery, type PeerQueries, createPeerQueries } from './queries.ts'
 export { collectReplies, type PeerRequests, type Replies } from './requests.ts'

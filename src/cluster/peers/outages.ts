@@ -16,7 +16,7 @@ const WARN_AFTER_MS = 30_000
 const FORGET_AFTER_MS = 60_000
 
 /** Turns failures of background requests into alerts, because they would otherwise go unnoticed. */
-export class Outages {
+export class PeerOutages {
   readonly #clock: Pick<Clock, 'nowMs'>
   readonly #outages = new Map<string, { alert: CannotAsk; warnsAtMs: number; lastMs: number }>()
 
@@ -28,7 +28,7 @@ export class Outages {
    * Records the result of a request to a node.
    * @param failure undefined if the node responded
    */
-  note(purpose: Purpose, node: string, failure?: Error): void {
+  recordResult(purpose: Purpose, node: string, failure?: Error): void {
     const key = `${purpose} ${node}`
     const lacksKey = failure instanceof KeyNeededError
     if (

@@ -1,12 +1,18 @@
 import { text } from 'node:stream/consumers'
 import { expect, test } from 'vitest'
-import { freePort, Scope, silentLog, systemClock, systemRandom } from '../../base/tools/index.ts'
+import {
+  allocateFreePort,
+  Scope,
+  silentLog,
+  systemClock,
+  systemRandom,
+} from '../../base/tools/index.ts'
 import { type BalancerStreams, startPeers } from './peers.ts'
 import { ALL_ROUTES } from '../../agent/routes.ts'
 
 test('a member cannot relay a stream from one load balancer to another load balancer', async () => {
   await using scope = new Scope()
-  const [ip, port] = ['127.0.0.1', freePort(systemRandom)]
+  const [ip, port] = ['127.0.0.1', allocateFreePort(systemRandom)]
   // The impostor shares the load balancer's address, so every connection to the impostor reaches the
   // load balancer.
   const members = ['lb-1', 'impostor'].map(name => ({ name, ip, port: 1, status: 'alive' }))
@@ -39,7 +45,7 @@ test('at most 32 members per IP address are queried, and a later member at anoth
   const invented = Array.from({ length: 100 }, (_, n) => memberAt('127.0.0.9', `x${n}`))
   const members = [memberAt('127.0.0.1', 'lb'), ...invented, memberAt('127.0.0.2', 'web')]
   const serf = { members: () => members, local: () => members[0] }
-  const config = { cluster: { bind: members[0] }, api: { peer_port: freePort(systemRandom) } }
+  const config = { cluster: { bind: members[0] }, api: { peer_port: allocateFreePort(systemRandom) } }
   const deps = {
     clock: systemClock,
     log: silentLog,

@@ -7,20 +7,20 @@ import {
   formatAddress,
   type Log,
   messageOf,
-  networkTest,
+  createNetworkMatcher,
   type Scope,
 } from '../../base/tools/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import type { NodeSettings } from '../node/schema.ts'
-import { type PeerQueries, peerQueries } from './queries.ts'
-import { type PeerRequests, peerRequests } from './requests.ts'
+import { type PeerQueries, createPeerQueries } from './queries.ts'
+import { type PeerRequests, createPeerRequests } from './requests.ts'
 
 /**
  * The maximum number of members at one IP address that are sent requests using the cluster key. This
  * limits the effect of a malicious member that invents other members, because it can only respond for
  * them at its own IP address, and only with the cluster key.
  */
-const ASKED_AT_ONE_IP_MAX = 32
+const MEMBERS_PER_IP_MAX = 32
 
 interface PeersDeps {
   readonly clock: Clock
@@ -82,24 +82,29 @@ export async function startPeers(
   scope: Scope,
 ): Promise<Peers> {
   const { balancer_key: balancerKey, allow_commands_from: commandsFrom } = cluster
-  const portFor = (gossipPort: number) => api.peer_port || gossipPort + 1
-  const addressOf = (node: string, key: 'cluster' | 'balancer') => {
+  const toPeerPort = (gossipPort: number) => api.peer_port || gossipPort + 1
+  const resolvePeerAddress = (node: string, key: 'cluster' | 'balancer') => {
     const members = serf.members()
     const member = members.find(({ name }) => name === node)
     if (member === undefined) throw new NotFoundError(`${node} is not a member of the cluster`)
-    const atItsIp = members.filter(({ ip, status }) => ip === member.ip && status === 'alive')
-    if (key === 'cluster' && atItsIp.indexOf(member) >= ASKED_AT_ONE_IP_MAX)
+    const membersAtSameIp = members.filter(({ ip, status }) => ip === member.ip && status === 'alive')
+    if (key === 'cluster' && membersAtSameIp.indexOf(member) >= MEMBERS_PER_IP_MAX)
       throw new PeerUnreachableError(
-        `the agent on ${node} was not queried, because ${member.ip} has more than ${ASKED_AT_ONE_IP_MAX} members`,
+        `the agent on ${node} was not queried, because ${member.ip} has more than ${MEMBERS_PER_IP_MAX} members`,
       )
-    return { ip: member.ip, port: portFor(member.port) }
+    return { ip: member.ip, port: toPeerPort(member.port) }
   }
   const balancerStreams: BalancerStreams | undefined =
     clusterKeys && balancerKey && api.peer_port !== false
       ? {
           open: async (to, signal) => {
             const query = new URLSearchParams({ from: serf.local().name, to }).toString()
-            return await openPeerStream(addressOf(to, 'balancer'), balancerKey, `/?${query}`, signal)
+            return await openPeerStream(
+              resolvePeerAddress(to, 'balancer'),
+              balancerKey,
+              `/?${query}`,
+              signal,
+            )
           },
           accept: undefined,
         }
@@ -113,7 +118,7 @@ export async function startPeers(
   }
   if (clusterKeys !== undefined && api.peer_port !== false) {
     // If `cluster.bind` has port 0, use the gossip port that the operating system chose.
-    const address = { ip: cluster.bind.ip, port: portFor(cluster.bind.port || serf.local().port) }
+    const address = { ip: cluster.bind.ip, port: toPeerPort(cluster.bind.port || serf.local().port) }
     const deps = {
       log: componentLog(log, 'api'),
       balancerKey,
@@ -134,27 +139,27 @@ export async function startPeers(
       )
     }
   }
-  const clientFor = (keys: ClusterKeys | undefined) =>
+  const createClient = (keys: ClusterKeys | undefined) =>
     keys && api.peer_port !== false ? scope.use(new PeerClient(keys, routes, clock)) : undefined
   const clients = {
-    cluster: clientFor(clusterKeys),
-    balancer: clientFor(clusterKeys && balancerKey && { keys: [balancerKey] }),
+    cluster: createClient(clusterKeys),
+    balancer: createClient(clusterKeys && balancerKey && { keys: [balancerKey] }),
   }
   const missing = clusterKeys === undefined ? 'cluster' : api.peer_port === false ? 'port' : 'balancer'
-  const isAllowed = networkTest(commandsFrom)
+  const isAllowed = createNetworkMatcher(commandsFrom)
   return {
     mayCommand: node => serf.members().some(({ name, ip }) => name === node && isAllowed(ip)),
-    ...peerRequests({
+    ...createPeerRequests({
       clock,
       log,
       node: serf.local().name,
       routes,
       backend,
-      addressOf,
+      addressOf: resolvePeerAddress,
       clients,
       missing,
     }),
-    ...peerQueries({ serf, log }),
+    ...createPeerQueries({ serf, log }),
     balancerStreams,
   }
 }

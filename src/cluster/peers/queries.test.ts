@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import * as z from 'zod'
 import { silentLog } from '../../base/tools/index.ts'
 import type { Serf, ReceivedResponse } from '../../gossip/serf/index.ts'
-import { type Call, isOwnQuery, peerQueries } from './queries.ts'
+import { type Call, isInternalQuery, createPeerQueries } from './queries.ts'
 
 const CALL: Call<{ pool: string }, number> = {
   name: 'count',
@@ -30,7 +30,7 @@ function clusterWith(responses: Record<string, string>) {
   }
   const members = () => ['a', 'b'].map(name => ({ name, status: 'alive', tags: { role: 'balancer' } }))
   const serf = { query, members, local: () => ({ name: 'self' }) } as unknown as Serf
-  return { sent, peers: peerQueries({ serf, log: silentLog }) }
+  return { sent, peers: createPeerQueries({ serf, log: silentLog }) }
 }
 
 test('a query to the load balancers finishes once all have responded, even if a response is invalid', async () => {
@@ -62,6 +62,6 @@ test('a query only contains the fields in its schema', async () => {
 })
 
 test("Muster's own queries are recognized, so that they can be hidden from event handlers", () => {
-  const named = (name: string) => isOwnQuery({ kind: 'query', name })
+  const named = (name: string) => isInternalQuery({ kind: 'query', name })
   expect(['_muster_why', 'muster-deploy', 'load'].map(named)).toEqual([true, false, false])
 })

@@ -6,7 +6,7 @@
 import type * as z from 'zod'
 import { type Log, messageOf } from '../../base/tools/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
-import { balancersIn } from '../tags/index.ts'
+import { listAliveBalancers } from '../tags/index.ts'
 import { BALANCER_ROLE } from '../tags/tags.ts'
 
 /** The prefix for the names of Muster's internal queries, analogous to Serf's `_serf_`. */
@@ -68,17 +68,23 @@ export interface PeerQueries {
 }
 
 /** Creates the `PeerQueries` implementation that sends and receives queries through `serf`. */
-export function peerQueries({ serf, log }: { readonly serf: Serf; readonly log: Log }): PeerQueries {
+export function createPeerQueries({
+  serf,
+  log,
+}: {
+  readonly serf: Serf
+  readonly log: Log
+}): PeerQueries {
   return {
     async askBalancers(call, request) {
       const responses = new Map<string, z.output<typeof call.response>>()
       const filters = { tags: { role: `^${BALANCER_ROLE}$` } }
-      await ask(
+      await sendQuery(
         serf,
         call,
         request,
         filters,
-        () => balancersIn(serf),
+        () => listAliveBalancers(serf),
         (node, response) => responses.set(node, response),
       )
       return responses
@@ -87,7 +93,7 @@ export function peerQueries({ serf, log }: { readonly serf: Serf; readonly log: 
       const responses = new Map<string, z.output<typeof call.response>>()
       if (nodes.length === 0) return responses
       const filters = Buffer.byteLength(nodes.join()) <= NAMES_BYTES_MAX ? { nodes } : {}
-      await ask(
+      await sendQuery(
         serf,
         call,
         request,
@@ -116,7 +122,7 @@ export function peerQueries({ serf, log }: { readonly serf: Serf; readonly log: 
 }
 
 /** Returns true for Muster's internal queries, which are hidden from event handlers. */
-export function isOwnQuery(event: { readonly kind: string; readonly name?: string }): boolean {
+export function isInternalQuery(event: { readonly kind: string; readonly name?: string }): boolean {
   return event.kind === 'query' && event.name?.startsWith(PREFIX) === true
 }
 
@@ -124,7 +130,7 @@ export function isOwnQuery(event: { readonly kind: string; readonly name?: strin
  * Sends a query, and passes each valid response to `onResponse`.
  * @param expected returns the members to wait for. The wait ends early once all of them have responded.
  */
-async function ask<Request, Response>(
+async function sendQuery<Request, Response>(
   serf: Serf,
   { name, timeoutMs, ...schemas }: Call<Request, Response>,
   request: Request,

@@ -1,6 +1,12 @@
 import { expect, test } from 'vitest'
 import { type ApiBackend, RefusedError } from '../api/index.ts'
-import { freePort, Scope, silentLog, systemClock, systemRandom } from '../../base/tools/index.ts'
+import {
+  allocateFreePort,
+  Scope,
+  silentLog,
+  systemClock,
+  systemRandom,
+} from '../../base/tools/index.ts'
 import { startPeers } from './peers.ts'
 import { ALL_ROUTES } from '../../agent/routes.ts'
 
@@ -16,7 +22,7 @@ async function twoAgents(
   handlers: Record<string, () => unknown>,
   keys: { cluster?: Uint8Array; balancer?: Uint8Array } = { cluster: CLUSTER_KEY },
 ) {
-  const port = freePort(systemRandom)
+  const port = allocateFreePort(systemRandom)
   const memberOf = (name: string, ip: string) => ({ name, ip, port: 1, status: 'alive' })
   const [a, b] = [memberOf('a', '127.0.0.1'), memberOf('b', '127.0.0.2')]
   const members = [a, b, memberOf('gone', '127.0.0.3')]

@@ -32,9 +32,9 @@ import {
   withTimeout,
 } from '../../base/tools/index.ts'
 import type { ClusterAlert } from '../node/sentences.ts'
-import { Outages, type Purpose } from './outages.ts'
+import { PeerOutages, type Purpose } from './outages.ts'
 
-const ASKED_AT_ONCE_MAX = 16
+const CONCURRENT_REQUESTS_MAX = 16
 /** How long to wait before repeating a request to a member that sent an invalid response. */
 const INVALID_BACKOFF = { minMs: 1_000, maxMs: 300_000 }
 /**
@@ -47,7 +47,7 @@ const PAUSES_MAX = 10_000
  * tracked, and each additional pause then lengthens the next by `msEach`. This limits the connection
  * attempts to fake members to about 50 per second.
  */
-const UNREACHED = { free: 50, msEach: 20 }
+const UNREACHABLE_BACKOFF = { free: 50, msEach: 20 }
 
 export interface AskEachOptions<Response> extends AskOptions {
   /**
@@ -121,9 +121,9 @@ interface RequestDeps {
   readonly missing: KeyNeededError['missing']
 }
 
-export function peerRequests(deps: RequestDeps): PeerRequests {
-  const pauses = new Pauses(deps.clock)
-  const outages = new Outages(deps.clock)
+export function createPeerRequests(deps: RequestDeps): PeerRequests {
+  const pauses = new RequestBackoff(deps.clock)
+  const outages = new PeerOutages(deps.clock)
   const ask: AskPeer = async (node, endpoint, request, options = {}) => {
     const response =
       node === deps.node
@@ -132,17 +132,22 @@ export function peerRequests(deps: RequestDeps): PeerRequests {
     return (await response) as ResponseOf<typeof endpoint>
   }
   return {
-    canAsk: endpoint => deps.clients[keyFor(deps.routes[endpoint])] !== undefined,
+    canAsk: endpoint => deps.clients[chooseKeyKind(deps.routes[endpoint])] !== undefined,
     ask,
-    async askEach(nodes, endpoint, request, { timeoutMs, signal: given, onResponse, purpose } = {}) {
+    async askEach(
+      nodes,
+      endpoint,
+      request,
+      { timeoutMs, signal: callerSignal, onResponse, purpose } = {},
+    ) {
       // Use a derived signal with no listener limit, because Node warns if a signal has more than ten
       // listeners.
-      const signal = given && AbortSignal.any([given])
+      const signal = callerSignal && AbortSignal.any([callerSignal])
       if (signal !== undefined) setMaxListeners(0, signal)
       const askOne = (node: string) => ask(node, endpoint, request, { timeoutMs, signal })
       const replies = await collectReplies(nodes, askOne, onResponse)
       if (purpose !== undefined)
-        for (const node of nodes) outages.note(purpose, node, replies.failures.get(node))
+        for (const node of nodes) outages.recordResult(purpose, node, replies.failures.get(node))
       return replies
     },
     alerts: () => outages.alerts(),
@@ -158,7 +163,7 @@ export async function collectReplies<Response>(
   onResponse?: (node: string, response: Response) => void,
 ): Promise<Replies<Response>> {
   const replies: Replies<Response> = { responses: new Map(), failures: new Map() }
-  const queue = new JobQueue(ASKED_AT_ONCE_MAX)
+  const queue = new JobQueue(CONCURRENT_REQUESTS_MAX)
   const askOne = async (node: string) => {
     try {
       const response = await ask(node)
@@ -192,14 +197,14 @@ async function askOther<E extends PeerEndpoint>(
   options: AskOptions,
 ): Promise<unknown> {
   const route = routes[endpoint]
-  const address = addressOf(node, keyFor(route))
-  const client = clients[keyFor(route)]
+  const address = addressOf(node, chooseKeyKind(route))
+  const client = clients[chooseKeyKind(route)]
   if (client === undefined) throw new KeyNeededError(missing)
   const response = await client.send(node, address, toRawRequest(endpoint, request), options)
   return await checkResponse(route, response, node)
 }
 
-function keyFor({ rights }: ApiRoute): 'cluster' | 'balancer' {
+function chooseKeyKind({ rights }: ApiRoute): 'cluster' | 'balancer' {
   return rights.includes('cluster') ? 'cluster' : 'balancer'
 }
 
@@ -207,7 +212,7 @@ function keyFor({ rights }: ApiRoute): 'cluster' | 'balancer' {
  * Backs off from members that send invalid responses or don't respond, so that they can't waste this
  * agent's time.
  */
-class Pauses {
+class RequestBackoff {
   readonly #clock: Clock
   /** The pauses, oldest first. `count` is the number of consecutive invalid responses. */
   readonly #pauses = new Map<string, { count: number; untilMs: number; error: Error }>()
@@ -230,14 +235,19 @@ class Pauses {
     } catch (error) {
       const count = pause?.count ?? 0
       if (error instanceof InvalidResponseError)
-        this.#begin(name, count + 1, backoffMs(INVALID_BACKOFF, count), error)
+        this.#startPause(name, count + 1, backoffMs(INVALID_BACKOFF, count), error)
       else if (error instanceof PeerUnreachableError)
-        this.#begin(name, count, (this.#pauses.size - UNREACHED.free) * UNREACHED.msEach, error)
+        this.#startPause(
+          name,
+          count,
+          (this.#pauses.size - UNREACHABLE_BACKOFF.free) * UNREACHABLE_BACKOFF.msEach,
+          error,
+        )
       throw error
     }
   }
 
-  #begin(name: string, count: number, pauseMs: number, error: Error): void {
+  #startPause(name: string, count: number, pauseMs: number, error: Error): void {
     const nowMs = this.#clock.nowMs()
     for (const [other, { untilMs }] of this.#pauses) {
       if (nowMs - untilMs < INVALID_BACKOFF.maxMs) break

@@ -1,7 +1,7 @@
 import {
   backoffMs,
   type Clock,
-  crowdPauseMs,
+  computeLargeClusterDelayMs,
   JobQueue,
   type Random,
   type Scope,
@@ -53,7 +53,7 @@ interface RecordsDeps {
   readonly own: () => RecordCopy
 }
 
-interface Known {
+interface TrackedMember {
   /** The member as Serf reports it. `extended` is the same member with its record added. */
   member: SerfMember
   extended: SerfMember & Announcer
@@ -78,13 +78,13 @@ interface Known {
 export class MemberRecords {
   readonly #deps: RecordsDeps
   readonly #self: string
-  readonly #known = new Map<string, Known>()
+  readonly #tracked = new Map<string, TrackedMember>()
   readonly #fetching = new Set<string>()
   readonly #largeReads = new JobQueue()
   readonly #attached = new Map<string, () => Attachment | undefined>()
   readonly #timer: TickTimer
   readonly #reportChange: () => void
-  #wanted: string | undefined
+  #wantedAttachment: string | undefined
   #isStopped = false
 
   /** Starts tracking the members' records. Fetching stops when `scope` is closed. */
@@ -92,7 +92,7 @@ export class MemberRecords {
     this.#deps = deps
     this.#self = deps.serf.local().name
     this.#timer = new TickTimer(deps.clock, () => this.#pass())
-    this.#reportChange = deps.serf.extendMembers(member => this.#follow(member).extended)
+    this.#reportChange = deps.serf.extendMembers(member => this.#syncWithTags(member).extended)
     scope.defer(deps.serf.onChange(() => this.#pass()))
     scope.defer(() => {
       this.#isStopped = true
@@ -113,9 +113,9 @@ export class MemberRecords {
    * Chooses which attachment to fetch from every member from now on. Pass undefined to stop fetching
    * attachments.
    */
-  want(name: string | undefined): void {
-    if (name === this.#wanted) return
-    this.#wanted = name
+  setWantedAttachment(name: string | undefined): void {
+    if (name === this.#wantedAttachment) return
+    this.#wantedAttachment = name
     this.#pass()
   }
 
@@ -124,7 +124,7 @@ export class MemberRecords {
    * yet.
    */
   attachmentOf(member: string): Attachment | undefined {
-    return this.#known.get(member)?.attachment
+    return this.#tracked.get(member)?.attachment
   }
 
   /**
@@ -132,10 +132,10 @@ export class MemberRecords {
    * included for this host's own record.
    * @throws NotFoundError if the member is unknown.
    */
-  answer({ member, attachment = '' }: RequestOf<typeof FETCH>): ResponseOf<typeof FETCH> {
+  respondToFetch({ member, attachment = '' }: RequestOf<typeof FETCH>): ResponseOf<typeof FETCH> {
     if (member === this.#self)
       return { lines: this.#deps.own().lines, attachment: this.#attached.get(attachment)?.() }
-    const known = this.#known.get(member)
+    const known = this.#tracked.get(member)
     if (known === undefined) throw new NotFoundError('that host is not a member of the cluster')
     return { lines: known.copy.lines }
   }
@@ -144,18 +144,18 @@ export class MemberRecords {
    * Updates the copy of a member's record from the member's current tags, and starts tracking the
    * member if it is new.
    */
-  #follow(member: SerfMember): Known {
-    const known: Known = this.#known.get(member.name) ?? {
+  #syncWithTags(member: SerfMember): TrackedMember {
+    const known: TrackedMember = this.#tracked.get(member.name) ?? {
       member: { ...member, tags: {} },
       extended: member,
       copy: RecordCopy.EMPTY,
       attempts: 0,
       nextFetchMs: 0,
     }
-    this.#known.set(member.name, known)
+    this.#tracked.set(member.name, known)
     if (member.name === this.#self) known.copy = this.#deps.own()
     else if (member.tags !== known.member.tags)
-      known.copy = known.copy.after(member.tags, known.fetched)
+      known.copy = known.copy.applyTags(member.tags, known.fetched)
     if (member !== known.member || known.copy.record !== known.extended.record)
       known.extended = { ...member, record: known.copy.record }
     known.member = member
@@ -171,70 +171,75 @@ export class MemberRecords {
     let nextMs = Number.POSITIVE_INFINITY
     // Fetch from the members with the fewest attempts first, so that fake members, which never respond,
     // don't delay real ones.
-    for (const known of [...this.#known.values()].sort((a, b) => a.attempts - b.attempts)) {
+    for (const known of [...this.#tracked.values()].sort((a, b) => a.attempts - b.attempts)) {
       const { name } = known.member
-      if (!names.has(name)) this.#known.delete(name)
-      else if (!this.#lacksSomething(known)) Object.assign(known, { attempts: 0, fetched: undefined })
+      if (!names.has(name)) this.#tracked.delete(name)
+      else if (!this.#needsFetch(known)) Object.assign(known, { attempts: 0, fetched: undefined })
       else if (nowMs < known.nextFetchMs) nextMs = Math.min(nextMs, known.nextFetchMs)
       else if (!this.#fetching.has(name) && this.#fetching.size < FETCHES_AT_ONCE_MAX)
         void this.#fetch(known, members)
     }
-    if (Number.isFinite(nextMs)) this.#timer.schedule(Math.max(nextMs, nowMs + crowdPauseMs(members)))
+    if (Number.isFinite(nextMs))
+      this.#timer.schedule(Math.max(nextMs, nowMs + computeLargeClusterDelayMs(members)))
   }
 
-  #lacksSomething({ member, copy: { record }, attachment }: Known): boolean {
+  #needsFetch({ member, copy: { record }, attachment }: TrackedMember): boolean {
     if (member.name === this.#self || !isUp(member)) return false
-    const version = record.attachments.get(this.#wanted ?? '')
+    const version = record.attachments.get(this.#wantedAttachment ?? '')
     return record.isStale || (version !== undefined && version !== attachment?.version)
   }
 
-  async #fetch(known: Known, members: readonly SerfMember[]): Promise<void> {
+  async #fetch(known: TrackedMember, members: readonly SerfMember[]): Promise<void> {
     const { clock, random } = this.#deps
     const { name } = known.member
     this.#fetching.add(name)
-    const asked = [this.#ask(known, name)]
+    const asked = [this.#fetchFrom(known, name)]
     if (known.attempts > 0 && known.copy.record.isStale) {
       const others = members.filter(other => isUp(other) && ![name, this.#self].includes(other.name))
       asked.push(
         ...shuffle(others, random)
           .slice(0, 1)
-          .map(other => this.#ask(known, other.name)),
+          .map(other => this.#fetchFrom(known, other.name)),
       )
     }
     await Promise.all(asked)
     this.#fetching.delete(name)
     known.nextFetchMs = clock.nowMs() + backoffMs(BACKOFF, known.attempts++)
-    this.#timer.schedule(clock.nowMs() + crowdPauseMs(members))
+    this.#timer.schedule(clock.nowMs() + computeLargeClusterDelayMs(members))
   }
 
   /**
    * Fetches a member's record from the agent named `source`, which may be a different member. Never
    * rejects.
    */
-  async #ask(known: Known, source: string): Promise<void> {
+  async #fetchFrom(known: TrackedMember, source: string): Promise<void> {
     const isOwner = source === known.member.name
     const { responses } = await this.#deps.peers.askEach(
       [source],
       FETCH,
-      { member: known.member.name, ...(isOwner && this.#wanted && { attachment: this.#wanted }) },
+      {
+        member: known.member.name,
+        ...(isOwner && this.#wantedAttachment && { attachment: this.#wantedAttachment }),
+      },
       { timeoutMs: FETCH_TIMEOUT_MS, purpose: isOwner ? 'record' : undefined },
     )
     const response = responses.get(source)
     if (response === undefined) return
-    if (response.lines.length <= LARGE_RECORD.entries) return this.#read(known, response, isOwner)
+    if (response.lines.length <= LARGE_RECORD.entries)
+      return this.#applyResponse(known, response, isOwner)
     await this.#largeReads.run(async () => {
-      this.#read(known, response, isOwner)
+      this.#applyResponse(known, response, isOwner)
       if (!this.#isStopped) await sleep(this.#deps.clock, LARGE_RECORD.pauseMs)
     })
   }
 
-  #read(known: Known, response: ResponseOf<typeof FETCH>, isOwner: boolean): void {
+  #applyResponse(known: TrackedMember, response: ResponseOf<typeof FETCH>, isOwner: boolean): void {
     if (this.#isStopped) return
     if (isOwner) known.attachment = response.attachment ?? known.attachment
     if (known.copy.record.isStale && this.#hasRoomFor(known, response.lines.length)) {
       const fetched = RecordCopy.EMPTY.with(response.lines)
       if (isOwner) known.fetched = fetched
-      known.copy = known.copy.after(known.member.tags, fetched)
+      known.copy = known.copy.applyTags(known.member.tags, fetched)
     }
     this.#reportChange()
   }
@@ -243,8 +248,8 @@ export class MemberRecords {
    * Returns true if a fetched record with this many entries fits within `TOTAL_MAX`. The record must
    * leave as many entries free as it uses, so that a few large records can't crowd out the small ones.
    */
-  #hasRoomFor(own: Known, entries: number): boolean {
-    const others = [...this.#known.values()].filter(known => known !== own)
+  #hasRoomFor(target: TrackedMember, entries: number): boolean {
+    const others = [...this.#tracked.values()].filter(known => known !== target)
     const bytes = sumOf(others, ({ copy, fetched }) => copy.bytes + (fetched?.bytes ?? 0))
     return (
       bytes < TOTAL_MAX.bytes &&

@@ -2,13 +2,13 @@
 import {
   backoffMs,
   type Clock,
-  crowdPauseMs,
+  computeLargeClusterDelayMs,
   type Random,
   shuffle,
   TickTimer,
 } from '../../base/tools/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
-import { stateDigestIn } from '../tags/tags.ts'
+import { getStateDigest } from '../tags/tags.ts'
 
 /**
  * How many members announce any one digest in their tags. The other members that have the same digest
@@ -83,7 +83,7 @@ export class AntiEntropy {
    * node's map nor a recent one.
    */
   isBehind(): boolean {
-    return this.#announcers().some(({ digest }) => this.#isNews(digest))
+    return this.#listAnnouncers().some(({ digest }) => this.#isUnknownDigest(digest))
   }
 
   /**
@@ -92,10 +92,11 @@ export class AntiEntropy {
    */
   pass(): void {
     if (this.#isStopped) return
-    const own = this.#deps.digest()
-    if (this.#digests[0] !== own) this.#digests = [own, ...this.#digests].slice(0, FORMER_DIGESTS_MAX)
+    const ownDigest = this.#deps.digest()
+    if (this.#digests[0] !== ownDigest)
+      this.#digests = [ownDigest, ...this.#digests].slice(0, FORMER_DIGESTS_MAX)
     const nowMs = this.#deps.clock.nowMs()
-    const announcers = this.#announcers()
+    const announcers = this.#listAnnouncers()
     this.#updateTag(announcers, nowMs)
     if (nowMs >= this.#nextSyncMs) this.#startSyncs(announcers, nowMs)
     const pauseEnds = [...this.#pauses.values()].map(({ untilMs }) => untilMs)
@@ -113,14 +114,14 @@ export class AntiEntropy {
 
   #updateTag(announcers: readonly Announcer[], nowMs: number): void {
     const { serf, random } = this.#deps
-    const own = this.#deps.digest()
+    const ownDigest = this.#deps.digest()
     const self = serf.local().name
     // If too many members announce this digest, those whose names sort first keep announcing it and the
     // rest stop.
     const others = announcers.filter(
-      ({ name, digest }) => digest === own && (this.#announced !== own || name < self),
+      ({ name, digest }) => digest === ownDigest && (this.#announced !== ownDigest || name < self),
     )
-    const wanted = others.length < ANNOUNCERS ? own : ''
+    const wanted = others.length < ANNOUNCERS ? ownDigest : ''
     if (wanted === this.#announced) {
       this.#tagDueMs = undefined
       return
@@ -136,11 +137,11 @@ export class AntiEntropy {
   }
 
   #startSyncs(announcers: readonly Announcer[], nowMs: number): void {
-    const withNews = announcers.filter(({ digest }) => this.#isNews(digest))
-    const names = new Set(withNews.map(({ name }) => name))
+    const candidates = announcers.filter(({ digest }) => this.#isUnknownDigest(digest))
+    const names = new Set(candidates.map(({ name }) => name))
     for (const [name, { untilMs }] of this.#pauses)
       if (nowMs >= untilMs && !names.has(name)) this.#pauses.delete(name)
-    for (const member of shuffle(withNews, this.#deps.random)) {
+    for (const member of shuffle(candidates, this.#deps.random)) {
       if (this.#syncing.size === SYNCS_AT_ONCE_MAX) return
       const isPaused = nowMs < (this.#pauses.get(member.name)?.untilMs ?? nowMs)
       const isRunning =
@@ -155,7 +156,7 @@ export class AntiEntropy {
     this.#syncing.set(name, digest)
     await this.#deps.sync(name)
     this.#syncing.delete(name)
-    this.#nextSyncMs = clock.nowMs() + crowdPauseMs(this.#deps.serf.members())
+    this.#nextSyncMs = clock.nowMs() + computeLargeClusterDelayMs(this.#deps.serf.members())
     // Pause even after a successful sync, so that a member that keeps announcing new entries can't use
     // up all of this agent's time.
     const count = this.#deps.digest() === before ? (this.#pauses.get(name)?.count ?? 0) + 1 : 0
@@ -163,15 +164,15 @@ export class AntiEntropy {
     this.pass()
   }
 
-  #isNews(digest: string): boolean {
+  #isUnknownDigest(digest: string): boolean {
     return digest !== this.#deps.digest() && !this.#digests.includes(digest)
   }
 
-  #announcers(): Announcer[] {
+  #listAnnouncers(): Announcer[] {
     const { serf } = this.#deps
     const self = serf.local().name
     return serf.members().flatMap(({ name, status, tags }) => {
-      const digest = stateDigestIn(tags)
+      const digest = getStateDigest(tags)
       const isUp = status === 'alive' || status === 'leaving'
       return isUp && name !== self && digest !== undefined ? { name, digest } : []
     })

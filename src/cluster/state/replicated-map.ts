@@ -32,8 +32,8 @@ export class ReplicatedMap {
    *   host's clock, because the clock may be wrong now.
    */
   constructor(saved: readonly StateEntry[] = []) {
-    this.#entries = newestThatFit(saved)
-    this.#digest = digestOf(this.entries())
+    this.#entries = selectNewestThatFit(saved)
+    this.#digest = computeDigest(this.entries())
   }
 
   /** A short hash of all entries. It is empty for an empty map. */
@@ -52,9 +52,9 @@ export class ReplicatedMap {
   }
 
   /** Returns the entries of this map that are not among `others`. */
-  missingIn(others: readonly StateEntry[]): StateEntry[] {
-    const known = new Set(others.map(textOf))
-    return this.entries().filter(entry => !known.has(textOf(entry)))
+  listMissingFrom(others: readonly StateEntry[]): StateEntry[] {
+    const known = new Set(others.map(serializeEntry))
+    return this.entries().filter(entry => !known.has(serializeEntry(entry)))
   }
 
   /**
@@ -67,13 +67,17 @@ export class ReplicatedMap {
   write(key: string, value: string | undefined, writer: string, wallMs: number): EntryChange[] {
     const all = this.entries()
     const lastTombstone = all.filter(isTombstone)[STATE_LIMITS.tombstones - 1]
-    const rival = value === undefined ? lastTombstone : this.fullness(writer) >= 1 ? all[0] : undefined
-    const outbid = [this.get(key), rival]
-    const stamp = Math.max(Math.floor(wallMs), ...outbid.map(entry => (entry?.stamp ?? 0) + 1))
+    const rival =
+      value === undefined ? lastTombstone : this.computeFullness(writer) >= 1 ? all[0] : undefined
+    const entriesToSupersede = [this.get(key), rival]
+    const stamp = Math.max(
+      Math.floor(wallMs),
+      ...entriesToSupersede.map(entry => (entry?.stamp ?? 0) + 1),
+    )
     const entry = { key, value, stamp, writer }
-    if (bytesOf(entry) > STATE_LIMITS.entryBytes)
+    if (countBytes(entry) > STATE_LIMITS.entryBytes)
       throw new RefusedError(
-        `cannot store ${key}: the entry is too long (${bytesOf(entry)} bytes, and the limit is ${STATE_LIMITS.entryBytes}); nothing was changed`,
+        `cannot store ${key}: the entry is too long (${countBytes(entry)} bytes, and the limit is ${STATE_LIMITS.entryBytes}); nothing was changed`,
       )
     return this.#add([entry])
   }
@@ -82,7 +86,7 @@ export class ReplicatedMap {
    * Returns how full the map is for this writer, from 0 to 1. The result is based on the total limit or
    * the per-writer limit on values, whichever is closer to being reached.
    */
-  fullness(writer: string): number {
+  computeFullness(writer: string): number {
     const values = this.entries().filter(entry => !isTombstone(entry))
     const own = values.filter(entry => entry.writer === writer)
     return Math.max(values.length / STATE_LIMITS.values, own.length / STATE_LIMITS.valuesOfWriter)
@@ -98,12 +102,12 @@ export class ReplicatedMap {
   #add(entries: readonly StateEntry[]): EntryChange[] {
     const before = this.#entries
     // If two entries are equal, the existing one is kept.
-    const after = newestThatFit([...before.values(), ...entries])
+    const after = selectNewestThatFit([...before.values(), ...entries])
     const changes = [...new Set([...after.keys(), ...before.keys()])]
       .map(key => ({ key, before: before.get(key), after: after.get(key) }))
       .filter(change => change.before !== change.after)
     this.#entries = after
-    if (changes.length > 0) this.#digest = digestOf(this.entries())
+    if (changes.length > 0) this.#digest = computeDigest(this.entries())
     return changes
   }
 }
@@ -112,20 +116,20 @@ export class ReplicatedMap {
  * Keeps the newest entry of each key, as far as the limits allow. Tombstones have a separate limit, so
  * they never use up the room for values.
  */
-function newestThatFit(candidates: readonly StateEntry[]): Map<string, StateEntry> {
+function selectNewestThatFit(candidates: readonly StateEntry[]): Map<string, StateEntry> {
   const kept = new Map<string, StateEntry>()
   const valuesByWriter = new Map<string, number>()
   let tombstones = 0
   for (const entry of candidates.toSorted(newestFirst)) {
-    if (kept.has(entry.key) || bytesOf(entry) > STATE_LIMITS.entryBytes) continue
+    if (kept.has(entry.key) || countBytes(entry) > STATE_LIMITS.entryBytes) continue
     if (isTombstone(entry)) {
       if (tombstones === STATE_LIMITS.tombstones) continue
       tombstones++
     } else {
-      const ofWriter = valuesByWriter.get(entry.writer) ?? 0
+      const writerValueCount = valuesByWriter.get(entry.writer) ?? 0
       const isFull = kept.size - tombstones === STATE_LIMITS.values
-      if (isFull || ofWriter === STATE_LIMITS.valuesOfWriter) continue
-      valuesByWriter.set(entry.writer, ofWriter + 1)
+      if (isFull || writerValueCount === STATE_LIMITS.valuesOfWriter) continue
+      valuesByWriter.set(entry.writer, writerValueCount + 1)
     }
     kept.set(entry.key, entry)
   }
@@ -153,16 +157,16 @@ function isTombstone({ value }: StateEntry): boolean {
   return value === undefined
 }
 
-function textOf({ key, value, stamp, writer }: StateEntry): string {
+function serializeEntry({ key, value, stamp, writer }: StateEntry): string {
   return JSON.stringify({ key, value, stamp, writer })
 }
 
-function bytesOf(entry: StateEntry): number {
-  return Buffer.byteLength(textOf(entry))
+function countBytes(entry: StateEntry): number {
+  return Buffer.byteLength(serializeEntry(entry))
 }
 
-function digestOf(entries: readonly StateEntry[]): string {
+function computeDigest(entries: readonly StateEntry[]): string {
   if (entries.length === 0) return ''
-  const hash = createHash('sha256').update(entries.map(textOf).join('\n'))
+  const hash = createHash('sha256').update(entries.map(serializeEntry).join('\n'))
   return hash.digest('base64url').slice(0, DIGEST_CHARACTERS)
 }

@@ -19,7 +19,7 @@ import { type EntryChange, ReplicatedMap } from './replicated-map.ts'
 import { Table } from './table.ts'
 
 const SYNC = 'POST /internal/state'
-const ASKING = { timeoutMs: 2_000, purpose: 'state' } as const
+const SYNC_OPTIONS = { timeoutMs: 2_000, purpose: 'state' } as const
 const NEARLY_FULL = 0.9
 const AHEAD_MS_MAX = 86_400_000
 
@@ -100,7 +100,7 @@ export class SharedState {
    */
   alerts(): ClusterAlert[] {
     const { serf, clock } = this.#deps
-    if (this.#map.fullness(serf.local().name) >= NEARLY_FULL) return [{ code: 'state-full' }]
+    if (this.#map.computeFullness(serf.local().name) >= NEARLY_FULL) return [{ code: 'state-full' }]
     const [newest] = this.#entries
     const isAhead = newest !== undefined && newest.stamp > clock.wallMs() + AHEAD_MS_MAX
     return isAhead ? [{ code: 'state-ahead', writer: newest.writer }] : []
@@ -142,7 +142,7 @@ export class SharedState {
    * Handles a sync request from another node. Merges that node's entries, and responds with all of this
    * node's entries unless the digests match.
    */
-  async answer({ body }: RequestOf<typeof SYNC>): Promise<ResponseOf<typeof SYNC>> {
+  async respondToSync({ body }: RequestOf<typeof SYNC>): Promise<ResponseOf<typeof SYNC>> {
     await this.#merge(body.entries)
     return body.digest === this.#map.digest ? {} : { entries: this.#entries }
   }
@@ -150,14 +150,19 @@ export class SharedState {
   async #pushPull(node: string): Promise<void> {
     const exchange = async (entries: readonly StateEntry[]) => {
       const body = { digest: this.#map.digest, entries }
-      const { responses, failures } = await this.#deps.peers.askEach([node], SYNC, { body }, ASKING)
+      const { responses, failures } = await this.#deps.peers.askEach(
+        [node],
+        SYNC,
+        { body },
+        SYNC_OPTIONS,
+      )
       const response = responses.get(node)
       if (response === undefined) throw failures.get(node) ?? new Error('no response')
       await this.#merge(response.entries ?? [])
       return response.entries
     }
     const theirs = await exchange([])
-    const missing = theirs === undefined ? [] : this.#map.missingIn(theirs)
+    const missing = theirs === undefined ? [] : this.#map.listMissingFrom(theirs)
     while (missing.length > 0) await exchange(missing.splice(0, STATE_LIMITS.entriesInRequest))
   }
 

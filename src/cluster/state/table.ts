@@ -86,15 +86,15 @@ export class Table<T> {
    */
   onChange(listener: (changes: readonly RowChange<T>[]) => void): () => void {
     return this.#store.onChange(changes => {
-      const own = changes
+      const rowChanges = changes
         .filter(({ key }) => key.startsWith(this.#prefix))
         .map(({ key, before, after }) => ({
           name: key.slice(this.#prefix.length),
-          before: this.#valueOf(before),
-          after: this.#valueOf(after),
+          before: this.#parseValue(before),
+          after: this.#parseValue(after),
           writer: after?.writer,
         }))
-      if (own.length > 0) listener(own)
+      if (rowChanges.length > 0) listener(rowChanges)
     })
   }
 
@@ -102,7 +102,7 @@ export class Table<T> {
     const entries = this.#store.entries()
     if (entries === this.#parsedEntries) return this.#rows
     const rows = entries.flatMap(entry => {
-      const value = entry.key.startsWith(this.#prefix) ? this.#valueOf(entry) : undefined
+      const value = entry.key.startsWith(this.#prefix) ? this.#parseValue(entry) : undefined
       const name = entry.key.slice(this.#prefix.length)
       return value === undefined ? [] : { name, value, writer: entry.writer }
     })
@@ -111,7 +111,7 @@ export class Table<T> {
     return this.#rows
   }
 
-  #valueOf(entry: StateEntry | undefined): T | undefined {
+  #parseValue(entry: StateEntry | undefined): T | undefined {
     if (entry?.value === undefined) return undefined
     try {
       return this.#schema.safeParse(JSON.parse(entry.value)).data

@@ -1,9 +1,9 @@
 import type { Serf } from '../../gossip/serf/index.ts'
-import { localReplicasIn } from './scale.ts'
+import { getLocalReplicas } from './scale.ts'
 import { isBalancer, TRAEFIK_TAG } from './tags.ts'
 
 /** Returns the names of all load balancers that are alive, which may include this node. */
-export function balancersIn(serf: Pick<Serf, 'members'>): string[] {
+export function listAliveBalancers(serf: Pick<Serf, 'members'>): string[] {
   return serf
     .members()
     .filter(member => member.status === 'alive' && isBalancer(member.tags))
@@ -11,16 +11,16 @@ export function balancersIn(serf: Pick<Serf, 'members'>): string[] {
 }
 
 /** Returns the names of all load balancers that are alive, except this node. */
-export function otherBalancers(serf: Pick<Serf, 'members' | 'local'>): string[] {
+export function listOtherBalancers(serf: Pick<Serf, 'members' | 'local'>): string[] {
   const self = serf.local().name
-  return balancersIn(serf).filter(name => name !== self)
+  return listAliveBalancers(serf).filter(name => name !== self)
 }
 
 /**
  * Returns the names of the alive members that have the `api.traefik` setting, which may include this
  * node.
  */
-export function traefikAgentsIn(serf: Pick<Serf, 'members'>): string[] {
+export function listTraefikAgents(serf: Pick<Serf, 'members'>): string[] {
   return serf
     .members()
     .filter(member => member.status === 'alive' && TRAEFIK_TAG in member.tags)
@@ -31,11 +31,11 @@ export function traefikAgentsIn(serf: Pick<Serf, 'members'>): string[] {
  * Returns the names of the alive members on which `service` has a `scale` setting, which may include
  * this node. If `service` is omitted, returns the members that have any service with `scale`.
  */
-export function hostsOf(serf: Pick<Serf, 'members'>, service?: string): string[] {
-  const hasIt = (locals: ReadonlyMap<string, unknown>) =>
+export function listHostsWithService(serf: Pick<Serf, 'members'>, service?: string): string[] {
+  const hasService = (locals: ReadonlyMap<string, unknown>) =>
     service === undefined ? locals.size > 0 : locals.has(service)
   return serf
     .members()
-    .filter(member => member.status === 'alive' && hasIt(localReplicasIn(member)))
+    .filter(member => member.status === 'alive' && hasService(getLocalReplicas(member)))
     .map(member => member.name)
 }

@@ -4,7 +4,7 @@ import {
   ENDPOINTS_PER_MEMBER_MAX,
   formatPoolTag,
   isHostLocal,
-  isServerAddress,
+  isAllowedServerAddress,
   readEndpoints,
 } from './endpoints.ts'
 import { poolTag } from './tags.ts'
@@ -119,8 +119,8 @@ test('loopback and link-local addresses are recognized', () => {
 
 test("a cloud's metadata address is never accepted as a server, even by a load balancer with a link-local address", () => {
   for (const ip of ['169.254.169.254', 'fd00:ec2::254', '100.100.100.200', '::ffff:100.100.100.200'])
-    expect(isServerAddress(ip, '169.254.0.1')).toBe(false)
-  expect(isServerAddress('169.254.0.2', '169.254.0.1')).toBe(true)
+    expect(isAllowedServerAddress(ip, '169.254.0.1')).toBe(false)
+  expect(isAllowedServerAddress('169.254.0.2', '169.254.0.1')).toBe(true)
 })
 
 test('a range that overlaps earlier ports keeps its other ports', () => {

@@ -16,8 +16,8 @@
  */
 import { isMetadataAddress, memoize, quote } from '../../base/tools/index.ts'
 import { type Announcer, recordOf } from './record.ts'
-import { hasLease, poolsIn } from './scale.ts'
-import { applicationOf, isPoolName, type Tags } from './tags.ts'
+import { hasLease, listAnnouncedPools } from './scale.ts'
+import { getApplicationPrefix, isPoolName, type Tags } from './tags.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 
 /** One of a member's servers. The port is between 1 and 65535, and the weight is between 0 and 256. */
@@ -39,7 +39,7 @@ interface PortRange extends Endpoint {
   readonly lastPort: number
 }
 
-interface RangeReading {
+interface ParsedRanges {
   readonly ranges: readonly PortRange[]
   /** One error message for each invalid part of the tags. */
   readonly refused: readonly string[]
@@ -98,20 +98,22 @@ export function readEndpoints(member: Announcer, plainPool: string) {
  * Like `readEndpoints`, but doesn't expand port ranges, so the cost is proportional to the record's
  * length rather than to the number of endpoints.
  */
-export function readPortRanges(member: Announcer, plainPool: string): RangeReading {
-  return isPlainBackend(member) ? readPlain(member.tags, plainPool) : readPools(recordOf(member).pools)
+export function readPortRanges(member: Announcer, plainPool: string): ParsedRanges {
+  return isPlainBackend(member)
+    ? parsePlainTags(member.tags, plainPool)
+    : parsePools(recordOf(member).pools)
 }
 
 /**
  * Parses the pools in a record. The result is memoized because a load balancer reads every member in
  * each pass, and most members haven't changed.
  */
-const readPools = memoize((pools: ReadonlyMap<string, string>): RangeReading => {
+const parsePools = memoize((pools: ReadonlyMap<string, string>): ParsedRanges => {
   const ranges: PortRange[] = []
   const refused: string[] = []
   let free = ENDPOINTS_PER_MEMBER_MAX
   for (const pool of [...pools.keys()].sort()) {
-    const reading = readPool(pool, pools.get(pool) ?? '')
+    const reading = parsePool(pool, pools.get(pool) ?? '')
     refused.push(...reading.refused)
     for (const range of reading.ranges) {
       if (free > 0) ranges.push({ ...range, lastPort: Math.min(range.lastPort, range.port + free - 1) })
@@ -125,7 +127,7 @@ const readPools = memoize((pools: ReadonlyMap<string, string>): RangeReading => 
 })
 
 /** Returns the servers that the members announce, each with its name and IP address. */
-export function namedServers(members: readonly SerfMember[]) {
+export function listAnnouncedServers(members: readonly SerfMember[]) {
   return members.flatMap(member => {
     // Assume the default value of `plain_pool`, because only load balancers have that setting.
     const { endpoints } = readEndpoints(member, 'web')
@@ -137,10 +139,12 @@ export function namedServers(members: readonly SerfMember[]) {
 /**
  * Returns the pools in which an alive member is testing a new release, or is still rolling one back.
  */
-export function deployingPoolsIn(members: readonly SerfMember[]): Set<string> {
+export function listDeployingPools(members: readonly SerfMember[]): Set<string> {
   const alive = members.filter(({ status }) => status === 'alive')
   return new Set(
-    alive.flatMap(member => poolsIn(member).filter(pool => hasLease(member, applicationOf(pool)))),
+    alive.flatMap(member =>
+      listAnnouncedPools(member).filter(pool => hasLease(member, getApplicationPrefix(pool))),
+    ),
   )
 }
 
@@ -151,10 +155,10 @@ export function deployingPoolsIn(members: readonly SerfMember[]): Set<string> {
 export function serverName(
   member: SerfMember,
   { pool, port }: Endpoint,
-  all: readonly Endpoint[],
+  memberEndpoints: readonly Endpoint[],
 ): string {
   let count = 0
-  const hasSeveral = all.some(other => other.pool === pool && ++count > 1)
+  const hasSeveral = memberEndpoints.some(other => other.pool === pool && ++count > 1)
   return hasSeveral ? `${member.name}:${port}` : member.name
 }
 
@@ -183,7 +187,7 @@ export function formatPoolTag(endpoints: readonly Omit<Endpoint, 'pool'>[]): str
  * Returns true if a load balancer at `ownIp` may send requests to a member at `ip`. Cloud metadata
  * addresses are never allowed, and host-local addresses only if `ownIp` is host-local too.
  */
-export function isServerAddress(ip: string, ownIp: string): boolean {
+export function isAllowedServerAddress(ip: string, ownIp: string): boolean {
   return !isMetadataAddress(ip) && (!isHostLocal(ip) || isHostLocal(ownIp))
 }
 
@@ -193,15 +197,15 @@ export function isHostLocal(ip: string): boolean {
 }
 
 /** Parses the value of a pool's tag. If a port is listed twice, the first occurrence is used. */
-function readPool(pool: string, value: string): RangeReading {
+function parsePool(pool: string, value: string): ParsedRanges {
   if (!isPoolName(pool))
-    return refuse(
+    return toRefusal(
       `pool name ${quote(pool)} must consist of 1 to 48 letters, digits, hyphens or underscores`,
     )
   const ranges: PortRange[] = []
   const refused: string[] = []
   for (const text of value === '' ? [] : value.split('+', ENDPOINTS_PER_MEMBER_MAX)) {
-    const range = readRange(pool, text)
+    const range = parseRange(pool, text)
     if (range === undefined) {
       refused.push(`pool ${pool}: ${quote(text)} is not port[-port][*weight][!]`)
       continue
@@ -227,7 +231,7 @@ function subtract(range: PortRange, overlapping: readonly PortRange[]): PortRang
 }
 
 /** Parses one endpoint or a range of ports. Returns undefined if it is invalid. */
-function readRange(pool: string, text: string): PortRange | undefined {
+function parseRange(pool: string, text: string): PortRange | undefined {
   const match = ENDPOINTS.exec(text)
   if (match === null) return undefined
   const first = Number(match[1])
@@ -239,21 +243,21 @@ function readRange(pool: string, text: string): PortRange | undefined {
   return { pool, port: first, lastPort: last, weight, state, ...origin }
 }
 
-function readPlain(tags: Tags, plainPool: string): RangeReading {
+function parsePlainTags(tags: Tags, plainPool: string): ParsedRanges {
   const pool = tags['pool'] ?? plainPool
-  const port = tags['port'] === undefined ? PLAIN_PORT : readNumber(tags['port'])
-  const weight = tags['weight'] === undefined ? undefined : readNumber(tags['weight'])
+  const port = tags['port'] === undefined ? PLAIN_PORT : parseNumber(tags['port'])
+  const weight = tags['weight'] === undefined ? undefined : parseNumber(tags['weight'])
   if (!isPoolName(pool))
-    return refuse(
+    return toRefusal(
       `tag pool=${quote(pool)} must consist of 1 to 48 letters, digits, hyphens or underscores`,
     )
-  if (!isPort(port)) return refuse(`tag port=${quote(tags['port'] ?? '')} is not a port`)
+  if (!isPort(port)) return toRefusal(`tag port=${quote(tags['port'] ?? '')} is not a port`)
   if (!isWeight(weight))
-    return refuse(`tag weight=${quote(tags['weight'] ?? '')} is not a number from 0 to 256`)
+    return toRefusal(`tag weight=${quote(tags['weight'] ?? '')} is not a number from 0 to 256`)
   return { ranges: [{ pool, port, lastPort: port, weight, state: 'plain' }], refused: [] }
 }
 
-function readNumber(text: string): number {
+function parseNumber(text: string): number {
   return /^\d{1,5}$/.test(text) ? Number(text) : Number.NaN
 }
 
@@ -265,6 +269,6 @@ function isWeight(weight: number | undefined): boolean {
   return weight === undefined || (weight >= 0 && weight <= 256)
 }
 
-function refuse(reason: string): RangeReading {
+function toRefusal(reason: string): ParsedRanges {
   return { ranges: [], refused: [reason] }
 }

@@ -1,12 +1,17 @@
 /** Encodes and decodes the tags and records of members. No other module knows their format. */
-export { balancersIn, hostsOf, otherBalancers, traefikAgentsIn } from './balancers.ts'
 export {
-  deployingPoolsIn,
+  listAliveBalancers,
+  listHostsWithService,
+  listOtherBalancers,
+  listTraefikAgents,
+} from './balancers.ts'
+export {
+  listDeployingPools,
   type Endpoint,
   formatPoolTag,
-  isServerAddress,
+  isAllowedServerAddress,
   mayHaveServers,
-  namedServers,
+  listAnnouncedServers,
   readEndpoints,
   readPortRanges,
   serverName,
@@ -25,18 +30,18 @@ export {
   type Section,
 } from './record.ts'
 export {
-  applicationsIn,
-  balancerViewIn,
-  callersOf,
-  completeNumberIn,
-  concurrenciesIn,
-  deployNumberIn,
+  listAnnouncedApplications,
+  toBalancerAnnouncement,
+  listOrchestratorCallers,
+  getCompletedDeployNumber,
+  computePoolConcurrencies,
+  getRunningDeployNumber,
   hasLease,
-  localReplicasIn,
+  getLocalReplicas,
   type OrchestratorCaller,
-  peerOf,
-  poolsIn,
-  unreadyPoolsIn,
+  toPeer,
+  listAnnouncedPools,
+  listUnreadyPools,
   withoutServices,
 } from './scale.ts'
-export { applicationOf, isBalancer, isContainerAgent, readableTags } from './tags.ts'
+export { getApplicationPrefix, isBalancer, isContainerAgent, readableTags } from './tags.ts'

@@ -10,7 +10,7 @@ import { deflateRawSync, inflateRawSync } from 'node:zlib'
 import * as z from 'zod'
 import { HOST_REPLICAS_MAX, memoize, REPLICAS_MAX } from '../../base/tools/index.ts'
 import { emptyLocalReplicas, type LocalReplicas, UNSCHEDULABLE_REASONS } from './local-replicas.ts'
-import { isPoolName, poolTagsIn, RECORD_TAG, type Tags } from './tags.ts'
+import { isPoolName, listPoolTags, RECORD_TAG, type Tags } from './tags.ts'
 
 /** A service with `scale` takes about 250 bytes, so a record has room for 1,000 of them. */
 export const RECORD_LIMITS = { entries: 4_096, bytes: 256 * 1024 } as const
@@ -126,10 +126,10 @@ export interface Announcer {
  * alone.
  */
 export function recordOf({ tags, record }: Announcer): HostRecord {
-  return record ?? recordInTags(tags)
+  return record ?? parseRecordFromTags(tags)
 }
 
-const recordInTags = memoize((tags: Tags) => RecordCopy.EMPTY.after(tags).record)
+const parseRecordFromTags = memoize((tags: Tags) => RecordCopy.EMPTY.applyTags(tags).record)
 
 /**
  * A record entry as it is sent between agents: `[section, name, value]` encoded as JSON. A line without
@@ -169,14 +169,14 @@ export class RecordCopy {
   }
 
   get bytes(): number {
-    return (this.#bytes ??= bytesOf(this.lines))
+    return (this.#bytes ??= countBytes(this.lines))
   }
 
   get size(): number {
     return this.#lines.size
   }
 
-  lineOf(section: Section, name: string): Line | undefined {
+  getLine(section: Section, name: string): Line | undefined {
     return this.#lines.get(`${section}/${name}`)
   }
 
@@ -213,22 +213,24 @@ export class RecordCopy {
    * @param fetched A whole record that any member sent. It is only used if it matches the digest once
    *   the tag's entries are applied.
    */
-  after(tags: Tags, fetched?: RecordCopy): RecordCopy {
+  applyTags(tags: Tags, fetched?: RecordCopy): RecordCopy {
     const tag = tags[RECORD_TAG]
     if (tag === undefined)
-      return RecordCopy.EMPTY.with(poolTagsIn(tags).map(([pool, text]) => lineFor('pools', pool, text)))
+      return RecordCopy.EMPTY.with(
+        listPoolTags(tags).map(([pool, text]) => encodeLine('pools', pool, text)),
+      )
     const [digest, compressed = ''] = tag.split('.')
     const newest = decompress(compressed)
     const updated = this.with(newest)
-    if (updated.digest === digest) return updated.#marked(false)
+    if (updated.digest === digest) return updated.#withStaleFlag(false)
     for (const base of [fetched ?? [], RecordCopy.EMPTY].flat()) {
       const whole = base.with(newest)
       if (whole.digest === digest) return whole
     }
-    return updated.#marked(true)
+    return updated.#withStaleFlag(true)
   }
 
-  #marked(isStale: boolean): RecordCopy {
+  #withStaleFlag(isStale: boolean): RecordCopy {
     return new RecordCopy(this.#lines, { ...this.record, isStale })
   }
 }
@@ -253,8 +255,8 @@ export class OwnRecord {
    */
   set<S extends Section>(section: S, entries: ReadonlyMap<string, EntryOf<S>>): boolean {
     const changes = [...new Set([...this.#copy.record[section].keys(), ...entries.keys()])]
-      .map(name => ({ name, line: lineFor(section, name, entries.get(name)) }))
-      .filter(({ name, line }) => line !== this.#copy.lineOf(section, name))
+      .map(name => ({ name, line: encodeLine(section, name, entries.get(name)) }))
+      .filter(({ name, line }) => line !== this.#copy.getLine(section, name))
     if (changes.length === 0) return true
     const next = this.#copy.with(changes.map(({ line }) => line))
     if (next === this.#copy) return false
@@ -274,7 +276,8 @@ export class OwnRecord {
   tag(bytesMax: number): string {
     const { digest, lines } = this.#copy
     const tagWith = (carried: readonly Line[]) => {
-      if (carried.length > TAG_LIMITS.entries || bytesOf(carried) > TAG_LIMITS.bytes) return undefined
+      if (carried.length > TAG_LIMITS.entries || countBytes(carried) > TAG_LIMITS.bytes)
+        return undefined
       const tag = `${digest}.${deflateRawSync(carried.join('\n'), { memLevel: 4 }).toString('base64url')}`
       return tag.length <= bytesMax ? tag : undefined
     }
@@ -286,7 +289,7 @@ export class OwnRecord {
   }
 }
 
-function lineFor(section: Section, name: string, value: unknown): Line {
+function encodeLine(section: Section, name: string, value: unknown): Line {
   if (value === undefined) return JSON.stringify([section, name])
   if (typeof value !== 'object') return JSON.stringify([section, name, value])
   // Omit fields that are 0 or false, because the schemas restore them as defaults.
@@ -316,6 +319,6 @@ function isSection(name: string): name is Section {
   return Object.hasOwn(SECTIONS, name)
 }
 
-function bytesOf(lines: readonly Line[]): number {
+function countBytes(lines: readonly Line[]): number {
   return lines.reduce((sum, line) => sum + line.length + 1, 0)
 }

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { HOST_REPLICAS_MAX, REPLICAS_MAX } from '../../base/tools/index.ts'
 import { emptyLocalReplicas, UNSCHEDULABLE_REASONS, type LocalReplicas } from './local-replicas.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
-import { concurrenciesIn, localReplicasIn, unreadyPoolsIn } from './scale.ts'
+import { computePoolConcurrencies, getLocalReplicas, listUnreadyPools } from './scale.ts'
 import { type Entries, recordTags } from '../../../test/simulator/record-tags.ts'
 
 const inCluster = fc.nat(REPLICAS_MAX)
@@ -36,7 +36,7 @@ const anyLocalReplicas = fc
 test('local replicas are read back from a record unchanged', () => {
   fc.assert(
     fc.property(anyLocalReplicas, local => {
-      expect(localReplicasIn({ tags: recordTags({ replicas: { web: local } }) }).get('web')).toEqual(
+      expect(getLocalReplicas({ tags: recordTags({ replicas: { web: local } }) }).get('web')).toEqual(
         local,
       )
     }),
@@ -46,14 +46,14 @@ test('local replicas are read back from a record unchanged', () => {
 
 test('local replicas with invalid or out-of-range values are ignored when a record is read', () => {
   for (const local of [{ serving: HOST_REPLICAS_MAX + 1 }, { min: 2, max: 1 }, { pool: 'a b' }])
-    expect(localReplicasIn({ tags: recordTags({ replicas: { web: local } }) }).size).toBe(0)
+    expect(getLocalReplicas({ tags: recordTags({ replicas: { web: local } }) }).size).toBe(0)
 })
 
 test("a member's concurrency cannot throttle the servers of another member", () => {
   const limitOf = (...all: Entries[]) =>
-    concurrenciesIn(all.map(own => ({ status: 'alive', tags: recordTags(own) }) as SerfMember)).get(
-      'web',
-    )
+    computePoolConcurrencies(
+      all.map(own => ({ status: 'alive', tags: recordTags(own) }) as SerfMember),
+    ).get('web')
   const host = (concurrency: number) => ({
     pools: { web: '' },
     replicas: { web: { concurrency, pool: 'web' } },
@@ -65,7 +65,7 @@ test("a member's concurrency cannot throttle the servers of another member", () 
 
 test("a host isn't considered unready for a pool just because none of the pool's replicas are placed on it", () => {
   const unreadyWith = (replicas: Entries['replicas'] = {}) =>
-    unreadyPoolsIn({ tags: recordTags({ pools: { web: '', api: '' }, replicas }) })
+    listUnreadyPools({ tags: recordTags({ pools: { web: '', api: '' }, replicas }) })
   expect(unreadyWith()).toEqual(['web', 'api'])
   expect(unreadyWith({ shop: { pool: 'web' } })).toEqual(['api'])
   expect(unreadyWith({ shop: { pool: 'web', starting: 1 } })).toEqual(['web', 'api'])

@@ -11,12 +11,12 @@ import { isBalancer } from './tags.ts'
  * Returns the pools in which a member has a service, even if none of its servers is ready. The pool
  * names aren't validated.
  */
-export function poolsIn(member: Announcer): string[] {
+export function listAnnouncedPools(member: Announcer): string[] {
   return [...recordOf(member).pools.keys()]
 }
 
 /** Returns a member's local replicas, keyed by service name. */
-export function localReplicasIn(member: Announcer): ReadonlyMap<string, LocalReplicas> {
+export function getLocalReplicas(member: Announcer): ReadonlyMap<string, LocalReplicas> {
   return recordOf(member).replicas
 }
 
@@ -41,7 +41,7 @@ export function withoutServices(
  * Returns the pools in which the member has a service but no ready server. A pool with `scale` is only
  * included while the member is starting a replica, because it is normal for a host to run no replicas.
  */
-export function unreadyPoolsIn(member: Announcer): string[] {
+export function listUnreadyPools(member: Announcer): string[] {
   const { pools, replicas } = recordOf(member)
   const idle = new Set([...replicas.values()].map(({ pool, starting }) => starting === 0 && pool))
   return [...pools].flatMap(([pool, endpoints]) => (endpoints === '' && !idle.has(pool) ? pool : []))
@@ -52,23 +52,26 @@ export function unreadyPoolsIn(member: Announcer): string[] {
  * is used, and if any host in the pool announces none, the pool has no limit and is omitted. This
  * prevents one member from throttling another member's servers.
  */
-export function concurrenciesIn(members: readonly SerfMember[]): Map<string, number> {
-  const found = new Map<string, number>()
+export function computePoolConcurrencies(members: readonly SerfMember[]): Map<string, number> {
+  const limitsByPool = new Map<string, number>()
   for (const member of members.filter(({ status }) => status === 'alive')) {
     const declared = new Map<string | undefined, number>()
-    for (const { pool, concurrency } of localReplicasIn(member).values())
+    for (const { pool, concurrency } of getLocalReplicas(member).values())
       declared.set(pool, Math.max(declared.get(pool) ?? 0, concurrency))
-    for (const pool of poolsIn(member))
-      found.set(pool, Math.max(found.get(pool) ?? 0, declared.get(pool) || Number.POSITIVE_INFINITY))
+    for (const pool of listAnnouncedPools(member))
+      limitsByPool.set(
+        pool,
+        Math.max(limitsByPool.get(pool) ?? 0, declared.get(pool) || Number.POSITIVE_INFINITY),
+      )
   }
-  return new Map([...found].filter(([, concurrency]) => Number.isFinite(concurrency)))
+  return new Map([...limitsByPool].filter(([, concurrency]) => Number.isFinite(concurrency)))
 }
 
 /**
  * Returns what a load balancer announces about replicas, or undefined if the member isn't a load
  * balancer.
  */
-export function balancerViewIn(member: Announcer): BalancerAnnouncement | undefined {
+export function toBalancerAnnouncement(member: Announcer): BalancerAnnouncement | undefined {
   if (!isBalancer(member.tags)) return undefined
   const { wanted, down } = recordOf(member)
   return { wanted, isDown: host => down.has(host) }
@@ -83,7 +86,10 @@ export interface OrchestratorCaller {
 }
 
 /** Returns the load balancers that are alive and have an orchestrator configured for the pool. */
-export function callersOf(members: readonly SerfMember[], pool: string): OrchestratorCaller[] {
+export function listOrchestratorCallers(
+  members: readonly SerfMember[],
+  pool: string,
+): OrchestratorCaller[] {
   return members.flatMap(member => {
     const entry = recordOf(member).calls.get(pool)
     const isCaller = entry !== undefined && member.status === 'alive' && isBalancer(member.tags)
@@ -97,19 +103,19 @@ export function callersOf(members: readonly SerfMember[], pool: string): Orchest
  * long after it returns. A member that really is leaving is still recognized, because its record says
  * that it is drained.
  */
-export function peerOf(member: SerfMember): Peer {
+export function toPeer(member: SerfMember): Peer {
   const { name, status } = member
   return {
     name,
     status:
       status === 'leaving' ? 'alive' : status === 'alive' || status === 'failed' ? status : 'left',
-    locals: localReplicasIn(member),
-    balancer: balancerViewIn(member),
+    locals: getLocalReplicas(member),
+    balancer: toBalancerAnnouncement(member),
   }
 }
 
 /** Returns the names of the applications that are deployed on a host. */
-export function applicationsIn(member: Announcer): string[] {
+export function listAnnouncedApplications(member: Announcer): string[] {
   return [...recordOf(member).deploys.keys()]
 }
 
@@ -117,13 +123,13 @@ export function applicationsIn(member: Announcer): string[] {
  * Returns the number of the deploy whose servers a host currently runs, even if that deploy isn't
  * complete yet. Returns undefined if the host doesn't have the application.
  */
-export function deployNumberIn(member: Announcer, application: string): number | undefined {
+export function getRunningDeployNumber(member: Announcer, application: string): number | undefined {
   const numbers = recordOf(member).deploys.get(application)
   return numbers?.tried ?? numbers?.complete
 }
 
 /** Returns the number of a host's last complete deploy. */
-export function completeNumberIn(member: Announcer, application: string): number | undefined {
+export function getCompletedDeployNumber(member: Announcer, application: string): number | undefined {
   return recordOf(member).deploys.get(application)?.complete
 }
 

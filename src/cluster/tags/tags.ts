@@ -46,7 +46,7 @@ export function poolTag(pool: string): string {
 /**
  * Returns the `pool.*` tags as pairs of a pool name and its endpoints. The pool names aren't validated.
  */
-export function poolTagsIn(tags: Tags): [pool: string, endpoints: string][] {
+export function listPoolTags(tags: Tags): [pool: string, endpoints: string][] {
   const found = Object.entries(tags).filter(([key]) => key.startsWith(POOL_PREFIX))
   return found.map(([key, value]) => [key.slice(POOL_PREFIX.length), value])
 }
@@ -68,7 +68,7 @@ export function isContainerAgent(tags: Tags): boolean {
   return CONTAINER_TAG in tags
 }
 
-export function stateDigestIn(tags: Tags): string | undefined {
+export function getStateDigest(tags: Tags): string | undefined {
   return tags[STATE_TAG]
 }
 
@@ -76,7 +76,7 @@ export function stateDigestIn(tags: Tags): string | undefined {
  * Returns the name that an application's service or pool has on the hosts, such as `shop_web`. Docker
  * Swarm names the services of a stack in the same way.
  */
-export function fullNameOf(application: string, name: string): string {
+export function toFullName(application: string, name: string): string {
   return `${application}_${name}`
 }
 
@@ -84,12 +84,12 @@ export function fullNameOf(application: string, name: string): string {
  * Returns the application part of a full name, such as `shop` for `shop_web`, or an empty string if the
  * name has no `_`. An application with that name doesn't necessarily exist.
  */
-export function applicationOf(fullName: string): string {
+export function getApplicationPrefix(fullName: string): string {
   return fullName.slice(0, Math.max(0, fullName.indexOf('_')))
 }
 
 /** Returns the name that a service or pool has in `muster.yaml`, such as `web` for `shop_web`. */
-export function shortNameOf(fullName: string): string {
+export function toShortName(fullName: string): string {
   return fullName.slice(fullName.indexOf('_') + 1)
 }
 

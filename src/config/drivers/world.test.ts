@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { loadConfig } from '../load.ts'
-import { systemWorld } from './world.ts'
+import { systemHostAccess } from './world.ts'
 
 test('the agent reads files of up to 4 MiB, and the error for a larger file names the file', () => {
   const folder = mkdtempSync(join(tmpdir(), 'world-'))
@@ -12,9 +12,9 @@ test('the agent reads files of up to 4 MiB, and the error for a larger file name
     const path = join(folder, 'text')
     const text = `é${'x'.repeat(4 * 2 ** 20 - 2)}`
     writeFileSync(path, text)
-    expect(systemWorld.readText(path) === text).toBe(true)
+    expect(systemHostAccess.readText(path) === text).toBe(true)
     writeFileSync(path, `${text}x`)
-    expect(() => systemWorld.readText(path)).toThrow(`${path} is larger than 4 MiB`)
+    expect(() => systemHostAccess.readText(path)).toThrow(`${path} is larger than 4 MiB`)
   } finally {
     rmSync(folder, { recursive: true })
   }
@@ -30,8 +30,8 @@ test('the agent refuses to read /dev/zero as a configuration or keyring', () => 
 })
 
 test('a hostname is looked up in /etc/hosts, and an unknown hostname has no address', () => {
-  expect(systemWorld.ipOf('localhost')).toBe('127.0.0.1')
-  expect(systemWorld.ipOf('no-such-host.invalid')).toBeUndefined()
+  expect(systemHostAccess.ipOf('localhost')).toBe('127.0.0.1')
+  expect(systemHostAccess.ipOf('no-such-host.invalid')).toBeUndefined()
 })
 
 test('the agent can read its configuration from a pipe', () => {
@@ -40,7 +40,7 @@ test('the agent can read its configuration from a pipe', () => {
     const pipe = join(folder, 'pipe')
     execFileSync('mkfifo', [pipe])
     spawn('sh', ['-c', 'head -c 200000 /dev/zero > "$0"', pipe])
-    expect(systemWorld.readText(pipe)).toHaveLength(200_000)
+    expect(systemHostAccess.readText(pipe)).toHaveLength(200_000)
   } finally {
     rmSync(folder, { recursive: true })
   }

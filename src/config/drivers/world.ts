@@ -14,18 +14,18 @@ import { hostname, networkInterfaces } from 'node:os'
 import {
   canChange,
   findAccount,
-  foreignEntriesOf,
+  listNonRootWritableEntries,
   hasCode,
   isRoot,
   messageOf,
-  ownAddressesText,
+  formatLocalAddresses,
   type PathEntry,
   uniqueHostName,
 } from '../../base/tools/index.ts'
 import { readEnvFile } from '../../host/supervisor/index.ts'
 
 /** The access to this host's files, names and addresses that is needed to load the configuration. */
-export interface ConfigWorld {
+export interface HostAccess {
   /**
    * Reads a file or a pipe.
    * @throws The system's error, or an error if the content is larger than 4 MiB.
@@ -52,13 +52,13 @@ export interface ConfigWorld {
    * them.
    * @throws The system's error if `path` itself can't be read.
    */
-  readFolders(path: string, files: readonly string[]): Folder[]
+  readFolders(path: string, files: readonly string[]): ScannedDirectory[]
   exists(path: string): boolean
   /** True for a regular file, or a link to one. */
   isFile(path: string): boolean
   hostName(): string
   /** Returns the IP addresses of a network interface, or undefined if there is no such interface. */
-  addressesOf(networkInterface: string): readonly string[] | undefined
+  listInterfaceAddresses(networkInterface: string): readonly string[] | undefined
   /** Returns this host's addresses as a single string, for use in an error message. */
   ownAddressesText(): string
   /**
@@ -69,7 +69,7 @@ export interface ConfigWorld {
   workingDirectory(): string
 }
 
-export interface Folder {
+export interface ScannedDirectory {
   readonly name: string
   /** The requested files that exist in this directory, keyed by file name. */
   readonly files: Readonly<Record<string, FileStart>>
@@ -115,7 +115,7 @@ function readText(path: string): string {
   }
 }
 
-function readFolders(path: string, files: readonly string[]): Folder[] {
+function scanSubdirectories(path: string, files: readonly string[]): ScannedDirectory[] {
   return readdirSync(path).flatMap(name => {
     const errors: string[] = []
     const attempt = <T>(read: () => T): T | undefined => {
@@ -126,10 +126,10 @@ function readFolders(path: string, files: readonly string[]): Folder[] {
         return undefined
       }
     }
-    const folder = `${path}/${name}`
-    if (attempt(() => statSync(folder).isDirectory()) !== true && errors.length === 0) return []
+    const directory = `${path}/${name}`
+    if (attempt(() => statSync(directory).isDirectory()) !== true && errors.length === 0) return []
     const found = files.flatMap(file => {
-      const start = errors.length > 0 ? undefined : attempt(() => readStart(`${folder}/${file}`))
+      const start = errors.length > 0 ? undefined : attempt(() => readFileStart(`${directory}/${file}`))
       return start === undefined ? [] : [[file, start] as const]
     })
     return [{ name, files: Object.fromEntries(found), errors }]
@@ -142,7 +142,7 @@ function readFolders(path: string, files: readonly string[]): Folder[] {
  */
 const LINE_BYTES_MAX = 256
 
-function readStart(path: string): FileStart {
+function readFileStart(path: string): FileStart {
   // Don't block if the file is a named pipe.
   const file = openSync(path, constants.O_RDONLY | constants.O_NONBLOCK)
   try {
@@ -163,8 +163,8 @@ function isExecutable(path: string): boolean {
   }
 }
 
-function writerOf(path: string, users: readonly string[]): ReturnType<ConfigWorld['writerOf']> {
-  const entries = isRoot() ? foreignEntriesOf(path) : []
+function findWriter(path: string, users: readonly string[]): ReturnType<HostAccess['writerOf']> {
+  const entries = isRoot() ? listNonRootWritableEntries(path) : []
   if (entries.length === 0) return undefined
   for (const user of users) {
     const account = findAccount(user)
@@ -176,7 +176,7 @@ function writerOf(path: string, users: readonly string[]): ReturnType<ConfigWorl
 }
 
 /** Resolves a host name with `getent`, because Node has no synchronous lookup. Prefers IPv4. */
-function ipOf(hostName: string): string | undefined {
+function resolveHostName(hostName: string): string | undefined {
   try {
     const text = execFileSync('getent', ['ahosts', hostName], { encoding: 'utf8', timeout: LOOKUP_MS })
     const ips = text.match(/^\S+/gm) ?? []
@@ -186,17 +186,17 @@ function ipOf(hostName: string): string | undefined {
   }
 }
 
-export const systemWorld: ConfigWorld = {
+export const systemHostAccess: HostAccess = {
   readText,
   readEnvFile,
-  writerOf,
+  writerOf: findWriter,
   listFiles: path => readdirSync(path).filter(name => statSync(`${path}/${name}`).isFile()),
-  readFolders,
+  readFolders: scanSubdirectories,
   exists: path => existsSync(path),
   isFile: path => existsSync(path) && statSync(path).isFile(),
   hostName: () => uniqueHostName(hostname()),
-  addressesOf: name => networkInterfaces()[name]?.map(({ address }) => address),
-  ownAddressesText,
-  ipOf,
+  listInterfaceAddresses: name => networkInterfaces()[name]?.map(({ address }) => address),
+  ownAddressesText: formatLocalAddresses,
+  ipOf: resolveHostName,
   workingDirectory: () => process.cwd(),
 }

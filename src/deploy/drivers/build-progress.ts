@@ -6,49 +6,49 @@
 import { randomUUID } from 'node:crypto'
 import { messageOf, shorten } from '../../base/tools/index.ts'
 import { BUILD_LINES_MAX, type BuildProgress } from '../../replicas/applications/schema.ts'
-import { call, type Work } from './work.ts'
+import { callHost, type Work } from './work.ts'
 
-const PAUSE_MS = 2_000
-const TELL_MS = 5_000
+const REPORT_INTERVAL_MS = 2_000
+const REPORT_TIMEOUT_MS = 5_000
 
 /**
  * Runs `build`, and sends its progress to the load balancers while it runs. A load balancer that
  * doesn't respond has no effect on the build's result.
  * @throws The error that `build` throws.
  */
-export async function withProgress(
+export async function runWithBuildProgress(
   about: Pick<BuildProgress, 'commit' | 'subject' | 'user'>,
   balancers: readonly string[],
   work: Work,
   build: (onLine: (line: string) => void) => Promise<void>,
 ): Promise<void> {
   const id = randomUUID()
-  const safe = (text: string) => work.output.safe(text).split('\n')[0]?.slice(0, 200) ?? ''
+  const sanitize = (text: string) => work.output.safe(text).split('\n')[0]?.slice(0, 200) ?? ''
   let lines: string[] = []
-  const tell = (outcome: BuildProgress['outcome'], reason?: string) => {
-    const progress = { ...about, id, outcome, reason, lines: lines.map(safe) }
-    const signal = AbortSignal.timeout(TELL_MS)
+  const report = (outcome: BuildProgress['outcome'], reason?: string) => {
+    const progress = { ...about, id, outcome, reason, lines: lines.map(sanitize) }
+    const signal = AbortSignal.timeout(REPORT_TIMEOUT_MS)
     return Promise.allSettled(
-      balancers.map(host => call(work, host, 'buildProgress', progress, { signal })),
+      balancers.map(host => callHost(work, host, 'buildProgress', progress, { signal })),
     )
   }
-  let told = tell('running')
-  const timer = setInterval(() => void (told = tell('running')), PAUSE_MS)
-  const end = async (outcome: BuildProgress['outcome'], reason?: string) => {
+  let lastReport = report('running')
+  const timer = setInterval(() => void (lastReport = report('running')), REPORT_INTERVAL_MS)
+  const finish = async (outcome: BuildProgress['outcome'], reason?: string) => {
     clearInterval(timer)
-    await told
-    await tell(outcome, reason)
+    await lastReport
+    await report(outcome, reason)
   }
   try {
     await build(line => (lines = [...lines, line].filter(each => each.trim()).slice(-BUILD_LINES_MAX)))
   } catch (failure) {
-    await end(
+    await finish(
       'failed',
       work.signal.aborted
         ? 'the build was interrupted'
-        : shorten(safe(messageOf(failure)).replace(/:$/, ''), 120),
+        : shorten(sanitize(messageOf(failure)).replace(/:$/, ''), 120),
     )
     throw failure
   }
-  await end('complete')
+  await finish('complete')
 }

@@ -3,36 +3,42 @@
  * and executes each kind of step in the plan.
  */
 import { join } from 'node:path'
-import { type ApplicationSpec, labelOf } from '../../application/index.ts'
+import { type ApplicationSpec, toHostLabel } from '../../application/index.ts'
 import { assert, groupBy, joinNames, messageOf } from '../../base/tools/index.ts'
 import { describeTransfers } from '../../balancer/drain/sentences.ts'
 import { isRunningBalancer } from '../plan/balancers.ts'
-import { type Facts, type Intent, labelsOf, membersOf } from '../plan/facts.ts'
+import { type Facts, type Intent, labelsOf, filterMembers } from '../plan/facts.ts'
 import { mayReceive, type Secret } from '../plan/secrets.ts'
 import { type Note, releaseText } from '../plan/sentences.ts'
 import { rolloutText } from '../plan/step-text.ts'
 import { transferText } from '../plan/transfer.ts'
-import type { Entrance, Step, StepOf, Stop, Transfer } from '../plan/steps.ts'
-import { withProgress } from './build-progress.ts'
-import type { Outcome, World } from './execute.ts'
-import { changeAgent, connectTunnels, installAll, installWireGuard, joinCluster } from './install.ts'
-import { firstFacts, observe } from './observe.ts'
+import type { SiteAccess, Step, StepOf, Stop, Transfer } from '../plan/steps.ts'
+import { runWithBuildProgress } from './build-progress.ts'
+import type { Outcome, DeployDriver } from './execute.ts'
+import {
+  reconfigureAgent,
+  connectTunnels,
+  installAll,
+  installWireGuard,
+  joinCluster,
+} from './install.ts'
+import { createInitialFacts, observe } from './observe.ts'
 import { withRuntimes } from './runtimes.ts'
 import { Session } from './session.ts'
-import { collectSource, projectIn } from './source.ts'
+import { collectSource, openProject } from './source.ts'
 import { Connection } from './ssh.ts'
 import { type Pace, runSwitch } from './switch.ts'
 import { stageAll, stageEarly } from './transfers.ts'
-import { type Holders, Trees } from './trees.ts'
-import { visitSite } from './visit.ts'
+import { type TreesByHost, Trees } from './trees.ts'
+import { checkSiteFromOutside } from './visit.ts'
 import { tryPorts } from './visitor.ts'
-import { call, onEach, type Output, type Work } from './work.ts'
+import { callHost, runOnEachHost, type Output, type Work } from './work.ts'
 
 /**
  * The kinds of step that don't change a host's system setup, so the facts that were observed about the
  * hosts can be reused afterwards.
  */
-const OF_RELEASE: readonly Step['kind'][] = [
+const RELEASE_STEP_KINDS: readonly Step['kind'][] = [
   'public-ips',
   'build',
   'build-image',
@@ -46,7 +52,7 @@ const OF_RELEASE: readonly Step['kind'][] = [
   'switch',
 ]
 
-export class Deployment implements World, Disposable {
+export class Deployment implements DeployDriver, Disposable {
   /** The steps that have been started so far. */
   readonly begun: Step[] = []
   /**
@@ -61,10 +67,10 @@ export class Deployment implements World, Disposable {
   readonly #trees: Trees
   #connections: Map<string, Connection | Error> | undefined
   /** True if this command is continuing without one of the application's hosts. */
-  #lacksHost = false
+  #isMissingHost = false
   #intent: Intent | undefined
-  #facts = firstFacts()
-  #about = { commit: '', subject: '', user: '' }
+  #facts = createInitialFacts()
+  #buildInfo = { commit: '', subject: '', user: '' }
 
   constructor(application: string, pace: Pace, output: Output, signal: AbortSignal) {
     const connectionTo = (host: string) => {
@@ -94,9 +100,9 @@ export class Deployment implements World, Disposable {
     applicationFiles: readonly string[],
     isDirty: boolean,
   ) {
-    const folder = join(this.#session.folder, 'code')
+    const codeDirectory = join(this.#session.folder, 'code')
     const { code, secrets, source } = await collectSource(application, {
-      folder,
+      folder: codeDirectory,
       applicationFiles,
       isDirty,
     })
@@ -104,7 +110,7 @@ export class Deployment implements World, Disposable {
       this.#trees.add(part, tree)
     return {
       source,
-      application: await withRuntimes(application, projectIn(folder), this.#work.signal),
+      application: await withRuntimes(application, openProject(codeDirectory), this.#work.signal),
     }
   }
 
@@ -112,12 +118,18 @@ export class Deployment implements World, Disposable {
     this.#work.output.progress('asking the hosts')
     this.#intent = intent
     if (intent.kind === 'deploy')
-      this.#about = { commit: intent.source.commit, subject: intent.source.subject, user: intent.user }
+      this.#buildInfo = {
+        commit: intent.source.commit,
+        subject: intent.source.subject,
+        user: intent.user,
+      }
     const wanted = intent.application.hosts.map(({ destination }) => destination)
     this.#connections ??= await this.#session.connectAll(
-      wanted.filter(host => intent.kind === 'restore' || !intent.skipped.includes(labelOf(host))),
+      wanted.filter(host => intent.kind === 'restore' || !intent.skipped.includes(toHostLabel(host))),
     )
-    const hosts = OF_RELEASE.includes(this.begun.at(-1)?.kind ?? 'install') ? this.#facts.hosts : []
+    const hosts = RELEASE_STEP_KINDS.includes(this.begun.at(-1)?.kind ?? 'install')
+      ? this.#facts.hosts
+      : []
     this.#facts = await observe(
       intent,
       { ...this.#facts, hosts, built: [...this.#trees.built] },
@@ -128,7 +140,7 @@ export class Deployment implements World, Disposable {
 
   note(note: Note): void {
     this.notes.push(note)
-    if (note.code === 'hosts-skipped' || note.code === 'hosts-dropped') this.#lacksHost = true
+    if (note.code === 'hosts-skipped' || note.code === 'hosts-dropped') this.#isMissingHost = true
     this.#work.output.remark(note)
   }
 
@@ -146,74 +158,77 @@ export class Deployment implements World, Disposable {
     this.#work.signal.throwIfAborted()
     this.begun.push(...steps)
     const [work, trees, { hosts }] = [this.#work, this.#trees, this.#facts]
-    const all = <Kind extends Step['kind']>(...kinds: Kind[]) =>
+    const stepsOfKind = <Kind extends Step['kind']>(...kinds: Kind[]) =>
       steps.filter((step): step is StepOf<Kind> => kinds.some(kind => kind === step.kind))
-    const holders = Object.fromEntries(membersOf(hosts).map(({ label, agent }) => [label, agent]))
-    await installAll(all('install'), hosts, work)
-    await onEach(all('tunnel-key'), step => installWireGuard(step, work))
-    await connectTunnels(all('tunnel'), hosts, work)
+    const holders = Object.fromEntries(filterMembers(hosts).map(({ label, agent }) => [label, agent]))
+    await installAll(stepsOfKind('install'), hosts, work)
+    await runOnEachHost(stepsOfKind('tunnel-key'), step => installWireGuard(step, work))
+    await connectTunnels(stepsOfKind('tunnel'), hosts, work)
     // These steps restart the host's agent with a handover. Run them on one host at a time, so that at
     // least one load balancer always has a running agent.
-    for (const step of all('renew-join', 'promote', 'demote'))
-      await onEach([step], () => changeAgent(step, work))
-    await onEach(all('first-balancer', 'join'), step => joinCluster(step, hosts, work))
-    await onEach(all('public-ips'), step => this.#setPublicIps(step))
-    for (const step of all('copy')) await this.#copy(step)
-    if (all('build', 'build-image').length > 0)
-      await withProgress(
-        this.#about,
-        labelsOf(membersOf(hosts).filter(({ agent }) => agent.isBalancer)),
+    for (const step of stepsOfKind('renew-join', 'promote', 'demote'))
+      await runOnEachHost([step], () => reconfigureAgent(step, work))
+    await runOnEachHost(stepsOfKind('first-balancer', 'join'), step => joinCluster(step, hosts, work))
+    await runOnEachHost(stepsOfKind('public-ips'), step => this.#setPublicIps(step))
+    for (const step of stepsOfKind('copy')) await this.#copyOtherApplication(step)
+    if (stepsOfKind('build', 'build-image').length > 0)
+      await runWithBuildProgress(
+        this.#buildInfo,
+        labelsOf(filterMembers(hosts).filter(({ agent }) => agent.isBalancer)),
         work,
         async onLine => {
-          await this.#build(all('build'), holders, onLine)
-          for (const step of all('build-image')) await trees.buildImage(step, onLine)
+          await this.#build(stepsOfKind('build'), holders, onLine)
+          for (const step of stepsOfKind('build-image')) await trees.buildImage(step, onLine)
         },
       )
-    await onEach(all('take-site'), ({ host, input }) => trees.build(host, input, holders, () => {}))
-    await onEach(all('store'), ({ host, input }) => trees.deliver(host, input, holders))
-    // Set up backups on one host at a time, so that two hosts don't both create the repository.
-    for (const { host, checks, input } of all('backups'))
-      await onEach([host], () => call(work, host, 'setBackups', { ...input, checks }))
-    await onEach(all('revoke'), ({ host, input: settings }) =>
-      call(work, host, 'setBackups', { settings, checks: false }),
+    await runOnEachHost(stepsOfKind('take-site'), ({ host, input }) =>
+      trees.build(host, input, holders, () => {}),
     )
-    await onEach(all('keep-copy'), ({ host, volume, generation }) =>
-      call(work, host, 'keepCopy', { volume, generation }),
+    await runOnEachHost(stepsOfKind('store'), ({ host, input }) => trees.deliver(host, input, holders))
+    // Set up backups on one host at a time, so that two hosts don't both create the repository.
+    for (const { host, checks, input } of stepsOfKind('backups'))
+      await runOnEachHost([host], () => callHost(work, host, 'setBackups', { ...input, checks }))
+    await runOnEachHost(stepsOfKind('revoke'), ({ host, input: settings }) =>
+      callHost(work, host, 'setBackups', { settings, checks: false }),
+    )
+    await runOnEachHost(stepsOfKind('keep-copy'), ({ host, volume, generation }) =>
+      callHost(work, host, 'keepCopy', { volume, generation }),
     ).catch(failure =>
       work.output.say(
         `warning: could not take a snapshot of the other copy, so it is kept as an unused volume: ${messageOf(failure)}`,
       ),
     )
-    for (const step of all('stage')) await stageEarly(step, work)
-    for (const step of all('stop')) await this.#stop(step)
-    for (const step of all('stage-stopped')) if (!(await this.#stageStopped(step))) return 'failed'
-    for (const step of all('swap')) await this.#swap(step)
-    const [last] = all('switch')
+    for (const step of stepsOfKind('stage')) await stageEarly(step, work)
+    for (const step of stepsOfKind('stop')) await this.#stop(step)
+    for (const step of stepsOfKind('stage-stopped'))
+      if (!(await this.#stageStopped(step))) return 'failed'
+    for (const step of stepsOfKind('swap')) await this.#swap(step)
+    const [last] = stepsOfKind('switch')
     return last && (await this.#switch(last))
   }
 
-  /** Checks from the user's machine that the site responds. See `visitSite`. */
-  visit(entrance: Entrance, isRepeat: boolean) {
-    return visitSite(entrance, { isRepeat, lacksHost: this.#lacksHost }, this.#work)
+  /** Checks from the user's machine that the site responds. See `checkSiteFromOutside`. */
+  visit(access: SiteAccess, isRepeat: boolean) {
+    return checkSiteFromOutside(access, { isRepeat, lacksHost: this.#isMissingHost }, this.#work)
   }
 
   /**
    * Asks one host, preferably a load balancer, for the volumes on all hosts. Returns undefined if the
    * request fails.
    */
-  async volumes() {
-    const members = membersOf(this.#facts.hosts)
+  async listVolumes() {
+    const members = filterMembers(this.#facts.hosts)
     const host = members.find(({ agent }) => agent.isBalancer) ?? members[0]
-    return host && (await call(this.#work, host.label, 'volumes', {}).catch(() => undefined))
+    return host && (await callHost(this.#work, host.label, 'volumes', {}).catch(() => undefined))
   }
 
   /**
    * Runs the `prune` operation, which deletes old releases, on the given hosts. Never rejects, because
    * a failure is only reported as a note.
    */
-  async prune(hosts = labelsOf(membersOf(this.#facts.hosts))): Promise<void> {
-    const pruneOn = (host: string) => call(this.#work, host, 'prune', {}, { signal: undefined })
-    await onEach(hosts, pruneOn).catch(failure =>
+  async prune(hosts = labelsOf(filterMembers(this.#facts.hosts))): Promise<void> {
+    const pruneOn = (host: string) => callHost(this.#work, host, 'prune', {}, { signal: undefined })
+    await runOnEachHost(hosts, pruneOn).catch(failure =>
       this.note({ code: 'not-pruned', problem: messageOf(failure) }),
     )
   }
@@ -235,30 +250,30 @@ export class Deployment implements World, Disposable {
    */
   async #build(
     steps: readonly StepOf<'build'>[],
-    holders: Holders,
+    holders: TreesByHost,
     onLine: (line: string) => void,
   ): Promise<void> {
     const [work, trees] = [this.#work, this.#trees]
     const { databases = [] } = steps[0]?.input ?? {}
     const builtBefore = trees.built.length
     try {
-      await onEach(databases, async ({ host, services, delivery, request }) => {
+      await runOnEachHost(databases, async ({ host, services, delivery, request }) => {
         work.output.say(`starting ${joinNames(services)} for the build`, host)
         await trees.deliver(host, delivery, holders)
-        await call(work, host, 'startDatabases', request)
-        const { outcomes } = await call(work, host, 'settle', {
+        await callHost(work, host, 'startDatabases', request)
+        const { outcomes } = await callHost(work, host, 'settle', {
           services: Object.keys(delivery.release.settings.services),
         })
         const failed = outcomes.filter(({ state }) => state !== 'done')
         if (failed.length > 0) throw new Error(failed.map(rolloutText).join('\n'))
       })
-      await onEach(steps, ({ host, input }) => trees.build(host, input.build, holders, onLine))
+      await runOnEachHost(steps, ({ host, input }) => trees.build(host, input.build, holders, onLine))
     } finally {
       // If a build succeeded, the database tables that it created must be kept, because that build
       // won't run again.
       const hasFailed = trees.built.length === builtBefore
-      await onEach(databases, ({ host }) =>
-        call(work, host, 'stopDatabases', { hasFailed }, { signal: undefined }),
+      await runOnEachHost(databases, ({ host }) =>
+        callHost(work, host, 'stopDatabases', { hasFailed }, { signal: undefined }),
       ).catch(failure => work.output.say(`warning: after the build, ${messageOf(failure)}`))
     }
   }
@@ -270,23 +285,23 @@ export class Deployment implements World, Disposable {
    */
   async #setPublicIps({ host, ips, input }: StepOf<'public-ips'>): Promise<void> {
     const { publicIps, httpPort, httpsPort } =
-      membersOf(this.#facts.hosts).find(({ label }) => label === host)?.agent ?? {}
-    const answersAt = async (all: readonly string[] = []) =>
+      filterMembers(this.#facts.hosts).find(({ label }) => label === host)?.agent ?? {}
+    const respondsAt = async (all: readonly string[] = []) =>
       (await tryPorts([{ host, ips: all.slice(0, 1), httpPort, httpsPort }])).some(
         ({ isOpen }) => isOpen,
       )
-    if ((await answersAt(publicIps?.ips)) && !(await answersAt(ips)))
+    if ((await respondsAt(publicIps?.ips)) && !(await respondsAt(ips)))
       throw new Error(
         `this host answers at ${publicIps?.ips[0]}, but not at its new address ${ips[0]}. Open its ports on the new address, or correct public_ip in "hosts"`,
       )
-    await call(this.#work, host, 'setPublicIps', input)
+    await callHost(this.#work, host, 'setPublicIps', input)
   }
 
   /**
    * Copies another application's release to a host. A failure is only reported as a note, because only
    * that application's own deploy could fix the problem, and this deploy must continue.
    */
-  async #copy({ host, application, input }: StepOf<'copy'>): Promise<void> {
+  async #copyOtherApplication({ host, application, input }: StepOf<'copy'>): Promise<void> {
     const { hosts, neighbours } = this.#facts
     // Treat the copy like a rollback, because its secrets come from the other hosts and aren't
     // described in this `muster.yaml`.
@@ -301,7 +316,7 @@ export class Deployment implements World, Disposable {
     try {
       if (packages.length > 0) await installAll([{ host, packages }], hosts, work)
       await new Trees(work).deliver(host, delivery, neighbours[application] ?? {})
-      if (offer !== undefined) await call(work, host, 'offer', offer)
+      if (offer !== undefined) await callHost(work, host, 'offer', offer)
       const what =
         Object.keys(delivery.release.settings.services).length > 0 ? 'runs' : 'has the routes of'
       work.output.say(`${what} ${application}, with ${releaseText({ release: delivery.id })}`, host)
@@ -319,9 +334,9 @@ export class Deployment implements World, Disposable {
     output.say(
       `stopping ${application} on all hosts; it will be down until this command starts it again`,
     )
-    await this.#switchToStop(input)
-    await onEach(hosts, async host => {
-      await call(work, host, 'vacate', {
+    await this.#switchToStopped(input)
+    await runOnEachHost(hosts, async host => {
+      await callHost(work, host, 'vacate', {
         isClean,
         named: input.named,
         keepsFiles: moving.includes(host),
@@ -330,8 +345,10 @@ export class Deployment implements World, Disposable {
     })
   }
 
-  async #switchToStop(input: Stop): Promise<void> {
-    await onEach(input.deliveries, ({ host, ...delivery }) => this.#trees.deliver(host, delivery, {}))
+  async #switchToStopped(input: Stop): Promise<void> {
+    await runOnEachHost(input.deliveries, ({ host, ...delivery }) =>
+      this.#trees.deliver(host, delivery, {}),
+    )
     if ((await runSwitch(input, { ...this.#pace, ignoresErrors: true }, this.#work)) !== 'complete')
       throw new Error(`${this.#work.application} did not stop on all hosts`)
   }
@@ -361,16 +378,16 @@ export class Deployment implements World, Disposable {
 
   async #swap({ transfers, input }: StepOf<'swap'>): Promise<void> {
     this.ignoreInterrupt()
-    for (const [host, own] of groupBy(transfers, ({ to }) => to)) {
-      const volumes = own.map(({ volume, source, replacedGeneration: generation }) => ({
+    for (const [host, hostTransfers] of groupBy(transfers, ({ to }) => to)) {
+      const volumes = hostTransfers.map(({ volume, source, replacedGeneration: generation }) => ({
         volume,
         generation,
         reason: source.kind === 'copy' ? ('image-change' as const) : ('replaced' as const),
       }))
       const request = { volumes, release: input.release, stop: input.stop }
-      await onEach([host], () => call(this.#work, host, 'commit', request))
+      await runOnEachHost([host], () => callHost(this.#work, host, 'commit', request))
     }
-    await this.#switchToStop(input)
+    await this.#switchToStopped(input)
     const settled = await this.#settleVolumes()
     for (const transfer of transfers) {
       const replaced = settled
@@ -388,14 +405,14 @@ export class Deployment implements World, Disposable {
   async awaitTransfers(): Promise<void> {
     const work = this.#work
     const awaitOn = async (host: string) => {
-      const { cutOff } = await call(work, host, 'awaitTransfers', {})
+      const { cutOff } = await callHost(work, host, 'awaitTransfers', {})
       if (cutOff === 0) return
       work.output.say(
         `warning: stopping the old release cut off ${describeTransfers(cutOff)}. To allow more time, raise the service's stop.transfers`,
         host,
       )
     }
-    await Promise.allSettled(labelsOf(membersOf(this.#facts.hosts)).map(awaitOn))
+    await Promise.allSettled(labelsOf(filterMembers(this.#facts.hosts)).map(awaitOn))
   }
 
   /**
@@ -406,13 +423,13 @@ export class Deployment implements World, Disposable {
   async #settleVolumes() {
     const work = this.#work
     const settle = (host: string) =>
-      call(work, host, 'settleVolumes', {}, { signal: undefined }).catch(failure =>
+      callHost(work, host, 'settleVolumes', {}, { signal: undefined }).catch(failure =>
         work.output.say(
           `warning: the cleanup failed, so the next deploy will finish it: ${messageOf(failure)}`,
           host,
         ),
       )
-    const hosts = labelsOf(membersOf(this.#facts.hosts))
+    const hosts = labelsOf(filterMembers(this.#facts.hosts))
     return new Map(await Promise.all(hosts.map(async host => [host, await settle(host)] as const)))
   }
 
@@ -423,15 +440,16 @@ export class Deployment implements World, Disposable {
   async #switch({ hosts, input }: StepOf<'switch'>): Promise<Outcome | 'overtaken'> {
     const work = this.#work
     const readSinglePoints = async () =>
-      (input.job && (await call(work, input.job, 'singlePoints', {}).catch(() => undefined))?.lines) ||
+      (input.job &&
+        (await callHost(work, input.job, 'singlePoints', {}).catch(() => undefined))?.lines) ||
       []
     const withoutAge = (line: string) => line.replace(/\d+ minutes?/g, '')
-    const known = await readSinglePoints()
+    const linesBefore = await readSinglePoints()
     const outcome = await runSwitch(input, this.#pace, work)
     if (outcome === 'overtaken' || outcome === 'unknown') return outcome
     await this.prune(hosts)
     const lines = (await readSinglePoints()).filter(
-      line => !known.map(withoutAge).includes(withoutAge(line)),
+      line => !linesBefore.map(withoutAge).includes(withoutAge(line)),
     )
     if (lines.length > 0) this.note({ code: 'single-points', lines })
     return outcome

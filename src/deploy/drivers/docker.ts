@@ -1,23 +1,23 @@
 /** Uses Docker on the user's machine to parse Compose files and inspect images. */
 import { realpathSync, writeFileSync } from 'node:fs'
 import type { Docker, ImageConfig } from '../../application/index.ts'
-import { messageOf, run, succeeds, UsageError } from '../../base/tools/index.ts'
+import { messageOf, run, commandSucceeds, UsageError } from '../../base/tools/index.ts'
 import { Session } from './session.ts'
 
-const PULL_MS = 600_000
+const PULL_TIMEOUT_MS = 600_000
 
 /**
  * Returns a `Docker` that parses Compose files and inspects images for the project in the given
  * directory.
  * @param say Called with progress messages.
  */
-export function dockerIn(folder: string, say: (line: string) => void): Docker {
-  const cwd = realpathSync(folder)
+export function createDockerReader(projectDirectory: string, say: (line: string) => void): Docker {
+  const cwd = realpathSync(projectDirectory)
   const images = new Map<string, ImageConfig | undefined>()
   return {
     async compose(files, envFile) {
       const names = files.map(({ name }) => name).join(' with ')
-      if (!(await succeeds(['docker', 'compose', 'version'])))
+      if (!(await commandSucceeds(['docker', 'compose', 'version'])))
         throw new UsageError(
           `only Docker Compose 2 can read ${names}, and "docker compose" is not installed on your machine`,
         )
@@ -75,7 +75,7 @@ async function inspectImage(
   try {
     const id = await run(['docker', 'build', '--quiet', '--network', 'none', '-'], {
       input: dockerfile,
-      signal: AbortSignal.timeout(PULL_MS),
+      signal: AbortSignal.timeout(PULL_TIMEOUT_MS),
     })
     return JSON.parse(
       await run(['docker', 'image', 'inspect', '--format', '{{json .Config}}', id.trim()]),

@@ -4,7 +4,7 @@ import { expect, test } from 'vitest'
 import { DB, type ModelCommand, ModelSite, WEB } from '../../../test/support/model-site.ts'
 import { labelsOf } from '../plan/facts.ts'
 import { type Step, withoutInput } from '../plan/steps.ts'
-import { WentBackError } from './execute.ts'
+import { RolledBackError } from './execute.ts'
 
 const EVENTS = [
   'first',
@@ -102,7 +102,7 @@ test.for(EVENTS)(
       for (let count = 0; count < whole.ran.length; count++) {
         const site = start.clone()
         site.stepsLeft = count
-        await expect(site.run(command)).rejects.toThrow('the laptop has died')
+        await expect(site.run(command)).rejects.toThrow('the client has died')
         site.stepsLeft = Number.POSITIVE_INFINITY
         await site.run(command)
         expect(site.plan({ ...command, isClean: false })).toMatchObject({ steps: [], refusals: [] })
@@ -177,7 +177,7 @@ test('a failed command does not claim that the previous release is running if re
   }
   const failure = site.run({ ...WITH_DATA, imports: { DATA_DIR: 'x' }, accepts: ['volume-replaced'] })
   await expect(failure).rejects.toThrow('stop has timed out')
-  await expect(failure).rejects.not.toBeInstanceOf(WentBackError)
+  await expect(failure).rejects.not.toBeInstanceOf(RolledBackError)
 })
 
 test('a failed import does not start an application that was removed', async () => {

@@ -4,10 +4,10 @@
  */
 import { assert, messageOf } from '../../base/tools/index.ts'
 import type { Facts, Intent } from '../plan/facts.ts'
-import { planFor } from '../plan/plan.ts'
-import { DeployRefusedError, type Note, topicOf } from '../plan/sentences.ts'
+import { createPlan } from '../plan/plan.ts'
+import { DeployRefusedError, type Note, computeNoteKey } from '../plan/sentences.ts'
 import { comesLast, type Goal, type Journal, type Step } from '../plan/steps.ts'
-import { findStoppedRelease, planWayBack } from '../plan/way-back.ts'
+import { findStoppedRelease, planRecovery } from '../plan/way-back.ts'
 
 /**
  * The result of a deploy command:
@@ -20,7 +20,7 @@ import { findStoppedRelease, planWayBack } from '../plan/way-back.ts'
 export type Outcome = 'unchanged' | 'complete' | 'incomplete' | 'failed' | 'unknown'
 
 /** The interface through which `execute` observes and changes the hosts. */
-export interface World {
+export interface DeployDriver {
   observe(intent: Intent): Promise<Facts>
   /**
    * Runs steps that are all of the same kind.
@@ -40,7 +40,7 @@ export interface World {
  * Thrown when the command failed after stopping the application, and the previous release was started
  * again.
  */
-export class WentBackError extends Error {}
+export class RolledBackError extends Error {}
 
 type Result = { outcome: Outcome; goal: Goal }
 
@@ -53,38 +53,43 @@ const ROUNDS_MAX = 40
 /**
  * Carries out the intent. It plans again after each kind of step, because little is known about a new
  * host until it is set up, and because another deploy can finish during a build.
- * @throws DeployRefusedError, WentBackError, or the error of a failed step. Running the command again
+ * @throws DeployRefusedError, RolledBackError, or the error of a failed step. Running the command again
  *   continues where it stopped.
  */
-export async function execute(intent: Intent, world: World): Promise<Result> {
+export async function execute(intent: Intent, driver: DeployDriver): Promise<Result> {
   const journal: Journal = { done: [], unfinished: [] }
-  const result = await converge(intent, world, journal).catch(async (failure: unknown) => {
-    const runsAgain = await goBack(intent, world, journal).catch(() => false)
-    throw runsAgain ? new WentBackError(messageOf(failure), { cause: failure }) : failure
+  const result = await converge(intent, driver, journal).catch(async (failure: unknown) => {
+    const runsAgain = await restartStoppedRelease(intent, driver, journal).catch(() => false)
+    throw runsAgain ? new RolledBackError(messageOf(failure), { cause: failure }) : failure
   })
-  if (result.outcome !== 'failed' || !(await goBack(intent, world, journal))) return result
+  if (result.outcome !== 'failed' || !(await restartStoppedRelease(intent, driver, journal)))
+    return result
   return { ...result, goal: { ...result.goal, former: findStoppedRelease(journal) } }
 }
 
 /** Observes, plans and runs the next steps until the command has an outcome. */
-async function converge(intent: Intent, world: World, journal: Journal): Promise<Result> {
+async function converge(intent: Intent, driver: DeployDriver, journal: Journal): Promise<Result> {
   const noted = new Set<string>()
   for (let round = 0; round < ROUNDS_MAX; round++) {
-    const { steps, refusals, notes, goal } = planFor(intent, await world.observe(intent), journal.done)
+    const { steps, refusals, notes, goal } = createPlan(
+      intent,
+      await driver.observe(intent),
+      journal.done,
+    )
     if (refusals.length > 0) throw new DeployRefusedError(...refusals)
-    for (const note of notes.filter(each => !noted.has(topicOf(each)))) world.note(note)
-    for (const note of notes) noted.add(topicOf(note))
+    for (const note of notes.filter(each => !noted.has(computeNoteKey(each)))) driver.note(note)
+    for (const note of notes) noted.add(computeNoteKey(note))
 
     const next = steps.filter(step => step.kind === steps[0]?.kind && !comesLast(step))
     journal.unfinished = next
-    const outcome = next.length > 0 ? await world.run(next) : 'unchanged'
+    const outcome = next.length > 0 ? await driver.run(next) : 'unchanged'
     journal.unfinished = []
-    if (outcome === 'overtaken') world.note({ code: 'overtaken' })
+    if (outcome === 'overtaken') driver.note({ code: 'overtaken' })
     else if (outcome === undefined) journal.done.push(...next)
     else {
       assert(goal !== undefined, 'a plan that can end has a goal')
       const last = steps.filter(comesLast)
-      if (last.length > 0 && (outcome === 'complete' || outcome === 'unchanged')) await world.run(last)
+      if (last.length > 0 && (outcome === 'complete' || outcome === 'unchanged')) await driver.run(last)
       return { outcome, goal }
     }
   }
@@ -97,9 +102,13 @@ async function converge(intent: Intent, world: World, journal: Journal): Promise
  * Restarts the previous release if this command stopped it.
  * @returns True if that release was stopped and is now running again.
  */
-async function goBack(intent: Intent, world: World, journal: Journal): Promise<boolean> {
+async function restartStoppedRelease(
+  intent: Intent,
+  driver: DeployDriver,
+  journal: Journal,
+): Promise<boolean> {
   if (findStoppedRelease(journal) === undefined) return false
-  world.ignoreInterrupt()
-  const rollback = planWayBack(intent, await world.observe(intent), journal)
-  return rollback !== undefined && (await execute(rollback, world)).outcome === 'complete'
+  driver.ignoreInterrupt()
+  const rollback = planRecovery(intent, await driver.observe(intent), journal)
+  return rollback !== undefined && (await execute(rollback, driver)).outcome === 'complete'
 }

@@ -7,7 +7,7 @@ import { expect, test } from 'vitest'
 import { type Fault, type ModelCommand, ModelSite } from '../../../test/support/model-site.ts'
 import { DeployRefusedError } from '../plan/sentences.ts'
 import type { Step } from '../plan/steps.ts'
-import { type Outcome, WentBackError } from './execute.ts'
+import { type Outcome, RolledBackError } from './execute.ts'
 
 const VOLUME = 'shop_data'
 const HOSTS = ['a', 'b', 'c']
@@ -164,7 +164,7 @@ class Story {
     }
     const result = await site.run(command).catch((failure: unknown): Result => {
       if (failure instanceof DeployRefusedError) return `refused ${failure.message}`
-      if (failure instanceof WentBackError) return 'went back'
+      if (failure instanceof RolledBackError) return 'went back'
       if (
         /has failed|timed out|has died|does not answer|is not responding|are gone/.test(String(failure))
       )

@@ -2,25 +2,25 @@
  * Collects the facts that `muster status` and `muster doctor` show when they run in an application's
  * directory. Nothing on the hosts is changed.
  */
-import { type ApplicationSpec, type HostSpec, labelOf } from '../../application/index.ts'
+import { type ApplicationSpec, type HostSpec, toHostLabel } from '../../application/index.ts'
 import { probeSite } from '../../balancer/probes/index.ts'
 import { JobQueue, messageOf, splitDomain } from '../../base/tools/index.ts'
-import { balancersOf, findBalancersToKeep } from '../plan/balancers.ts'
-import { type OutsideFacts, type Visit } from '../plan/outside-view.ts'
+import { listDesiredBalancers, findBalancersToKeep } from '../plan/balancers.ts'
+import { type OutsideFacts, type SiteProbe } from '../plan/outside-view.ts'
 import type { Inspection, RequestFor } from '../protocol/operations.ts'
-import { publicIpsOf } from './observe.ts'
+import { findPublicIps } from './observe.ts'
 import { Session } from './session.ts'
 import { Connection } from './ssh.ts'
-import { probeAndJudge, type PublicBalancer, tryPorts } from './visitor.ts'
-import { pathsOf } from '../../replicas/applications/schema.ts'
+import { probeAndVerify, type PublicBalancer, tryPorts } from './visitor.ts'
+import { applicationPaths } from '../../replicas/applications/schema.ts'
 import { NEW_STATE_DIR } from '../plan/setup.ts'
 
 /**
  * The SSH connection timeout. It is shorter than during a deploy, because the site may be down while
  * the operator waits for its status.
  */
-const CONNECT_SECONDS = 6
-const INSPECT_MS = 40_000
+const CONNECT_TIMEOUT_SECONDS = 6
+const INSPECT_TIMEOUT_MS = 40_000
 const VISITS_AT_ONCE = 16
 
 /**
@@ -28,25 +28,25 @@ const VISITS_AT_ONCE = 16
  * the user's machine.
  * @param withChecks True to also run the checks of `muster doctor`.
  */
-export async function inspect(
+export async function inspectApplication(
   application: ApplicationSpec,
   withChecks: boolean,
 ): Promise<OutsideFacts> {
-  using session = new Session(CONNECT_SECONDS)
+  using session = new Session(CONNECT_TIMEOUT_SECONDS)
   const { hosts, problems, balancers, connections } = await askBalancers(
     session,
     application,
     withChecks,
   )
-  const all = await Promise.all(
+  const publicBalancers = await Promise.all(
     application.hosts.map(async (spec): Promise<PublicBalancer> => {
-      const host = labelOf(spec.destination)
+      const host = toHostLabel(spec.destination)
       const { httpPort, httpsPort, publicIps, ips = [] } = hosts.get(host) ?? {}
       return {
         host,
         httpPort,
         httpsPort,
-        ips: publicIps ?? (balancers.includes(host) ? await publicIpsOf(spec, ips) : []),
+        ips: publicIps ?? (balancers.includes(host) ? await findPublicIps(spec, ips) : []),
       }
     }),
   )
@@ -57,33 +57,37 @@ export async function inspect(
   })
   const anyIp =
     [...hosts.values()].find(({ sharedIp }) => sharedIp)?.sharedIp ??
-    all.find(({ httpPort }) => httpPort)?.ips[0]
-  const pages = hasDeploy || silent.length > 0 ? pagesOf(application, [...hosts.values()]) : []
-  const triedPorts = tryPorts(all)
+    publicBalancers.find(({ httpPort }) => httpPort)?.ips[0]
+  const pages = hasDeploy || silent.length > 0 ? listProbeTargets(application, [...hosts.values()]) : []
+  const triedPorts = tryPorts(publicBalancers)
   const hasIpv6 = async () => (await triedPorts).some(({ ip, isOpen }) => isOpen && ip.includes(':'))
-  const askers = balancers.map(host => async (query: RequestFor<'probeLog'>) => {
+  const probeLogReaders = balancers.map(host => async (query: RequestFor<'probeLog'>) => {
     const connection = hosts.has(host) ? connections.get(host) : undefined
     if (connection === undefined) throw new Error(`${host} does not answer`)
     return await connection.call(application.name, 'probeLog', query, {
-      signal: AbortSignal.timeout(INSPECT_MS),
+      signal: AbortSignal.timeout(INSPECT_TIMEOUT_MS),
     })
   })
   const queue = new JobQueue(VISITS_AT_ONCE)
-  const visitOne = async ({ url, mayWake }: Page): Promise<Visit[]> => {
-    const real = withoutWildcard(url, anyIp)
-    const visits = real
+  const visitOne = async ({ url, mayWake }: ProbeTarget): Promise<SiteProbe[]> => {
+    const requestUrl = toRequestableUrl(url, anyIp)
+    const visits = requestUrl
       ? await queue.run(() =>
-          probeAndJudge(() => probeSite(real, { mayWake, sites: pages }), askers, hasIpv6),
+          probeAndVerify(
+            () => probeSite(requestUrl, { mayWake, sites: pages }),
+            probeLogReaders,
+            hasIpv6,
+          ),
         )
       : []
     // For a wildcard domain, ignore a failed DNS lookup of the made-up subdomain, because each real
     // subdomain may have its own DNS record.
     return visits
-      .filter(({ ip }) => ip !== undefined || real === url)
+      .filter(({ ip }) => ip !== undefined || requestUrl === url)
       .map(each => ({
         ...each,
         url,
-        host: all.find(({ ips }) => ips.includes(each.ip ?? ''))?.host,
+        host: publicBalancers.find(({ ips }) => ips.includes(each.ip ?? ''))?.host,
       }))
   }
   const [ports, ...visits] = await Promise.all([triedPorts, ...pages.map(visitOne)])
@@ -104,25 +108,30 @@ export async function inspect(
 export async function surveyCluster(name: string, destinations: readonly string[]) {
   using session = new Session()
   const connections = await session.connectAll(destinations)
-  const found = await Promise.all(
+  const surveys = await Promise.all(
     destinations.map(async destination => {
-      const label = labelOf(destination)
-      const own = await surveyOn(connections.get(label), name).catch((failure: unknown) => {
+      const label = toHostLabel(destination)
+      const hostSurvey = await surveyHost(connections.get(label), name).catch((failure: unknown) => {
         throw new Error(`${label}: ${messageOf(failure)}\nNo file was written.`)
       })
-      return { destination, label, ...own }
+      return { destination, label, ...hostSurvey }
     }),
   )
-  const members = found.flatMap(({ agent, ...host }) => (agent ? { ...host, agent } : []))
+  const members = surveys.flatMap(({ agent, ...host }) => (agent ? { ...host, agent } : []))
   return {
-    isDeployed: found.some(({ isDeployed }) => isDeployed),
-    balancers: findBalancersToKeep(found, members),
+    isDeployed: surveys.some(({ isDeployed }) => isDeployed),
+    balancers: findBalancersToKeep(surveys, members),
   }
 }
 
-async function surveyOn(connection: Connection | Error | undefined, name: string) {
+async function surveyHost(connection: Connection | Error | undefined, name: string) {
   if (!(connection instanceof Connection)) throw connection
-  const survey = connection.call(name, 'survey', {}, { signal: AbortSignal.timeout(INSPECT_MS) })
+  const survey = connection.call(
+    name,
+    'survey',
+    {},
+    { signal: AbortSignal.timeout(INSPECT_TIMEOUT_MS) },
+  )
   const { agent } = (await survey.catch(() => undefined)) ?? {}
   if (agent !== undefined)
     return { agent, isDeployed: agent.application.complete.length + agent.volumes.volumes.length > 0 }
@@ -130,7 +139,7 @@ async function surveyOn(connection: Connection | Error | undefined, name: string
   // look for the application's directory.
   const script =
     '! grep -qs "^[^#]*state_dir" /etc/muster/muster.yaml && { [ ! -e "$0" ] || echo "$0"; }'
-  const { folder } = pathsOf(NEW_STATE_DIR, name)
+  const { folder } = applicationPaths(NEW_STATE_DIR, name)
   const failure = `could not find out from the agent whether this host already has an application named ${name}.`
   const output = await connection.run(['sh', '-c', script, folder], { failure })
   return { agent, isDeployed: output.includes(folder) }
@@ -143,28 +152,29 @@ async function surveyOn(connection: Connection | Error | undefined, name: string
 async function askBalancers(session: Session, application: ApplicationSpec, withChecks: boolean) {
   const connections = new Map<string, Connection>()
   const [hosts, problems] = [new Map<string, Inspection>(), new Map<string, string>()]
-  const labelsOf = (specs: readonly HostSpec[]) => specs.map(({ destination }) => labelOf(destination))
+  const labelsOf = (specs: readonly HostSpec[]) =>
+    specs.map(({ destination }) => toHostLabel(destination))
   const ask = async (labels: readonly string[]) => {
     const isDue = (label: string) => labels.includes(label) && !hosts.has(label) && !problems.has(label)
     const due = application.hosts
       .map(({ destination }) => destination)
-      .filter(each => isDue(labelOf(each)))
+      .filter(each => isDue(toHostLabel(each)))
     const asked = [...(await session.connectAll(due))].map(async ([label, connection]) => {
-      const signal = AbortSignal.timeout(INSPECT_MS)
+      const signal = AbortSignal.timeout(INSPECT_TIMEOUT_MS)
       if (connection instanceof Connection) connections.set(label, connection)
-      const got =
+      const result =
         connection instanceof Error
           ? messageOf(connection)
           : await connection
               .call(application.name, 'inspect', { withChecks }, { signal })
               .catch(messageOf)
-      return [label, got] as const
+      return [label, result] as const
     })
-    for (const [label, got] of await Promise.all(asked))
-      if (typeof got === 'string') problems.set(label, got.replace(/\.?\s*\n\s*/g, '. '))
-      else hosts.set(label, got)
+    for (const [label, result] of await Promise.all(asked))
+      if (typeof result === 'string') problems.set(label, result.replace(/\.?\s*\n\s*/g, '. '))
+      else hosts.set(label, result)
   }
-  const likely = balancersOf(application).map(labelOf)
+  const likely = listDesiredBalancers(application).map(toHostLabel)
   await ask(likely)
   if (![...hosts.values()].some(({ isBalancer }) => isBalancer)) await ask(labelsOf(application.hosts))
   const [newest] = [...hosts.values()]
@@ -176,7 +186,7 @@ async function askBalancers(session: Session, application: ApplicationSpec, with
   return { hosts, problems, balancers, connections }
 }
 
-interface Page {
+interface ProbeTarget {
   readonly url: string
   readonly mayWake: boolean
 }
@@ -185,7 +195,7 @@ interface Page {
  * Returns the URLs to probe, based on the domains of the newest active release. If no host reported
  * one, uses the domains in `muster.yaml`.
  */
-function pagesOf({ services }: ApplicationSpec, hosts: readonly Inspection[]): Page[] {
+function listProbeTargets({ services }: ApplicationSpec, hosts: readonly Inspection[]): ProbeTarget[] {
   const all = hosts.flatMap(({ status }) => (status?.active ? status : []))
   const [newest] = all.toSorted((a, b) => (b.active?.number ?? 0) - (a.active?.number ?? 0))
   if (newest !== undefined)
@@ -205,7 +215,7 @@ function pagesOf({ services }: ApplicationSpec, hosts: readonly Inspection[]): P
  * Makes a wildcard URL requestable, by replacing `*.` with a made-up subdomain and a bare `*` with
  * `ip`. Returns undefined if the result isn't a valid URL.
  */
-function withoutWildcard(url: string, ip: string | undefined): string | undefined {
+function toRequestableUrl(url: string, ip: string | undefined): string | undefined {
   const named = url.replace('//*.', '//muster-probe.')
   const real = named.replace('//*', ip?.includes(':') ? `//[${ip}]` : `//${ip ?? '*'}`)
   return /^https?:\/\/[^*]/.test(real) && URL.canParse(real) ? real : undefined

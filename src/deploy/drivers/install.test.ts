@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process'
 import { expect, test } from 'vitest'
-import { scriptText } from '../../base/tools/index.ts'
+import { readScript } from '../../base/tools/index.ts'
 
 /**
  * Shell code that sets up a fake host. Its `unpack` function uploads an `install.sh` that only prints
@@ -11,7 +11,7 @@ echo 'echo installed' >packaging/install.sh && tar -czf upload.tgz packaging
 unpack() { sh -ec "$UNPACK" <upload.tgz; }`
 
 function onHost(script: string): string[] {
-  const env = { ...process.env, UNPACK: scriptText('unpack.sh') }
+  const env = { ...process.env, UNPACK: readScript('unpack.sh') }
   const command = ['-m', 'sh', '-ec', `${HOST}\n${script}`]
   return execFileSync('unshare', command, { env, encoding: 'utf8' }).trim().split('\n')
 }

@@ -2,16 +2,23 @@
 import { createReadStream } from 'node:fs'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
-import { runtimeOf } from '../../application/index.ts'
-import { JobQueue, memoize, messageOf, ownFolder, run, scriptCommand } from '../../base/tools/index.ts'
+import { parseRuntimePackageName } from '../../application/index.ts'
+import {
+  JobQueue,
+  memoize,
+  messageOf,
+  findInstallDirectory,
+  run,
+  buildScriptCommand,
+} from '../../base/tools/index.ts'
 import type { HostFacts } from '../plan/facts.ts'
 import { CPUS } from '../plan/hosts.ts'
 import { packagesText } from '../plan/step-text.ts'
 import type { StepOf } from '../plan/steps.ts'
 import type { System } from '../protocol/survey.ts'
-import { endpointOf, type Tunnel } from '../protocol/tunnel.ts'
-import { download, installRuntime, pins } from './runtimes.ts'
-import { call, onEach, type Work } from './work.ts'
+import { choosePeerEndpoint, type Tunnel } from '../protocol/tunnel.ts'
+import { downloadRuntime, installRuntime, readPinnedVersions } from './runtimes.ts'
+import { callHost, runOnEachHost, type Work } from './work.ts'
 
 interface Installation {
   readonly host: string
@@ -26,12 +33,12 @@ interface Installation {
  * @throws ProgramError if an installation fails.
  */
 export async function installAll(
-  all: readonly Installation[],
+  installations: readonly Installation[],
   hosts: readonly HostFacts[],
   work: Work,
 ): Promise<void> {
   const upgrades = new JobQueue()
-  await onEach(all, step => {
+  await runOnEachHost(installations, step => {
     const start = () => install(step, hosts.find(({ label }) => label === step.host)?.system, work)
     return step.isUpgrade ? upgrades.run(start) : start()
   })
@@ -44,7 +51,7 @@ export async function installWireGuard(
   work.output.say(`installing ${packagesText({ packages })}`, host)
   // The recommended packages of wireguard-tools include a kernel.
   await runInstaller(host, ['-', '--no-install-recommends', ...packages], [], work)
-  await call(work, host, 'makeTunnelKey', {})
+  await callHost(work, host, 'makeTunnelKey', {})
 }
 
 /**
@@ -56,15 +63,15 @@ export async function connectTunnels(
   hosts: readonly HostFacts[],
   work: Work,
 ): Promise<void> {
-  await onEach(steps, async ({ host, input }) => {
-    await call(work, host, 'tunnel', input)
-    if (tunnelOn(host, hosts) === undefined)
+  await runOnEachHost(steps, async ({ host, input }) => {
+    await callHost(work, host, 'tunnel', input)
+    if (findTunnel(host, hosts) === undefined)
       work.output.say(
         `WireGuard is up, with address ${input.self.ip} on UDP port ${input.self.port}`,
         host,
       )
   })
-  await onEach(steps, ({ host, input }) => awaitPeers(host, input, hosts, work))
+  await runOnEachHost(steps, ({ host, input }) => awaitPeers(host, input, hosts, work))
 }
 
 export async function joinCluster(
@@ -72,11 +79,11 @@ export async function joinCluster(
   hosts: readonly HostFacts[],
   work: Work,
 ): Promise<void> {
-  const tunnel = tunnelOn(host, hosts)
+  const tunnel = findTunnel(host, hosts)
   // Check the tunnel first, because an earlier deploy may have configured it and then failed on a
   // closed port.
   if (tunnel !== undefined && tunnel.self.ip === input.bind) await awaitPeers(host, tunnel, hosts, work)
-  const { wasSetUp } = await call(work, host, 'init', input)
+  const { wasSetUp } = await callHost(work, host, 'init', input)
   const done = `${input.join.length === 0 ? 'founded' : 'joined'} the cluster as ${name}${isBalancer ? ', a load balancer' : ''}`
   work.output.say(wasSetUp ? 'another deploy set up this host in the meantime' : done, host)
 }
@@ -85,15 +92,15 @@ export async function joinCluster(
  * Updates an agent's join list, or promotes it to or demotes it from a load balancer. A failed demotion
  * only prints a warning, because the new release is already running by then.
  */
-export async function changeAgent(
+export async function reconfigureAgent(
   step: StepOf<'renew-join' | 'promote' | 'demote'>,
   work: Work,
 ): Promise<void> {
   const { host } = step
   const { output } = work
-  if (step.kind === 'renew-join') await call(work, host, 'setJoinList', step.input)
+  if (step.kind === 'renew-join') await callHost(work, host, 'setJoinList', step.input)
   else if (step.kind === 'promote') {
-    await call(work, host, 'promote', step.input)
+    await callHost(work, host, 'promote', step.input)
     output.say(
       step.wasBalancer
         ? 'now has the same balancer key as the other load balancers'
@@ -101,7 +108,7 @@ export async function changeAgent(
       host,
     )
   } else
-    await call(work, host, 'demote', {}).then(
+    await callHost(work, host, 'demote', {}).then(
       () =>
         output.say(
           'is no longer a load balancer. Keep in mind that it had access to the balancer key and to the secrets of its releases',
@@ -117,16 +124,17 @@ async function install(
   work: Work,
 ): Promise<void> {
   const cpu = CPUS[system?.cpu ?? ''] ?? ''
-  const ofApt = packages.filter(name => runtimeOf(name) === undefined)
-  const { version } = pins()
+  const aptPackages = packages.filter(name => parseRuntimePackageName(name) === undefined)
+  const { version } = readPinnedVersions()
   const node =
     muster && system?.node !== `v${version}`
-      ? [await download({ name: 'node', version }, cpu, work)]
+      ? [await downloadRuntime({ name: 'node', version }, cpu, work)]
       : []
   work.output.say(`installing ${packagesText({ muster, packages })}`, host)
-  if (muster || ofApt.length > 0) await runInstaller(host, [muster ?? '-', ...ofApt], node, work)
+  if (muster || aptPackages.length > 0)
+    await runInstaller(host, [muster ?? '-', ...aptPackages], node, work)
   if (muster) work.connectionTo(host).endReceiver()
-  for (const runtime of packages.flatMap(name => runtimeOf(name) ?? []))
+  for (const runtime of packages.flatMap(name => parseRuntimePackageName(name) ?? []))
     await installRuntime(runtime, cpu, work.connectionTo(host), work)
 }
 
@@ -141,7 +149,7 @@ async function runInstaller(
   archives: readonly string[],
   work: Work,
 ): Promise<void> {
-  await work.connectionTo(host).run(scriptCommand('unpack.sh', ...args), {
+  await work.connectionTo(host).run(buildScriptCommand('unpack.sh', ...args), {
     signal: work.signal,
     onLine: line => work.output.progress(line, host),
     input: Readable.from([...archives, await packMuster(work)]).flatMap((path: string) =>
@@ -155,7 +163,7 @@ const packMuster = memoize(async ({ folder }: Work): Promise<string> => {
   const archive = join(folder, 'muster.tgz')
   const files = ['bin', 'dist', 'packaging', 'package.json', 'examples/service-managers/muster.service']
   // Without `COPYFILE_DISABLE`, tar on macOS adds a hidden file for each file's extended attributes.
-  await run(['tar', '-czf', archive, '-C', ownFolder(), ...files], {
+  await run(['tar', '-czf', archive, '-C', findInstallDirectory(), ...files], {
     env: { ...process.env, COPYFILE_DISABLE: '1' },
   })
   return archive
@@ -173,17 +181,17 @@ async function awaitPeers(
 ): Promise<void> {
   const reached = hosts.map(({ muster }) => muster?.network.tunnelKey?.publicKey)
   const keys = peers.map(({ publicKey }) => publicKey).filter(key => reached.includes(key))
-  const { silent } = await call(work, host, 'handshakes', { keys })
+  const { silent } = await callHost(work, host, 'handshakes', { keys })
   const problems = peers
     .filter(({ publicKey }) => silent.includes(publicKey))
     .map(peer =>
-      endpointOf(peer, self) === undefined
+      choosePeerEndpoint(peer, self) === undefined
         ? `this host has no IP version (IPv4 or IPv6) in common with ${peer.label}`
-        : `WireGuard cannot reach ${peer.label} at ${endpointOf(peer, self)}. Open UDP port ${peer.port} on that host and ${self.port} on this one, including in your provider's firewall. If that address is wrong, set public_ip in "hosts"`,
+        : `WireGuard cannot reach ${peer.label} at ${choosePeerEndpoint(peer, self)}. Open UDP port ${peer.port} on that host and ${self.port} on this one, including in your provider's firewall. If that address is wrong, set public_ip in "hosts"`,
     )
   if (problems.length > 0) throw new Error(problems.join('\n'))
 }
 
-function tunnelOn(host: string, hosts: readonly HostFacts[]): Tunnel | undefined {
+function findTunnel(host: string, hosts: readonly HostFacts[]): Tunnel | undefined {
   return hosts.find(({ label }) => label === host)?.muster?.network.tunnel
 }

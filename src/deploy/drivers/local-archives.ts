@@ -36,13 +36,13 @@ export function checkImportPath(path: string): void {
 
 /**
  * Opens a directory, tar archive or SQL dump on the user's machine as a stream.
- * @param takesDumps True if the volume's database can load SQL. In that case, a directory that contains
+ * @param acceptsDumps True if the volume's database can load SQL. In that case, a directory that contains
  *   only `.sql` files is treated as a single dump, with the files in name order.
  * @returns The archive. `bytes` is its estimated size, or undefined if it is compressed.
  */
 export async function openLocalArchive(
   path: string,
-  takesDumps: boolean,
+  acceptsDumps: boolean,
   signal: AbortSignal,
 ): Promise<Archive & { readonly bytes: number | undefined }> {
   const isDirectory = statSync(path).isDirectory()
@@ -54,16 +54,16 @@ export async function openLocalArchive(
   // Only accept regular files, because an export from a compromised host could contain symlinks to the
   // user's own files.
   const isDump = (name: string) => DUMP.test(name) && lstatSync(join(path, name)).isFile()
-  if (isDirectory && !(takesDumps && names.every(isDump))) {
+  if (isDirectory && !(acceptsDumps && names.every(isDump))) {
     const tar = ['tar', '-c', '-f', '-', '-C', path, '.']
     const chunks = streamOutput(
       io => run(tar, { ...io, env: TAR_ENV, failure: `cannot read ${path}:` }),
       signal,
     )
-    return { format: 'tar', chunks, bytes: (await survey(path)).bytes }
+    return { format: 'tar', chunks, bytes: (await scanDirectory(path)).bytes }
   }
   const format = isDirectory || DUMP.test(path) ? 'sql' : 'tar'
-  if (format === 'sql' && !takesDumps)
+  if (format === 'sql' && !acceptsDumps)
     throw new Error(
       `${path} is a SQL dump, but no PostgreSQL, MySQL or MariaDB database uses that volume`,
     )
@@ -136,7 +136,7 @@ async function saveFiles(
     io => run(extract, { ...io, env: TAR_ENV, failure: 'cannot write the files:' }),
     signal,
   )
-  if ((await survey(directory)).hasDevice)
+  if ((await scanDirectory(directory)).hasDevice)
     throw new Error('the archive from the host contains a device node, so the host may be compromised')
 }
 
@@ -159,18 +159,18 @@ async function saveDumps(chunks: Archive['chunks'], directory: string): Promise<
  * Returns the total size of a directory's files, and whether it contains a device node. Symlinks aren't
  * followed, and unreadable directories are skipped.
  */
-async function survey(directory: string): Promise<{ bytes: number; hasDevice: boolean }> {
+async function scanDirectory(directory: string): Promise<{ bytes: number; hasDevice: boolean }> {
   const total = { bytes: 0, hasDevice: false }
   for await (const entry of await opendir(directory).catch(() => [])) {
     const path = join(directory, entry.name)
-    const own = entry.isDirectory()
-      ? await survey(path)
+    const entryTotal = entry.isDirectory()
+      ? await scanDirectory(path)
       : {
           bytes: (await lstat(path)).size,
           hasDevice: entry.isBlockDevice() || entry.isCharacterDevice(),
         }
-    total.bytes += own.bytes
-    total.hasDevice ||= own.hasDevice
+    total.bytes += entryTotal.bytes
+    total.hasDevice ||= entryTotal.hasDevice
   }
   return total
 }

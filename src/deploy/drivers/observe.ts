@@ -1,41 +1,45 @@
 /** Collects the facts that the planner needs, without changing anything on the hosts. */
 import { randomBytes, randomUUID } from 'node:crypto'
 import { lookup } from 'node:dns/promises'
-import { type HostSpec, labelOf } from '../../application/index.ts'
+import { type HostSpec, toHostLabel } from '../../application/index.ts'
 import {
   isPrivate,
   messageOf,
-  newKey,
+  generateKey,
   ProgramError,
-  scriptText,
+  readScript,
   VERSION,
 } from '../../base/tools/index.ts'
-import { isDatabase, namedPathsOf, usesOf } from '../../replicas/applications/index.ts'
-import { backedUpVolumesOf, hostToListOffsite, offsiteOf } from '../plan/backups.ts'
+import { isDatabase, listDeclaredPaths, listVolumeUses } from '../../replicas/applications/index.ts'
+import { listBackedUpVolumes, chooseHostToListOffsite, getOffsiteLocation } from '../plan/backups.ts'
 import { findDiverged } from '../plan/diverged.ts'
 import { type Facts, type HostFacts, type Intent, ipsOf, isPublic, labelsOf } from '../plan/facts.ts'
-import { languagesToAsk } from '../plan/languages.ts'
-import { neighboursToAsk } from '../plan/neighbours.ts'
-import { hostsToDial } from '../plan/network.ts'
-import { chosenIps } from '../plan/public-ips.ts'
-import { domainsToResolve } from '../plan/roles.ts'
-import { usualStateDirOf } from '../plan/setup.ts'
-import { type Site, siteOf } from '../plan/site.ts'
-import { activeDeployOn } from '../plan/switch.ts'
-import { INSTALL_LOCK, ownDigest } from '../protocol/drivers/own-files.ts'
+import { listLanguagesToQuery } from '../plan/languages.ts'
+import { listNeighborsToQuery } from '../plan/neighbours.ts'
+import { chooseHostsToDial } from '../plan/network.ts'
+import { choosePublicIps } from '../plan/public-ips.ts'
+import { listDomainsToResolve } from '../plan/roles.ts'
+import { guessStateDir } from '../plan/setup.ts'
+import { type Site, buildSite } from '../plan/site.ts'
+import { findActiveDeploy } from '../plan/switch.ts'
+import { INSTALL_LOCK, computeBuildDigest } from '../protocol/drivers/own-files.ts'
 import type { RequestFor } from '../protocol/operations.ts'
 import { InvalidResponseError, parseSystem, Survey, type System } from '../protocol/survey.ts'
 import { compareCommit } from './source.ts'
-import { type Connection, hostnameOf } from './ssh.ts'
-import { call, onEach, type Work } from './work.ts'
+import { type Connection, resolveSshHostname } from './ssh.ts'
+import { callHost, runOnEachHost, type Work } from './work.ts'
 
 /** Returns the initial facts of a command, before any host has been contacted. */
-export function firstFacts(): Facts {
+export function createInitialFacts(): Facts {
   return {
     hosts: [],
     failures: [],
-    muster: { version: VERSION, digest: ownDigest() },
-    fresh: { salt: randomBytes(32).toString('hex'), balancerKey: newKey(), backupSeed: newKey() },
+    muster: { version: VERSION, digest: computeBuildDigest() },
+    fresh: {
+      salt: randomBytes(32).toString('hex'),
+      balancerKey: generateKey(),
+      backupSeed: generateKey(),
+    },
     built: [],
     ways: {},
     dns: {},
@@ -51,8 +55,11 @@ export function firstFacts(): Facts {
  * @throws Error if a host responds to the survey but then becomes unreachable.
  */
 export async function observe(intent: Intent, before: Facts, work: Work): Promise<Facts> {
-  const wanted = intent.application.hosts.map(spec => ({ ...spec, label: labelOf(spec.destination) }))
-  const found = await Promise.all(
+  const wanted = intent.application.hosts.map(spec => ({
+    ...spec,
+    label: toHostLabel(spec.destination),
+  }))
+  const results = await Promise.all(
     wanted
       .filter(({ label }) => !intent.skipped.includes(label))
       .map(host =>
@@ -71,24 +78,25 @@ export async function observe(intent: Intent, before: Facts, work: Work): Promis
   work.signal.throwIfAborted()
   const facts = {
     ...before,
-    hosts: found.filter(each => 'label' in each),
-    failures: found.filter(each => 'problem' in each),
+    hosts: results.filter(each => 'label' in each),
+    failures: results.filter(each => 'problem' in each),
   }
   if (facts.failures.length > 0) return facts
-  const site = siteOf(intent, facts)
+  const site = buildSite(intent, facts)
   const lastWrites = before.lastWrites ?? (await readLastWrites(site, work))
   const offsite = before.offsite ?? (await listOffsite(site, work))
   if (intent.kind === 'restore') {
     const skipped =
-      before.skipped ?? (await mapOver(intent.skipped, host => askSkipped(host, site, work)))
+      before.skipped ??
+      (await mapSequentially(intent.skipped, host => readSkippedHostVolumes(host, site, work)))
     return { ...facts, lastWrites, offsite, skipped }
   }
   if (intent.kind !== 'deploy') return { ...facts, lastWrites }
   const [ways, dns, neighbours, runningCommit] = await Promise.all([
-    findWays(site, work),
-    mapOver(domainsToResolve(site), resolveName),
-    mapOver(neighboursToAsk(site), name => askAbout(name, site, work)),
-    compareCommit(activeDeployOn(site.members)?.commit),
+    probePrivateNetwork(site, work),
+    mapSequentially(listDomainsToResolve(site), resolveDomain),
+    mapSequentially(listNeighborsToQuery(site), name => surveyOtherApplication(name, site, work)),
+    compareCommit(findActiveDeploy(site.members)?.commit),
   ])
   return { ...facts, lastWrites, offsite, ways, dns, neighbours, runningCommit }
 }
@@ -98,7 +106,7 @@ async function readLastWrites({ members, volumes }: Site, work: Work): Promise<F
   for (const { name: volume, host } of findDiverged(members, volumes).flat())
     if (labelsOf(members).includes(host))
       times[`${volume} ${host}`] = (
-        await call(work, host, 'lastWrite', { volume }).catch(() => undefined)
+        await callHost(work, host, 'lastWrite', { volume }).catch(() => undefined)
       )?.atMs
   return times
 }
@@ -110,7 +118,7 @@ async function surveyHost(
   work: Work,
 ): Promise<HostFacts> {
   const connection = work.connectionTo(host.label)
-  const request = { next: dataOf(intent) }
+  const request = { next: describeDataForSurvey(intent) }
   const ask = (known?: System) =>
     Promise.all([
       known ?? surveySystem(connection, intent, work),
@@ -127,30 +135,35 @@ async function surveyHost(
     ;[system, muster] = await ask()
   }
   const { name } = intent.application
-  const ips = [...(before?.publicIps ?? (await publicIpsOf(host, ipsOf({ system, muster }))))]
+  const ips = [...(before?.publicIps ?? (await findPublicIps(host, ipsOf({ system, muster }))))]
   const found = { ips, writtenIn: host.publicIp === undefined ? undefined : name }
-  return { ...host, system, muster, publicIps: chosenIps(found, muster?.agent?.publicIps, name).ips }
+  return {
+    ...host,
+    system,
+    muster,
+    publicIps: choosePublicIps(found, muster?.agent?.publicIps, name).ips,
+  }
 }
 
 async function surveySystem(connection: Connection, intent: Intent, { signal }: Work): Promise<System> {
-  const languages = intent.kind === 'deploy' ? languagesToAsk(intent.application) : []
+  const languages = intent.kind === 'deploy' ? listLanguagesToQuery(intent.application) : []
   const output = await connection.run(['sh', '-s', ...languages], {
-    input: scriptText('survey.sh'),
+    input: readScript('survey.sh'),
     signal,
   })
   return parseSystem(output, languages)
 }
 
-function dataOf({ application, kind }: Intent) {
+function describeDataForSurvey({ application, kind }: Intent) {
   const { services } = application
   const volumes: Record<string, string[]> = {}
   for (const service of kind === 'deploy' ? services : [])
-    for (const { name } of usesOf([service]))
+    for (const { name } of listVolumeUses([service]))
       (volumes[name] ??= []).push(...(isDatabase(service) ? [service.settings.image ?? ''] : []))
   return {
-    named: namedPathsOf(services),
+    named: listDeclaredPaths(services),
     volumes,
-    backedUp: kind === 'deploy' ? backedUpVolumesOf(application) : [],
+    backedUp: kind === 'deploy' ? listBackedUpVolumes(application) : [],
   }
 }
 
@@ -164,12 +177,13 @@ async function surveyMuster(
   work: Work,
 ): Promise<Survey | undefined> {
   try {
-    return await call(work, host, 'survey', request)
+    return await callHost(work, host, 'survey', request)
   } catch (failure) {
     const other =
       failure instanceof InvalidResponseError &&
       Survey.pick({ digest: true }).safeParse(failure.response).data
-    if (failure instanceof ProgramError || (other && other.digest !== ownDigest())) return undefined
+    if (failure instanceof ProgramError || (other && other.digest !== computeBuildDigest()))
+      return undefined
     throw failure
   }
 }
@@ -178,22 +192,25 @@ async function surveyMuster(
  * Finds a host's public IP addresses, at most one IPv4 and one IPv6. A host behind a cloud provider's
  * NAT doesn't know its public address, so the address that `ssh` connects to is also considered. A host
  * on a LAN has no public address, so its private addresses are used instead.
- * @param own The addresses of the host's network interfaces.
+ * @param interfaceIps The addresses of the host's network interfaces.
  */
-export async function publicIpsOf(
+export async function findPublicIps(
   { destination, publicIp }: HostSpec,
-  own: readonly string[],
+  interfaceIps: readonly string[],
 ): Promise<string[]> {
   const isIpv4 = (address: string) => !address.includes(':')
-  const ofSsh = async () => {
-    const { address } = await lookup((await hostnameOf(destination)) ?? labelOf(destination), {
-      family: 4,
-    })
-    return isPublic(address) || own.includes(address) ? [address] : []
+  const resolveSshAddress = async () => {
+    const { address } = await lookup(
+      (await resolveSshHostname(destination)) ?? toHostLabel(destination),
+      {
+        family: 4,
+      },
+    )
+    return isPublic(address) || interfaceIps.includes(address) ? [address] : []
   }
-  const known = [publicIp ?? [], own.filter(isPublic)].flat()
-  const all = known.some(isIpv4) ? known : [...known, ...(await ofSsh().catch(() => []))]
-  const usable = all.length > 0 ? all : own
+  const known = [publicIp ?? [], interfaceIps.filter(isPublic)].flat()
+  const all = known.some(isIpv4) ? known : [...known, ...(await resolveSshAddress().catch(() => []))]
+  const usable = all.length > 0 ? all : interfaceIps
   return [usable.find(isIpv4), usable.find(address => !isIpv4(address))].flatMap(found => found ?? [])
 }
 
@@ -201,18 +218,18 @@ export async function publicIpsOf(
  * Tests which hosts can be reached over a private network, by having each one listen while another host
  * connects to it. The result is null for a host that wasn't reached.
  */
-async function findWays(site: Site, work: Work): Promise<Facts['ways']> {
-  const { from, to } = hostsToDial(site)
+async function probePrivateNetwork(site: Site, work: Work): Promise<Facts['ways']> {
+  const { from, to } = chooseHostsToDial(site)
   const ways = { ...site.facts.ways }
   if (from?.muster === undefined) return ways
-  const fresh = to.filter(({ label, muster }) => muster !== undefined && ways[label] === undefined)
-  await onEach(
-    fresh.map(host => ({ host: host.label, ips: ipsOf(host).filter(isPrivate) })),
+  const untested = to.filter(({ label, muster }) => muster !== undefined && ways[label] === undefined)
+  await runOnEachHost(
+    untested.map(host => ({ host: host.label, ips: ipsOf(host).filter(isPrivate) })),
     async ({ host, ips }) => {
-      const word = randomUUID()
-      const { port } = await call(work, host, 'listen', { word })
-      const { way } = await call(work, from.label, 'dial', { ips, port, word })
-      await call(work, host, 'stopListening', {})
+      const token = randomUUID()
+      const { port } = await callHost(work, host, 'listen', { word: token })
+      const { way } = await callHost(work, from.label, 'dial', { ips, port, word: token })
+      await callHost(work, host, 'stopListening', {})
       ways[host] =
         way && ips.includes(way.ip) && ipsOf(from).filter(isPrivate).includes(way.from) ? way : null
     },
@@ -221,25 +238,25 @@ async function findWays(site: Site, work: Work): Promise<Facts['ways']> {
 }
 
 async function listOffsite(site: Site, work: Work): Promise<Facts['offsite']> {
-  const host = hostToListOffsite(site)
+  const host = chooseHostToListOffsite(site)
   if (host === undefined) return undefined
-  const offsite = site.intent.kind === 'deploy' ? offsiteOf(site.application) : undefined
-  return await call(work, host, 'listOffsite', { offsite }).catch(failure => ({
+  const offsite = site.intent.kind === 'deploy' ? getOffsiteLocation(site.application) : undefined
+  return await callHost(work, host, 'listOffsite', { offsite }).catch(failure => ({
     snapshots: [],
     problem: messageOf(failure),
   }))
 }
 
-async function askSkipped(host: string, site: Site, work: Work) {
+async function readSkippedHostVolumes(host: string, site: Site, work: Work) {
   try {
-    return (await call(work, host, 'ownVolumes', { stateDir: usualStateDirOf(site) })).volumes
+    return (await callHost(work, host, 'ownVolumes', { stateDir: guessStateDir(site) })).volumes
   } catch (failure) {
     work.output.say(`cannot get the latest data from this host: ${messageOf(failure)}`, host)
     return undefined
   }
 }
 
-async function resolveName(domain: string): Promise<string[]> {
+async function resolveDomain(domain: string): Promise<string[]> {
   return (await lookup(domain, { all: true }).catch(() => [])).map(({ address }) => address)
 }
 
@@ -247,9 +264,9 @@ async function resolveName(domain: string): Promise<string[]> {
  * Surveys another application on every member. A failed survey is ignored, because only that
  * application's own deploy could fix the problem, and this deploy must continue.
  */
-function askAbout(application: string, { members }: Site, work: Work) {
-  return mapOver(labelsOf(members), async host => {
-    const survey = await call({ ...work, application }, host, 'survey', {}).catch(() => undefined)
+function surveyOtherApplication(application: string, { members }: Site, work: Work) {
+  return mapSequentially(labelsOf(members), async host => {
+    const survey = await callHost({ ...work, application }, host, 'survey', {}).catch(() => undefined)
     work.connectionTo(host).endReceiver(application)
     return survey?.agent
   })
@@ -259,7 +276,7 @@ function askAbout(application: string, { members }: Site, work: Work) {
  * Calls `ask` for each key and returns the results by key. The calls run one at a time, because
  * surveying an application starts a process on every host.
  */
-async function mapOver<T>(
+async function mapSequentially<T>(
   keys: readonly string[],
   ask: (key: string) => Promise<T>,
 ): Promise<Record<string, T>> {

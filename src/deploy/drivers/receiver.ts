@@ -16,22 +16,22 @@ export interface CallOptions {
   readonly onReport?: (report: DeployReport) => void
 }
 
-interface Waiting extends CallOptions {
+interface PendingRequest extends CallOptions {
   readonly resolve: (value: object) => void
   readonly reject: (failure: unknown) => void
 }
 
 export class Receiver {
-  hasEnded = false
+  isClosed = false
   readonly #child: ChildProcessWithoutNullStreams
-  readonly #waiting = new Map<number, Waiting>()
-  #count = 0
+  readonly #pending = new Map<number, PendingRequest>()
+  #nextId = 0
 
   constructor([program = '', ...args]: readonly string[]) {
     // Detached, so that Ctrl-C doesn't reach the child process.
     this.#child = spawn(program, args, { detached: true })
     this.#child.stdin.on('error', () => undefined) // the exit status explains a write error
-    void this.#read()
+    void this.#readResponses()
   }
 
   /**
@@ -40,50 +40,50 @@ export class Receiver {
    * @throws ProgramError if the process exits.
    * @throws The abort reason if `signal` is aborted.
    */
-  async ask(operation: string, value: object, options: CallOptions): Promise<object> {
+  async request(operation: string, value: object, options: CallOptions): Promise<object> {
     const { signal } = options
     signal?.throwIfAborted()
-    const id = this.#count++
+    const id = this.#nextId++
     const cancel = () => {
       writeMessage(this.#child.stdin, { id, cancels: true })
-      this.#waiting.get(id)?.reject(signal?.reason)
+      this.#pending.get(id)?.reject(signal?.reason)
     }
     signal?.addEventListener('abort', cancel)
     try {
       return await new Promise((resolve, reject) => {
-        this.#waiting.set(id, { ...options, resolve, reject })
+        this.#pending.set(id, { ...options, resolve, reject })
         writeMessage(this.#child.stdin, { id, operation, value })
       })
     } finally {
-      this.#waiting.delete(id)
+      this.#pending.delete(id)
       signal?.removeEventListener('abort', cancel)
     }
   }
 
   /** Closes the connection. The host then stops all running operations and cleans up. */
   end(): void {
-    this.hasEnded = true
+    this.isClosed = true
     this.#child.kill()
   }
 
-  async #read(): Promise<void> {
-    let words = ''
-    this.#child.stderr.on('data', chunk => (words = `${words}${chunk}`.slice(-2_000)))
+  async #readResponses(): Promise<void> {
+    let stderrTail = ''
+    this.#child.stderr.on('data', chunk => (stderrTail = `${stderrTail}${chunk}`.slice(-2_000)))
     const closed = once(this.#child, 'close').catch(() => [null])
     let failure: unknown
     try {
       for await (const message of readMessages(this.#child.stdout)) this.#deliver(message)
       const [status] = (await closed) as [number | null]
-      failure = new ProgramError('muster failed:', status, words.trim().split('\n'))
+      failure = new ProgramError('muster failed:', status, stderrTail.trim().split('\n'))
     } catch {
       failure = new InvalidResponseError(undefined, [])
     }
     this.end()
-    for (const { reject } of this.#waiting.values()) reject(failure)
+    for (const { reject } of this.#pending.values()) reject(failure)
   }
 
   #deliver({ id, value, line, report, error, reason }: Message): void {
-    const waiting = this.#waiting.get(id)
+    const waiting = this.#pending.get(id)
     if (line !== undefined) waiting?.onLine?.(line)
     else if (report !== undefined) waiting?.onReport?.(report)
     else if (value !== undefined) waiting?.resolve(value)

@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { labelOf } from '../../application/index.ts'
+import { toHostLabel } from '../../application/index.ts'
 import { messageOf } from '../../base/tools/index.ts'
 import { Connection, ConnectionError } from './ssh.ts'
 
@@ -13,7 +13,7 @@ export class Session implements Disposable {
    * The directory for SSH control sockets. It is in /tmp because macOS limits a socket's path to 104
    * bytes, and the path of its default temporary directory already takes 50.
    */
-  readonly #sockets = mkdtempSync('/tmp/muster-')
+  readonly #socketDirectory = mkdtempSync('/tmp/muster-')
   readonly #open: Connection[] = []
   readonly #connectSeconds: number | undefined
   #count = 0
@@ -23,15 +23,15 @@ export class Session implements Disposable {
   }
 
   /**
-   * Connects to one host. If `mayAsk` is true, which is the default on a terminal, `ssh` may prompt the
+   * Connects to one host. If `mayPrompt` is true, which is the default on a terminal, `ssh` may prompt the
    * user.
    * @throws ConnectionError, ProgramError
    */
-  async connect(destination: string, mayAsk = process.stdin.isTTY === true): Promise<Connection> {
+  async connect(destination: string, mayPrompt = process.stdin.isTTY === true): Promise<Connection> {
     const connection = await Connection.open(
       destination,
-      `${this.#sockets}/${this.#count++}`,
-      mayAsk,
+      `${this.#socketDirectory}/${this.#count++}`,
+      mayPrompt,
       this.#connectSeconds,
     )
     this.#open.push(connection)
@@ -44,19 +44,19 @@ export class Session implements Disposable {
    * @returns The connection or the error for each host, keyed by label.
    */
   async connectAll(destinations: readonly string[]): Promise<Map<string, Connection | Error>> {
-    const attempt = (destination: string, mayAsk: boolean) =>
-      this.connect(destination, mayAsk).catch((failure: unknown) => failure as Error)
+    const attempt = (destination: string, mayPrompt: boolean) =>
+      this.connect(destination, mayPrompt).catch((failure: unknown) => failure as Error)
     const results = await Promise.all(
       destinations.map(async host => [host, await attempt(host, false)] as const),
     )
-    const all = new Map(results.map(([destination, result]) => [labelOf(destination), result]))
+    const all = new Map(results.map(([destination, result]) => [toHostLabel(destination), result]))
     for (const [destination, result] of results)
       if (
         process.stdin.isTTY &&
         result instanceof ConnectionError &&
         !/timed out|refused|resolve/.test(result.message)
       )
-        all.set(labelOf(destination), await attempt(destination, true))
+        all.set(toHostLabel(destination), await attempt(destination, true))
     return all
   }
 
@@ -80,6 +80,7 @@ export class Session implements Disposable {
 
   [Symbol.dispose](): void {
     for (const connection of this.#open) connection[Symbol.dispose]()
-    for (const path of [this.folder, this.#sockets]) rmSync(path, { recursive: true, force: true })
+    for (const path of [this.folder, this.#socketDirectory])
+      rmSync(path, { recursive: true, force: true })
   }
 }

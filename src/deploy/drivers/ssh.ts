@@ -42,10 +42,10 @@ export class Connection implements Disposable {
    * new connection.
    */
   readonly #ssh: readonly string[]
-  readonly #ended = new AbortController()
+  readonly #closed = new AbortController()
   #sudo: readonly string[] = []
   /** The running `muster receive` processes, keyed by application name. */
-  readonly #sessions = new Map<string, Receiver>()
+  readonly #receivers = new Map<string, Receiver>()
 
   private constructor(destination: string, socket: string) {
     this.destination = destination
@@ -56,37 +56,37 @@ export class Connection implements Disposable {
    * Opens a master connection, and checks that commands can run as root.
    * @param socket The path of the control socket. It must be at most 80 bytes long, and in a directory
    *   that only the current user can access.
-   * @param mayAsk True to let `ssh` prompt on the terminal, for example about an unknown host key.
+   * @param mayPrompt True to let `ssh` prompt on the terminal, for example about an unknown host key.
    * @throws ConnectionError
    */
   static async open(
     destination: string,
     socket: string,
-    mayAsk: boolean,
+    mayPrompt: boolean,
     connectSeconds = 15,
   ): Promise<Connection> {
     const options = [
       ...MASTER_OPTIONS,
       `ConnectTimeout=${connectSeconds}`,
-      ...(mayAsk ? [] : ['BatchMode=yes']),
+      ...(mayPrompt ? [] : ['BatchMode=yes']),
     ].flatMap(option => ['-o', option])
     const master = spawn('ssh', ['-M', '-N', '-f', '-S', socket, ...options, '--', destination], {
       stdio: ['ignore', 'ignore', 'pipe'],
-      detached: !mayAsk,
+      detached: !mayPrompt,
     })
-    let words = ''
-    master.stderr.on('data', chunk => (words = `${words}${chunk}`.slice(-2_000)))
+    let stderrTail = ''
+    master.stderr.on('data', chunk => (stderrTail = `${stderrTail}${chunk}`.slice(-2_000)))
     // Wait for `exit` rather than `close`, because the `ssh` process for a bastion host keeps stderr
     // open for as long as the connection lasts.
     const [status] = (await once(master, 'exit').catch(() => [undefined])) as [number | undefined]
     if (status === undefined) throw new ConnectionError('ssh is not installed on your machine')
     if (status !== 0) await Promise.race([once(master, 'close'), setTimeout(200)])
     ;(master.stderr as Socket).unref()
-    if (status !== 0) throw new ConnectionError(explained(destination, words.trim()))
+    if (status !== 0) throw new ConnectionError(describeConnectFailure(destination, stderrTail.trim()))
     const connection = new Connection(destination, socket)
     // This session keeps the master alive while nothing else runs, for example during `docker build`.
     void connection
-      .run(['cat'], { keepsInput: true, signal: connection.#ended.signal })
+      .run(['cat'], { keepsInput: true, signal: connection.#closed.signal })
       .catch(() => undefined)
     try {
       await connection.#becomeRoot()
@@ -104,13 +104,13 @@ export class Connection implements Disposable {
    */
   async run(command: readonly string[], options: RunOptions = {}): Promise<string> {
     const failure = options.failure ?? `${command[0]} failed:`
-    const whole = [...this.#ssh, 'host', this.#lineOf(command)]
-    return await run(whole, { ...options, failure }).catch(rethrow)
+    const whole = [...this.#ssh, 'host', this.#toShellCommand(command)]
+    return await run(whole, { ...options, failure }).catch(rethrowSshFailure)
   }
 
   /**
    * Runs one operation through `muster receive` on the host, and returns the validated response.
-   * @throws ConnectionError, InvalidResponseError, or any error of `Receiver.ask`.
+   * @throws ConnectionError, InvalidResponseError, or any error of `Receiver.request`.
    */
   async call<Name extends Operation>(
     application: string,
@@ -118,11 +118,15 @@ export class Connection implements Disposable {
     request: RequestFor<Name>,
     options: CallOptions = {},
   ): Promise<ResponseFor<Name>> {
-    let session = this.#sessions.get(application)
-    if (session?.hasEnded !== false)
-      session = new Receiver([...this.#ssh, 'host', this.#lineOf(['muster', 'receive', application])])
-    this.#sessions.set(application, session)
-    const response = await session.ask(name, request, options).catch(rethrow)
+    let receiver = this.#receivers.get(application)
+    if (receiver?.isClosed !== false)
+      receiver = new Receiver([
+        ...this.#ssh,
+        'host',
+        this.#toShellCommand(['muster', 'receive', application]),
+      ])
+    this.#receivers.set(application, receiver)
+    const response = await receiver.request(name, request, options).catch(rethrowSshFailure)
     return parseResponse(OPERATIONS[name].response, response) as ResponseFor<Name>
   }
 
@@ -131,7 +135,7 @@ export class Connection implements Disposable {
    * operation starts a new process, which is necessary after Muster is upgraded.
    */
   endReceiver(application?: string): void {
-    for (const [name, session] of this.#sessions) if (name === (application ?? name)) session.end()
+    for (const [name, receiver] of this.#receivers) if (name === (application ?? name)) receiver.end()
   }
 
   /**
@@ -139,9 +143,9 @@ export class Connection implements Disposable {
    * this process has one.
    * @returns The command's exit status.
    */
-  async interact(command: readonly string[]): Promise<number> {
+  async runInteractively(command: readonly string[]): Promise<number> {
     const terminal = process.stdin.isTTY && process.stdout.isTTY ? ['-t', '-o', 'LogLevel=QUIET'] : []
-    const [ssh, ...args] = [...this.#ssh, ...terminal, 'host', this.#lineOf(command)]
+    const [ssh, ...args] = [...this.#ssh, ...terminal, 'host', this.#toShellCommand(command)]
     const [status] = (await once(spawn(ssh, args, { stdio: 'inherit' }), 'exit')) as [number | null]
     return status ?? 1
   }
@@ -155,7 +159,7 @@ export class Connection implements Disposable {
   }
 
   [Symbol.dispose](): void {
-    this.#ended.abort()
+    this.#closed.abort()
     this.endReceiver()
   }
 
@@ -165,7 +169,7 @@ export class Connection implements Disposable {
     await this.run(['true'], { failure: 'the SSH user is not root, so it needs passwordless sudo:' })
   }
 
-  #lineOf(command: readonly string[]): string {
+  #toShellCommand(command: readonly string[]): string {
     return [...this.#sudo, ...command].map(shellQuote).join(' ')
   }
 }
@@ -174,19 +178,19 @@ export class Connection implements Disposable {
  * Returns the host name or address that `ssh` would connect to for a destination, or undefined if
  * `ssh -G` doesn't report one.
  */
-export async function hostnameOf(destination: string): Promise<string | undefined> {
+export async function resolveSshHostname(destination: string): Promise<string | undefined> {
   const config = await run(['ssh', '-G', '--', destination]).catch(() => '')
   return /^hostname (.*)/m.exec(config)?.[1]
 }
 
-function rethrow(thrown: unknown): never {
+function rethrowSshFailure(thrown: unknown): never {
   const isLost = thrown instanceof ProgramError && thrown.status === SSH_FAILED
   throw isLost ? new ConnectionError('the SSH connection was lost', { cause: thrown }) : thrown
 }
 
-function explained(destination: string, words: string): string {
+function describeConnectFailure(destination: string, stderr: string): string {
   const login = shell`ssh ${destination}`
-  if (!/Host key verification failed/.test(words) || /CHANGED/.test(words))
-    return `${words}\nTo try it yourself: ${login}`
+  if (!/Host key verification failed/.test(stderr) || /CHANGED/.test(stderr))
+    return `${stderr}\nTo try it yourself: ${login}`
   return `the host key is not known. Check and accept it once with ${login}. In CI, add it to ~/.ssh/known_hosts`
 }

@@ -3,16 +3,16 @@
  * commit.
  */
 import { joinNames, messageOf, printable, UsageError } from '../../base/tools/index.ts'
-import { isDumped } from '../../host/volumes/index.ts'
+import { supportsSqlDump } from '../../host/volumes/index.ts'
 import { isWrittenVolume } from '../../replicas/applications/index.ts'
-import { joinCopies, type ListedSnapshot, shortIdOf } from '../../replicas/backups/index.ts'
+import { mergeCopies, type ListedSnapshot, shortIdOf } from '../../replicas/backups/index.ts'
 import type { RequestFor } from '../protocol/operations.ts'
 import { fromPiece } from '../protocol/pieces.ts'
 import { saveArchive } from './local-archives.ts'
 import { Session } from './session.ts'
 import { Connection, ConnectionError } from './ssh.ts'
-import { fromAnyCopy, readFromHost, withProgress } from './transfers.ts'
-import { call, type Caller, type Output } from './work.ts'
+import { tryEachCopy, readFromHost, withProgress } from './transfers.ts'
+import { callHost, type Caller, type Output } from './work.ts'
 
 /** Gives access to one application's volumes and snapshots on the hosts that are reachable over SSH. */
 export class StoredData implements Disposable {
@@ -72,8 +72,8 @@ export class StoredData implements Disposable {
   ): Promise<string> {
     const { snapshot: snapshotId } = options
     if (snapshotId === undefined && !isWrittenVolume(volume)) {
-      const host = options.host ?? (await this.findHostOf(volume, true))
-      await this.#save(host, { volume, asDump: true, isStopped: false }, undefined, directory)
+      const host = options.host ?? (await this.findVolumeHost(volume, true))
+      await this.#download(host, { volume, asDump: true, isStopped: false }, undefined, directory)
       return `the volume ${volume} on ${host}`
     }
     const snapshot =
@@ -85,8 +85,8 @@ export class StoredData implements Disposable {
         ),
       )
     const { method, bytes } = snapshot
-    await fromAnyCopy(snapshot, this.#work, ({ id, host, isOffsite }) =>
-      this.#save(
+    await tryEachCopy(snapshot, this.#work, ({ id, host, isOffsite }) =>
+      this.#download(
         host,
         { volume, snapshot: { id, method, isOffsite }, asDump: true, isStopped: false },
         bytes,
@@ -114,22 +114,22 @@ export class StoredData implements Disposable {
    * expires like any other snapshot.
    */
   async deleteSnapshot({ id }: ListedSnapshot): Promise<void> {
-    for (const host of this.#hosts) await call(this.#work, host, 'deleteSnapshot', { id })
+    for (const host of this.#hosts) await callHost(this.#work, host, 'deleteSnapshot', { id })
   }
 
   deleteVolume(host: string, request: RequestFor<'deleteVolume'>) {
-    return call(this.#work, host, 'deleteVolume', request)
+    return callHost(this.#work, host, 'deleteVolume', request)
   }
 
   /**
    * Returns the host that has a volume.
-   * @param takesNewest True to choose the host with the newest generation if several hosts have the
+   * @param prefersNewest True to choose the host with the newest generation if several hosts have the
    *   volume.
    * @throws UsageError unless exactly one host matches and that host is reachable.
    */
-  async findHostOf(volume: string, takesNewest: boolean): Promise<string> {
+  async findVolumeHost(volume: string, prefersNewest: boolean): Promise<string> {
     const lists = await Promise.allSettled(
-      this.#hosts.map(host => call(this.#work, host, 'volumes', {})),
+      this.#hosts.map(host => callHost(this.#work, host, 'volumes', {})),
     )
     const all = lists
       .flatMap(list => (list.status === 'fulfilled' ? list.value.volumes : []))
@@ -137,7 +137,9 @@ export class StoredData implements Disposable {
     const newest = Math.max(...all.map(({ generation = 0 }) => generation))
     const hosts = [
       ...new Set(
-        all.flatMap(({ host, generation = 0 }) => (generation === newest || !takesNewest ? host : [])),
+        all.flatMap(({ host, generation = 0 }) =>
+          generation === newest || !prefersNewest ? host : [],
+        ),
       ),
     ]
     const [host = ''] = hosts
@@ -157,15 +159,15 @@ export class StoredData implements Disposable {
    * Downloads a volume or snapshot to `directory`. If a database dump fails, for example because the
    * server can't start on its files, the raw files are exported instead.
    */
-  async #save(
+  async #download(
     host: string,
     request: RequestFor<'beginRead'>,
-    estimate: number | undefined,
+    estimatedBytes: number | undefined,
     directory: string,
   ): Promise<void> {
     const { output, signal } = this.#work
     output.progress(`reading ${request.volume}`, host)
-    const { format, bytes = estimate, pieces } = await readFromHost(this.#work, host, request)
+    const { format, bytes = estimatedBytes, pieces } = await readFromHost(this.#work, host, request)
     async function* chunks() {
       const show = (progress: string) => output.progress(`${progress} of ${request.volume}`, host)
       for await (const { payload } of withProgress(pieces, format === 'tar' ? bytes : undefined, show))
@@ -174,13 +176,13 @@ export class StoredData implements Disposable {
     try {
       await saveArchive({ format, chunks: chunks() }, directory, signal)
     } catch (failure) {
-      const hasFiles = format === 'sql' && !isDumped(request.snapshot?.method)
+      const hasFiles = format === 'sql' && !supportsSqlDump(request.snapshot?.method)
       if (!hasFiles || signal.aborted || failure instanceof ConnectionError) throw failure
       output.say(
         `warning: exporting the database's files instead of a dump, because ${messageOf(failure)}`,
         host,
       )
-      await this.#save(host, { ...request, asDump: false }, estimate, directory)
+      await this.#download(host, { ...request, asDump: false }, estimatedBytes, directory)
     }
   }
 
@@ -204,7 +206,7 @@ export class StoredData implements Disposable {
     const { output } = this.#work
     const lists = await Promise.all(
       this.#hosts.map(async host => {
-        const list = await call(this.#work, host, 'snapshots', {}).catch(failure => {
+        const list = await callHost(this.#work, host, 'snapshots', {}).catch(failure => {
           output.say(`warning: skipping the snapshots on this host: ${messageOf(failure)}`, host)
           return undefined
         })
@@ -212,7 +214,7 @@ export class StoredData implements Disposable {
         return { host, ...list }
       }),
     )
-    return joinCopies([
+    return mergeCopies([
       ...lists.map(({ host, snapshots = [] }) => ({ host, isOffsite: false, snapshots })),
       ...lists.map(({ host, offsite = [] }) => ({ host, isOffsite: true, snapshots: offsite })),
     ])

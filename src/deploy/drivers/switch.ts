@@ -5,13 +5,13 @@
 import { randomUUID } from 'node:crypto'
 import { messageOf, shell } from '../../base/tools/index.ts'
 import { RefusedError } from '../../cluster/api/index.ts'
-import { shortNameOf } from '../../cluster/tags/tags.ts'
+import { toShortName } from '../../cluster/tags/tags.ts'
 import type { DeployBegun, DeployEvent, DeployReport } from '../../replicas/rollout/responses.ts'
-import { judgedLines, preDeployLines, rolloutText } from '../plan/step-text.ts'
+import { canaryCheckLines, preDeployLines, rolloutText } from '../plan/step-text.ts'
 import type { Switch } from '../plan/steps.ts'
 import type { RequestFor } from '../protocol/operations.ts'
 import type { Outcome } from './execute.ts'
-import { call, type Caller, onEach, type Output } from './work.ts'
+import { callHost, type Caller, runOnEachHost, type Output } from './work.ts'
 
 export type Pace = Pick<RequestFor<'begin'>, 'atOnce' | 'watchFor' | 'ignoresErrors'>
 
@@ -24,7 +24,7 @@ const UNINTERRUPTED = { signal: undefined }
  * Successful rollout results that are too routine to print permanently, such as a running worker or a
  * host without a replica. They are only shown as progress.
  */
-const QUIET = ['rollout-running', 'rollout-no-replica', 'switched']
+const QUIET_REASON_CODES = ['rollout-running', 'rollout-no-replica', 'switched']
 
 /**
  * Offers the release to the hosts that don't have it yet, and waits until they have switched to it or
@@ -39,7 +39,7 @@ export async function runSwitch(
 ): Promise<Outcome | 'overtaken'> {
   const { offer, behind, job } = input
   try {
-    await onEach(behind, host => call(work, host, 'offer', offer))
+    await runOnEachHost(behind, host => callHost(work, host, 'offer', offer))
   } catch (failure) {
     // The agents already validated the release itself, so a refusal here means that another deploy has
     // taken its deploy number.
@@ -62,10 +62,10 @@ export async function runSwitch(
  * nor a canary check.
  */
 async function catchUp({ hosts }: Switch, work: Caller): Promise<Outcome> {
-  const all = await onEach(
+  const all = await runOnEachHost(
     hosts.map(({ label: host, services }) => ({ host, services })),
     async ({ host, services }) => {
-      const { outcomes } = await call(work, host, 'settle', { services })
+      const { outcomes } = await callHost(work, host, 'settle', { services })
       for (const outcome of outcomes) work.output.say(rolloutText(outcome), host)
       return outcomes
     },
@@ -88,13 +88,13 @@ async function runJob(
     hosts: hosts.map(({ node }) => node),
     skipsPreDeploy: skipsPreDeploy || offer.keepsDatabases === true,
   }
-  const begun = await call(work, host, 'begin', request, UNINTERRUPTED)
+  const begun = await callHost(work, host, 'begin', request, UNINTERRUPTED)
   if (begun.id !== id) return await awaitOtherJob(host, begun, work)
   const interrupt = () => {
     output.say(
       'interrupted; the hosts are rolling back, and will finish even if you press Ctrl-C again',
     )
-    call(work, host, 'interrupt', { id }, UNINTERRUPTED).catch(failure =>
+    callHost(work, host, 'interrupt', { id }, UNINTERRUPTED).catch(failure =>
       output.say(`could not interrupt the deploy, so it may still be running: ${messageOf(failure)}`),
     )
   }
@@ -103,27 +103,27 @@ async function runJob(
   const labelOf = (node: string) => hosts.find(each => each.node === node)?.label ?? node
   const onReport = (report: DeployReport) =>
     report.events.forEach(event => printEvent(event, report, labelOf, output))
-  const report = await call(work, host, 'follow', begun, { ...UNINTERRUPTED, onReport }).finally(() =>
-    signal.removeEventListener('abort', interrupt),
+  const report = await callHost(work, host, 'follow', begun, { ...UNINTERRUPTED, onReport }).finally(
+    () => signal.removeEventListener('abort', interrupt),
   )
   if (report.end === 'agent-killed') return 'unknown'
-  printEnd(report, labelOf, output)
+  printOutcome(report, labelOf, output)
   if (report.end !== 'done') return 'failed'
   return report.missed.length === 0 ? 'complete' : 'incomplete'
 }
 
 async function awaitOtherJob(host: string, job: DeployBegun, work: Caller): Promise<'overtaken'> {
-  let hasTold = false
+  let hasPrinted = false
   const onReport = ({ user }: DeployReport) => {
-    if (!hasTold) work.output.say(`waiting for a deploy by ${user} to finish`)
-    hasTold = true
+    if (!hasPrinted) work.output.say(`waiting for a deploy by ${user} to finish`)
+    hasPrinted = true
   }
   // Ignore errors, because the next planning round asks the hosts again.
-  await call(work, host, 'follow', job, { onReport }).catch(() => work.signal.throwIfAborted())
+  await callHost(work, host, 'follow', job, { onReport }).catch(() => work.signal.throwIfAborted())
   return 'overtaken'
 }
 
-function printEnd(report: DeployReport, labelOf: (node: string) => string, output: Output): void {
+function printOutcome(report: DeployReport, labelOf: (node: string) => string, output: Output): void {
   const { end, missed, hosts, error, stoppedBy = 'you', preDeploy } = report
   const later =
     end === 'done'
@@ -138,7 +138,7 @@ function printEnd(report: DeployReport, labelOf: (node: string) => string, outpu
   const failed = hosts.find(({ state }) => state === 'failed')
   const hint =
     failed &&
-    shell`. To see more: muster logs ${shortNameOf(failed.service)} --since 10m` +
+    shell`. To see more: muster logs ${toShortName(failed.service)} --since 10m` +
       output.wording.fileOption
   output.say(`the deploy failed: ${error?.message ?? stop}${hint ?? ''}`)
   if (preDeploy !== undefined)
@@ -160,7 +160,7 @@ function printEvent(
       return output.progress(event.sentence, labelOf(event.node))
     case 'host-ended': {
       const { state, why, node } = event.host
-      return output[state === 'done' && QUIET.includes(why.code) ? 'progress' : 'say'](
+      return output[state === 'done' && QUIET_REASON_CODES.includes(why.code) ? 'progress' : 'say'](
         rolloutText(event.host),
         labelOf(node),
       )
@@ -173,7 +173,7 @@ function printEvent(
     case 'host-lost':
       return output.say('is not responding; the deploy continues without it', labelOf(event.node))
     case 'judged':
-      return judgedLines(event).forEach(line => output.say(line))
+      return canaryCheckLines(event).forEach(line => output.say(line))
     case 'going-back':
       return output.say('rolling back')
     default: {

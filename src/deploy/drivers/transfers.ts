@@ -3,14 +3,14 @@
  * user's machine, so it works even during a network partition between them.
  */
 import { formatBytes, messageOf, shell } from '../../base/tools/index.ts'
-import { isDumped } from '../../host/volumes/index.ts'
+import { supportsSqlDump } from '../../host/volumes/index.ts'
 import { type Copy, shortIdOf } from '../../replicas/backups/index.ts'
 import type { Staging, StepOf, Transfer } from '../plan/steps.ts'
 import type { RequestFor } from '../protocol/operations.ts'
 import { LAST_PIECE, type Piece, toPieces } from '../protocol/pieces.ts'
 import { openLocalArchive } from './local-archives.ts'
 import { ConnectionError } from './ssh.ts'
-import { call, type Caller, onEach, type Work } from './work.ts'
+import { callHost, type Caller, runOnEachHost, type Work } from './work.ts'
 
 /**
  * Does the part of the staging that can happen while the application is still running. On the hosts in
@@ -24,10 +24,12 @@ export async function stageEarly(
   const { early, release, stateDir } = input
   const hosts = [...new Set(transfers.map(({ to }) => to))]
   const fence = (isFenced: boolean) =>
-    onEach(fences, host => call(work, host, 'fence', { stateDir, isFenced }, { signal: undefined }))
-  for (const host of hosts) await call(work, host, 'pullImages', { release })
+    runOnEachHost(fences, host =>
+      callHost(work, host, 'fence', { stateDir, isFenced }, { signal: undefined }),
+    )
+  for (const host of hosts) await callHost(work, host, 'pullImages', { release })
   for (const { volume, to, source } of transfers)
-    if (source.kind === 'in-place') await call(work, to, 'backUp', { volume })
+    if (source.kind === 'in-place') await callHost(work, to, 'backUp', { volume })
   try {
     await fence(true)
     await stageAll(early, input, work, hosts)
@@ -53,21 +55,21 @@ export async function stageAll(
   hosts = [...new Set(transfers.map(({ to }) => to))],
 ): Promise<void> {
   for (const transfer of transfers)
-    await stage(transfer, input, work).catch((cause: unknown) => {
+    await stageTransfer(transfer, input, work).catch((cause: unknown) => {
       const { volume, to } = transfer
       throw new Error(`cannot prepare the volume ${volume} on ${to}: ${messageOf(cause)}`, { cause })
     })
   for (const host of hosts) {
-    const own = transfers.filter(({ to }) => to === host)
-    const volumes = own.map(({ volume }) => volume)
-    if (own.length > 0)
+    const hostTransfers = transfers.filter(({ to }) => to === host)
+    const volumes = hostTransfers.map(({ volume }) => volume)
+    if (hostTransfers.length > 0)
       work.output.progress(`loading and checking the volume ${volumes.join(', ')}`, host)
-    await call(work, host, 'verify', { volumes, id: input.id, release: input.release }).catch(
+    await callHost(work, host, 'verify', { volumes, id: input.id, release: input.release }).catch(
       (cause: unknown) => {
         const advice =
           work.signal.aborted || cause instanceof ConnectionError
             ? []
-            : own.flatMap(each => adviceAfter(each, work))
+            : hostTransfers.flatMap(each => adviseOnRejectedDump(each, work))
         throw new Error([`${host}: ${messageOf(cause)}`, ...advice].join('\n'), { cause })
       },
     )
@@ -79,16 +81,16 @@ export async function stageAll(
  * the `LAST_PIECE` end marker.
  */
 export async function readFromHost(work: Caller, host: string, request: RequestFor<'beginRead'>) {
-  const { format, bytes } = await call(work, host, 'beginRead', request)
-  const ask = () => {
-    const piece = call(work, host, 'readArchive', {})
+  const { format, bytes } = await callHost(work, host, 'beginRead', request)
+  const requestPiece = () => {
+    const piece = callHost(work, host, 'readArchive', {})
     piece.catch(() => undefined) // avoid an unhandled rejection if the consumer stops early
     return piece
   }
   async function* read(): AsyncGenerator<Piece> {
     // Request the next piece before yielding this one, so that the host can prepare it in the meantime.
-    for (let piece = await ask(); piece.payload; ) {
-      const next = ask()
+    for (let piece = await requestPiece(); piece.payload; ) {
+      const next = requestPiece()
       yield piece
       piece = await next
     }
@@ -119,28 +121,28 @@ export async function* withProgress(
   }
 }
 
-async function stage(
+async function stageTransfer(
   { volume, to, source }: Transfer,
   { release }: Staging,
   work: Work,
 ): Promise<void> {
   const send = async (archive: Awaited<ReturnType<typeof readFromHost>>, importFor?: string) => {
-    await call(work, to, 'beginWrite', { volume, format: archive.format, importFor })
+    await callHost(work, to, 'beginWrite', { volume, format: archive.format, importFor })
     const show = (progress: string) => work.output.progress(`${progress} of ${volume}`, to)
     for await (const piece of withProgress(archive.pieces, archive.bytes, show))
-      await call(work, to, 'writeArchive', piece)
-    await call(work, to, 'writeArchive', LAST_PIECE)
+      await callHost(work, to, 'writeArchive', piece)
+    await callHost(work, to, 'writeArchive', LAST_PIECE)
   }
   work.output.progress(`reading the volume ${volume}`, to)
   switch (source.kind) {
     case 'in-place':
     case 'copy':
     case 'written':
-      return void (await call(work, to, 'stage', { volume, source }))
+      return void (await callHost(work, to, 'stage', { volume, source }))
     case 'files':
     case 'dump':
       if (source.from === to)
-        return void (await call(work, to, 'stage', { volume, source: { kind: 'dump' } }))
+        return void (await callHost(work, to, 'stage', { volume, source: { kind: 'dump' } }))
       return await send(
         await readFromHost(work, source.from, {
           volume,
@@ -151,20 +153,20 @@ async function stage(
     case 'archive': {
       const { format, bytes, chunks } = await openLocalArchive(
         source.path,
-        isDumped(source.engine),
+        supportsSqlDump(source.engine),
         work.signal,
       )
       return await send({ format, bytes, pieces: toPieces(chunks) }, release)
     }
     case 'snapshot':
-      return await fromAnyCopy(source, work, async ({ id, host, isOffsite }) => {
+      return await tryEachCopy(source, work, async ({ id, host, isOffsite }) => {
         const snapshot = {
           id,
           method: source.method,
           isOffsite,
         }
         if (host === to)
-          return void (await call(work, to, 'stage', {
+          return void (await callHost(work, to, 'stage', {
             volume,
             source: { kind: 'snapshot', ...snapshot },
           }))
@@ -180,7 +182,7 @@ async function stage(
 }
 
 /** Calls `attempt` with each copy of a snapshot until one succeeds, because a copy may be damaged. */
-export async function fromAnyCopy(
+export async function tryEachCopy(
   { copies }: { readonly copies: readonly Copy[] },
   work: Caller,
   attempt: (copy: Copy) => Promise<void>,
@@ -204,10 +206,10 @@ export async function fromAnyCopy(
  * Returns lines of advice for when a database server rejects the dump in a snapshot. Returns no lines
  * for other kinds of transfer.
  */
-function adviceAfter({ volume, source }: Transfer, { output }: Work): string[] {
+function adviseOnRejectedDump({ volume, source }: Transfer, { output }: Work): string[] {
   if (source.kind !== 'snapshot') return []
   const { fileOption } = output.wording
-  if (!isDumped(source.method)) return []
+  if (!supportsSqlDump(source.method)) return []
   return [
     'To restore this snapshot anyway, export the dump, correct it in an editor, and import it:',
     `  ${shell`muster volumes export ${volume} ../dump --snapshot ${shortIdOf(source)}`}${fileOption}`,

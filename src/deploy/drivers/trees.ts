@@ -5,16 +5,16 @@
 import { randomBytes } from 'node:crypto'
 import { mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { imageNameOf } from '../../application/index.ts'
+import { toImageName } from '../../application/index.ts'
 import { formatBytes, JobQueue, messageOf, run, type RunOptions } from '../../base/tools/index.ts'
 import type { Build, Delivery, StepOf } from '../plan/steps.ts'
 import { copyTree, LocalTree, type TreeReceiver, type TreeSender } from '../protocol/drivers/tree.ts'
 import type { RequestFor } from '../protocol/operations.ts'
 import type { Agent } from '../protocol/survey.ts'
-import { call, type Work } from './work.ts'
+import { callHost, type Work } from './work.ts'
 
 /** The names of the file trees that each host already has, keyed by host label. */
-export type Holders = Readonly<Record<string, Pick<Agent, 'trees'> | undefined>>
+export type TreesByHost = Readonly<Record<string, Pick<Agent, 'trees'> | undefined>>
 
 const UPLOADS_AT_ONCE = 4
 
@@ -43,15 +43,15 @@ export class Trees {
   async build(
     host: string,
     input: Build,
-    holders: Holders,
+    holders: TreesByHost,
     onLine: (line: string) => void,
   ): Promise<void> {
     const { output } = this.#work
     await this.#prepare(host, input)
-    await this.#bring(host, [input.code], holders)
+    await this.#sendMissingTrees(host, [input.code], holders)
     const startMs = performance.now()
     output.progress('building', host)
-    const { tree } = await call(this.#work, host, 'build', input, {
+    const { tree } = await callHost(this.#work, host, 'build', input, {
       onLine: line => {
         output.progress(`building: ${line}`, host)
         onLine(line)
@@ -71,7 +71,7 @@ export class Trees {
     const prefix = step.input.prefix + randomBytes(6).toString('hex')
     const [cwd, folder] = [join(this.#work.folder, 'code'), join(this.#work.folder, prefix)]
     output.say(`building the image of ${step.service} for ${step.platform}`)
-    await buildImage(step, imageNameOf(application, `${prefix}.`) ?? '', folder, {
+    await buildImage(step, toImageName(application, `${prefix}.`) ?? '', folder, {
       cwd,
       signal,
       onLine: line => {
@@ -86,15 +86,15 @@ export class Trees {
    * Copies a release to a host, and has the host's agent validate it. The running services aren't
    * affected.
    */
-  async deliver(host: string, delivery: Delivery, holders: Holders): Promise<void> {
+  async deliver(host: string, delivery: Delivery, holders: TreesByHost): Promise<void> {
     const { output, signal } = this.#work
     const { trees = [], standbyTrees = [] } = delivery.release
     await this.#prepare(host, delivery)
-    await this.#bring(host, [...trees, ...standbyTrees], holders)
+    await this.#sendMissingTrees(host, [...trees, ...standbyTrees], holders)
     let { assets } = delivery
     // Also send the assets of earlier releases, because pages that are already open in a browser may
     // request them from a new host. The deploy continues even if this fails.
-    await this.#bring(
+    await this.#sendMissingTrees(
       host,
       assets.flatMap(({ earlier }) => earlier ?? []),
       holders,
@@ -103,15 +103,15 @@ export class Trees {
       output.remark({ code: 'assets-missing', host, problem: messageOf(failure) })
       assets = assets.map(each => ({ ...each, earlier: undefined }))
     })
-    await call(this.#work, host, 'store', { ...delivery, assets })
+    await callHost(this.#work, host, 'store', { ...delivery, assets })
   }
 
   async #prepare(host: string, { salt, isClean }: RequestFor<'prepare'>): Promise<void> {
-    if (!this.#prepared.has(host)) await call(this.#work, host, 'prepare', { salt, isClean })
+    if (!this.#prepared.has(host)) await callHost(this.#work, host, 'prepare', { salt, isClean })
     this.#prepared.add(host)
   }
 
-  async #bring(host: string, trees: readonly string[], holders: Holders): Promise<void> {
+  async #sendMissingTrees(host: string, trees: readonly string[], holders: TreesByHost): Promise<void> {
     for (const tree of new Set(trees)) {
       const others = Object.keys(holders).filter(label => holders[label]?.trees.includes(tree))
       if (others.includes(host)) continue
@@ -130,9 +130,9 @@ export class Trees {
     const local = this.#local.get(tree)
     const onProgress = (share: number) => output.progress(`sending, ${Math.round(share * 100)}%`, host)
     let problem: unknown = new Error(`no host has the files ${tree}`)
-    for (const sender of local ? [local] : others.map(other => this.#senderOn(other, tree)))
+    for (const sender of local ? [local] : others.map(other => this.#createSender(other, tree)))
       try {
-        return await copyTree(sender, this.#receiverOn(host, tree), onProgress)
+        return await copyTree(sender, this.#createReceiver(host, tree), onProgress)
       } catch (failure) {
         signal.throwIfAborted()
         problem = failure
@@ -140,22 +140,30 @@ export class Trees {
     throw problem
   }
 
-  #senderOn(host: string, tree: string): TreeSender {
-    const named = (cause: unknown) => {
+  #createSender(host: string, tree: string): TreeSender {
+    const rethrowWithHost = (cause: unknown) => {
       throw new Error(`cannot get the release from ${host}: ${messageOf(cause)}`, { cause })
     }
     return {
-      list: () => call(this.#work, host, 'listTree', { tree }).then(({ payload }) => payload, named),
+      list: () =>
+        callHost(this.#work, host, 'listTree', { tree }).then(
+          ({ payload }) => payload,
+          rethrowWithHost,
+        ),
       read: ranges =>
-        call(this.#work, host, 'readTree', { tree, ranges }).then(({ payload }) => payload, named),
+        callHost(this.#work, host, 'readTree', { tree, ranges }).then(
+          ({ payload }) => payload,
+          rethrowWithHost,
+        ),
     }
   }
 
-  #receiverOn(host: string, tree: string): TreeReceiver {
+  #createReceiver(host: string, tree: string): TreeReceiver {
     return {
-      begin: async payload => (await call(this.#work, host, 'beginTree', { tree, payload })).batches,
-      write: (ranges, payload) => call(this.#work, host, 'writeTree', { tree, ranges, payload }),
-      end: () => call(this.#work, host, 'endTree', { tree }),
+      begin: async payload =>
+        (await callHost(this.#work, host, 'beginTree', { tree, payload })).batches,
+      write: (ranges, payload) => callHost(this.#work, host, 'writeTree', { tree, ranges, payload }),
+      end: () => callHost(this.#work, host, 'endTree', { tree }),
     }
   }
 }

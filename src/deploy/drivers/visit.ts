@@ -6,21 +6,21 @@ import {
   hostOf,
   messageOf,
   splitDomain,
-  textsOf,
+  renderAlertTexts,
 } from '../../base/tools/index.ts'
 import { LOOP_STATUS, probeSite } from '../../balancer/probes/index.ts'
 import type { RequestFor } from '../protocol/operations.ts'
-import { closedPortsIn, OUTSIDE_ALERTS, type Visit } from '../plan/outside-view.ts'
-import type { Entrance } from '../plan/steps.ts'
-import { hostnameOf } from './ssh.ts'
-import { probeAndJudge, tryPorts } from './visitor.ts'
-import { call, type Work } from './work.ts'
+import { findClosedPorts, OUTSIDE_ALERTS, type SiteProbe } from '../plan/outside-view.ts'
+import type { SiteAccess } from '../plan/steps.ts'
+import { resolveSshHostname } from './ssh.ts'
+import { probeAndVerify, tryPorts } from './visitor.ts'
+import { callHost, type Work } from './work.ts'
 
 /**
  * How long to wait for the failover hook to move a domain. A lone load balancer calls the hook after 30
  * seconds, and then the old DNS records have to expire.
  */
-const MOVE_MS = 90_000
+const FAILOVER_WAIT_MS = 90_000
 
 /**
  * Waits for the application's certificates and returns its URLs. If the domains are new, or if the
@@ -31,26 +31,26 @@ const MOVE_MS = 90_000
  * host. A failure in that case doesn't set `works` to false. Otherwise the operator might repeat a
  * successful restore, and lose the data written since then.
  */
-export async function visitSite(
-  entrance: Entrance,
-  { isRepeat, lacksHost }: { isRepeat: boolean; lacksHost: boolean },
+export async function checkSiteFromOutside(
+  access: SiteAccess,
+  { isRepeat, lacksHost: isMissingHost }: { isRepeat: boolean; lacksHost: boolean },
   work: Work,
 ): Promise<{ addresses: string[]; works: boolean }> {
-  const { balancers, httpPort, httpsPort, awaitsDns } = entrance
+  const { balancers, httpPort, httpsPort, awaitsDns } = access
   const { fileOption } = work.output.wording
   const host =
-    (await hostnameOf(work.connectionTo(balancers[0]?.host ?? '').destination)) ?? entrance.ip
-  const addresses = addressesOf(entrance, host)
+    (await resolveSshHostname(work.connectionTo(balancers[0]?.host ?? '').destination)) ?? access.ip
+  const addresses = listSiteUrls(access, host)
   const isHttps = addresses.some(address => address.startsWith('https:'))
-  const lacksCertificate = isHttps && (await awaitCertificates(entrance, work)) === false
+  const lacksCertificate = isHttps && (await awaitCertificates(access, work)) === false
   const advice = lacksCertificate
     ? 'The output above explains why the certificate is missing'
     : `Its domain must resolve to ${host}, and ports ${httpPort} and ${httpsPort} must be open there`
-  const untilMs = performance.now() + (awaitsDns && !lacksCertificate ? MOVE_MS : 0)
-  const mustWork = isRepeat || entrance.areDomainsNew
+  const untilMs = performance.now() + (awaitsDns && !lacksCertificate ? FAILOVER_WAIT_MS : 0)
+  const mustWork = isRepeat || access.areDomainsNew
   let works = true
-  for (const address of mustWork || lacksHost ? addresses : []) {
-    const failed = await request(address, addresses, entrance, untilMs, work)
+  for (const address of mustWork || isMissingHost ? addresses : []) {
+    const failed = await probeUrl(address, addresses, access, untilMs, work)
     if (failed === undefined) continue
     // Only print a note, because a live site is normally migrated to Muster by deploying first and
     // changing DNS afterwards.
@@ -69,7 +69,7 @@ export async function visitSite(
       failed.status === undefined
         ? failed.outcome === 'bad' && !lacksCertificate
           ? `${failed.result}. A server accepted the connection, so the application may be hanging. To see why: muster logs`
-          : `${failed.result}. ${advice}. To check again: muster ${lacksHost ? 'status' : 'deploy'}`
+          : `${failed.result}. ${advice}. To check again: muster ${isMissingHost ? 'status' : 'deploy'}`
         : `it answers ${failed.status === LOOP_STATUS ? `with ${failed.result}` : failed.result}. To see why: muster logs`
     work.output.say(`but ${address} does not work from your machine: ${problem}${fileOption}`)
     if (mustWork) works = false
@@ -78,8 +78,8 @@ export async function visitSite(
     balancers.length > 1
       ? balancers.map(each => ({ ...each, httpPort, ...(isHttps && { httpsPort }) }))
       : []
-  for (const closed of closedPortsIn(await tryPorts(tried))) {
-    const texts = textsOf(OUTSIDE_ALERTS['port-closed'], {
+  for (const closed of findClosedPorts(await tryPorts(tried))) {
+    const texts = renderAlertTexts(OUTSIDE_ALERTS['port-closed'], {
       code: 'port-closed',
       node: closed.host,
       ...closed,
@@ -89,7 +89,7 @@ export async function visitSite(
   return { addresses, works }
 }
 
-function addressesOf({ domains, httpPort, httpsPort }: Entrance, ip: string): string[] {
+function listSiteUrls({ domains, httpPort, httpsPort }: SiteAccess, ip: string): string[] {
   const all = domains.map(splitDomain)
   // Skip an entry with a path if the same domain is also served at its root, because the root is the
   // page that users open.
@@ -109,12 +109,12 @@ function addressesOf({ domains, httpPort, httpsPort }: Entrance, ip: string): st
  *   result.
  */
 async function awaitCertificates(
-  { balancers, domains, awaitsDns }: Entrance,
+  { balancers, domains, awaitsDns }: SiteAccess,
   work: Work,
 ): Promise<boolean | undefined> {
   const [first = '', ...others] = balancers.map(({ host }) => host)
   const waitOn = (host: string, show: 'say' | 'progress') =>
-    call(
+    callHost(
       work,
       host,
       'certificates',
@@ -132,22 +132,22 @@ async function awaitCertificates(
  * Requests a URL, and retries until `untilMs` while the request doesn't reach these hosts.
  * @returns A failed probe, or undefined if the URL works on at least one of the domain's IP addresses.
  */
-async function request(
+async function probeUrl(
   address: string,
-  all: readonly string[],
-  { balancers }: Entrance,
+  allUrls: readonly string[],
+  { balancers }: SiteAccess,
   untilMs: number,
   work: Work,
-): Promise<Visit | undefined> {
+): Promise<SiteProbe | undefined> {
   const { signal, output } = work
-  const sites = all.map(url => ({ url: url.replace(/\/$/, ''), mayWake: false }))
-  const askers = balancers.map(
+  const sites = allUrls.map(url => ({ url: url.replace(/\/$/, ''), mayWake: false }))
+  const probeLogReaders = balancers.map(
     ({ host }) =>
       (query: RequestFor<'probeLog'>) =>
-        call(work, host, 'probeLog', query),
+        callHost(work, host, 'probeLog', query),
   )
   for (; ; await pause(1_000)) {
-    const probes = await probeAndJudge(() => probeSite(address, { sites, signal }), askers)
+    const probes = await probeAndVerify(() => probeSite(address, { sites, signal }), probeLogReaders)
     if (probes.some(({ outcome }) => outcome === 'good')) return undefined
     const failed = probes.find(({ outcome }) => outcome !== 'skipped')
     if (failed?.isOurs || performance.now() >= untilMs || signal.aborted) return failed

@@ -6,22 +6,22 @@ import { probePort, systemClock } from '../../base/tools/index.ts'
 import type { TriedPort } from '../plan/outside-view.ts'
 import type { RequestFor } from '../protocol/operations.ts'
 
-const CONNECT_MS = 5_000
+const CONNECT_TIMEOUT_MS = 5_000
 
 /**
  * Probes one site, and checks in the load balancers' logs that the probes arrived there.
- * @param askers One function for each load balancer, which queries its probe log.
+ * @param probeLogReaders One function for each load balancer, which queries its probe log.
  */
-export async function probeAndJudge(
+export async function probeAndVerify(
   probe: () => Promise<Probe[]>,
-  askers: readonly ((query: RequestFor<'probeLog'>) => Promise<ProbeLog>)[],
+  probeLogReaders: readonly ((query: RequestFor<'probeLog'>) => Promise<ProbeLog>)[],
   hasIpv6: () => Promise<boolean> = async () => false,
 ): Promise<Probe[]> {
   const startMs = performance.now()
   const probes = await probe()
   const ask: AskForLogs = marks => {
     const query = { marks: marks.slice(0, MARKS_MAX), agoMs: Math.ceil(performance.now() - startMs) }
-    return Promise.all(askers.map(asker => asker(query).catch(() => undefined)))
+    return Promise.all(probeLogReaders.map(asker => asker(query).catch(() => undefined)))
   }
   const needsIpv6 = probes.some(({ ip, marks }) => ip?.includes(':') && !marks)
   const options = { ask, clock: systemClock, hasIpv6: needsIpv6 && (await hasIpv6()) }
@@ -40,7 +40,7 @@ export function tryPorts(balancers: readonly PublicBalancer[]): Promise<TriedPor
   const tries = balancers.flatMap(({ host, ips, httpPort, httpsPort }) =>
     ips.flatMap(ip =>
       [httpPort ?? [], httpsPort ?? []].flat().map(async port => {
-        const state = await probePort({ ip, port }, port === httpPort, CONNECT_MS)
+        const state = await probePort({ ip, port }, port === httpPort, CONNECT_TIMEOUT_MS)
         return { host, ip, port, isHttps: port === httpsPort, isOpen: state !== 'closed' }
       }),
     ),

@@ -6,7 +6,7 @@ import { expect, test } from 'vitest'
 import { DB, ModelSite, WEB } from '../../../test/support/model-site.ts'
 import { readApplication } from '../../application/index.ts'
 import { mayReceive, type Request } from '../plan/secrets.ts'
-import { call, type Caller } from './work.ts'
+import { callHost, type Caller } from './work.ts'
 
 const FILE = {
   name: 'shop',
@@ -30,7 +30,7 @@ async function sendToAll(kind: 'deploy' | 'restore', ...[name, request]: Request
     mayReceive: (host, secret) => mayReceive({ kind, application, skipped: [] }, host, secret, false),
   } satisfies Pick<Caller, 'mayReceive'> & Record<string, unknown>
   for (const host of FILE.hosts)
-    await call(caller as unknown as Caller, host, name, request).catch((failure: unknown) =>
+    await callHost(caller as unknown as Caller, host, name, request).catch((failure: unknown) =>
       expect(String(failure)).toContain("muster.yaml doesn't allow this host"),
     )
   return reached.join('')

@@ -45,7 +45,7 @@ export interface Caller extends Pick<Work, 'application' | 'output' | 'signal' |
  *   receive.
  * @throws Any error of `Connection.call`.
  */
-export async function call<Name extends Operation>(
+export async function callHost<Name extends Operation>(
   { connectionTo, application, signal, output, mayReceive }: Caller,
   host: string,
   name: Name,
@@ -65,7 +65,7 @@ export async function call<Name extends Operation>(
  * Runs `work` for each host or per-host item in parallel, and waits until all calls have finished.
  * @throws Error that names every host on which the call failed.
  */
-export async function onEach<Item extends string | { readonly host: string }, T>(
+export async function runOnEachHost<Item extends string | { readonly host: string }, T>(
   items: readonly Item[],
   work: (item: Item) => Promise<T>,
 ): Promise<T[]> {
@@ -82,6 +82,6 @@ export async function onEach<Item extends string | { readonly host: string }, T>
   throw new Error(texts.join('\n'), { cause: failures[0]?.cause })
 }
 
-export function cacheFolder(): string {
+export function getCacheDirectory(): string {
   return join(process.env['XDG_CACHE_HOME'] || join(homedir(), '.cache'), 'muster')
 }

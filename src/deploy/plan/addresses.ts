@@ -4,15 +4,15 @@
  * because a host that could choose its address would receive the requests and queries meant for the
  * real owner of that address (docs/decisions/0071).
  */
-import { labelOf } from '../../application/index.ts'
+import { toHostLabel } from '../../application/index.ts'
 import { isTunnelRange, type Peer } from '../protocol/tunnel.ts'
 import { isRunningBalancer } from './balancers.ts'
 import type { HostFacts, Member } from './facts.ts'
-import { releasedIpsOf, type Site, willBalance } from './site.ts'
+import { findReleaseIps, type Site, willBeBalancer } from './site.ts'
 import type { Findings } from './steps.ts'
 
 export function* checkAddresses(
-  site: Pick<Site, 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+  site: Pick<Site, 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
 ): Findings {
   const balancers = site.members.filter(isRunningBalancer)
   const seen = balancers
@@ -33,24 +33,24 @@ export function* checkAddresses(
  * operator can confirm a new address by setting `cluster.bind`.
  */
 export function* checkAddress(
-  site: Pick<Site, 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+  site: Pick<Site, 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
   { label: host, bind }: HostFacts,
   ip: string,
 ): Findings {
-  const labels = site.application.hosts.map(({ destination }) => labelOf(destination))
-  const recorded = recordedIpsOf(site, host)
+  const labels = site.application.hosts.map(({ destination }) => toHostLabel(destination))
+  const recorded = listRecordedIps(site, host)
   if (bind === ip || labels.length === 1 || recorded.includes(ip)) return
-  const has = (label: string) =>
-    recordedIpsOf(site, label).includes(ip) ||
+  const hasIp = (label: string) =>
+    listRecordedIps(site, label).includes(ip) ||
     site.members.some(other => other.label === label && other.agent.ip === ip)
-  const holder = labels.find(label => label !== host && has(label))
+  const holder = labels.find(label => label !== host && hasIp(label))
   if (recorded[0] !== undefined)
     yield {
       code: 'address-changed',
       host,
       ip,
       recorded: recorded[0],
-      isHearsay: !site.witnesses.every(isRunningBalancer),
+      isHearsay: !site.trustedMembers.every(isRunningBalancer),
     }
   else if (holder !== undefined) yield { code: 'address-taken', host, holder }
 }
@@ -60,15 +60,15 @@ export function* checkAddress(
  * has nothing to compare it with.
  */
 export function isUnrecorded(
-  site: Pick<Site, 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+  site: Pick<Site, 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
   { agent, bind, label }: Member,
 ): boolean {
-  const others = site.witnesses.filter(host => host.label !== label)
+  const others = site.trustedMembers.filter(host => host.label !== label)
   const released = others
     .flatMap(host => host.agent.applications)
     .flatMap(({ hosts }) => Object.values(hosts))
-  const known = [bind, ...released, ...recordedPeersOf(site, label).map(({ ip }) => ip)]
-  return !agent.isBalancer && !known.includes(agent.ip) && recordedIpsOf(site, label).length === 0
+  const known = [bind, ...released, ...listRecordedPeers(site, label).map(({ ip }) => ip)]
+  return !agent.isBalancer && !known.includes(agent.ip) && listRecordedIps(site, label).length === 0
 }
 
 /**
@@ -78,16 +78,18 @@ export function isUnrecorded(
  * @param about the label of the host being checked. Its own records are ignored, unless it is or will
  *   be a load balancer.
  */
-export function recordedPeersOf(
+export function listRecordedPeers(
   site: Pick<Site, 'hosts' | 'members' | 'named'>,
   about?: string,
 ): Peer[] {
   const { hosts, members } = site
   const balancers = hosts.filter(isRunningBalancer)
   if (balancers.length > 0) return peersKnownTo(balancers)
-  const next = hosts.filter(host => willBalance(site, host))
-  const all = peersKnownTo([...next, ...members.filter(({ label }) => label !== about)])
-  return all.filter(({ ip, isInside }) => !isInside || isTunnelRange(ip, routesOf(next)))
+  const nextBalancers = hosts.filter(host => willBeBalancer(site, host))
+  const all = peersKnownTo([...nextBalancers, ...members.filter(({ label }) => label !== about)])
+  return all.filter(
+    ({ ip, isInside }) => !isInside || isTunnelRange(ip, listNetworkRoutes(nextBalancers)),
+  )
 }
 
 export function peersKnownTo(hosts: readonly HostFacts[]): Peer[] {
@@ -96,14 +98,14 @@ export function peersKnownTo(hosts: readonly HostFacts[]): Peer[] {
     .flatMap(({ self, peers }) => [self, ...peers])
 }
 
-export function routesOf(hosts: readonly HostFacts[]): string[] {
+export function listNetworkRoutes(hosts: readonly HostFacts[]): string[] {
   return hosts.flatMap(({ muster }) => muster?.network.routes ?? [])
 }
 
-function recordedIpsOf(
-  site: Pick<Site, 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+function listRecordedIps(
+  site: Pick<Site, 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
   label: string,
 ): string[] {
-  const peers = recordedPeersOf(site, label).filter(peer => peer.label === label)
-  return [...releasedIpsOf(site, label), ...peers.map(({ ip }) => ip)]
+  const peers = listRecordedPeers(site, label).filter(peer => peer.label === label)
+  return [...findReleaseIps(site, label), ...peers.map(({ ip }) => ip)]
 }

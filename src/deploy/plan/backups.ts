@@ -1,16 +1,16 @@
 /** Decides which hosts keep copies of other hosts' backups, and plans each host's backup settings. */
 import { isDeepStrictEqual } from 'node:util'
-import { type ApplicationSpec, labelOf, saltedHash } from '../../application/index.ts'
-import { isSameVolume, usesOf } from '../../replicas/applications/index.ts'
+import { type ApplicationSpec, toHostLabel, saltedHash } from '../../application/index.ts'
+import { isSameVolume, listVolumeUses } from '../../replicas/applications/index.ts'
 import type { Volume } from '../../replicas/applications/schema.ts'
-import { intervalOf, isBackedUp } from '../../replicas/backups/index.ts'
+import { resolveBackupIntervalMs, isBackedUp } from '../../replicas/backups/index.ts'
 import type { BackupSettings, Location } from '../../replicas/backups/schema.ts'
-import { isAccepted, tokenFor } from './consent.ts'
+import { isAccepted, computeConsentToken } from './consent.ts'
 import { type HostFacts, labelsOf, type Member } from './facts.ts'
-import { backupHostOf, dataHostsOf, offsiteHostsOf } from './secrets.ts'
+import { chooseBackupHost, listDataHosts, listOffsiteHosts } from './secrets.ts'
 import type { Site } from './site.ts'
 import type { Findings } from './steps.ts'
-import { nextServerOf } from './transfers.ts'
+import { findNextDatabaseServer } from './transfers.ts'
 
 /**
  * Yields the steps that update each host's backup settings, and the related findings.
@@ -31,33 +31,33 @@ export function* planBackups(
     const { label: host, agent } = member
     const { settings: before } = agent.backups
     const isSource = sources.includes(member)
-    const copyHost = isSource ? backupHostOf(application, host) : undefined
-    const mayUpload = offsiteHostsOf(application).includes(host)
-    if (dataHostsOf(application).includes(host)) yield* checkBackupHost(site, member, copyHost)
+    const copyHost = isSource ? chooseBackupHost(application, host) : undefined
+    const mayUpload = listOffsiteHosts(application).includes(host)
+    if (listDataHosts(application).includes(host)) yield* checkBackupHost(site, member, copyHost)
     const pulled = [
       // Keep the sources that this deploy doesn't reach, such as a skipped or lost host.
       ...Object.entries(before?.sources ?? {}).filter(([ip]) =>
         members.every(other => other.agent.ip !== ip),
       ),
       ...sources
-        .filter(source => backupHostOf(application, source.label) === host)
-        .map(source => [source.agent.ip, passwordOf(site, source)]),
+        .filter(source => chooseBackupHost(application, source.label) === host)
+        .map(source => [source.agent.ip, resolveBackupPassword(site, source)]),
     ]
     const settings: BackupSettings = JSON.parse(
       JSON.stringify({
-        password: passwordOf(site, member),
+        password: resolveBackupPassword(site, member),
         interval,
         exclude,
         include,
         // If the data is moving off this host, the host keeps its offsite credentials until the deploy
         // has succeeded.
-        offsite: mayUpload ? offsiteOf(application) : before?.offsite,
+        offsite: mayUpload ? getOffsiteLocation(application) : before?.offsite,
         copyHost,
         sources: Object.fromEntries(pulled),
       }),
     )
     for (const volume of volumes.filter(each => each.host === host))
-      yield* announce(site, member, volume, settings)
+      yield* reportVolumeBackup(site, member, volume, settings)
     if (!mayUpload && settings.offsite)
       yield { kind: 'revoke', host, input: { ...settings, offsite: undefined } }
     if ((!before && !isSource && pulled.length === 0) || isDeepStrictEqual(settings, before)) continue
@@ -79,26 +79,29 @@ export function* planBackups(
   }
 }
 
-export function backupPackagesFor({ system }: HostFacts, application: ApplicationSpec): string[] {
+export function listMissingBackupPackages(
+  { system }: HostFacts,
+  application: ApplicationSpec,
+): string[] {
   const isMissing = (name: string) => ![...system.programs, ...application.packages].includes(name)
-  return backedUpVolumesOf(application).length > 0 ? ['restic', 'sqlite3'].filter(isMissing) : []
+  return listBackedUpVolumes(application).length > 0 ? ['restic', 'sqlite3'].filter(isMissing) : []
 }
 
-export function offsiteOf({
+export function getOffsiteLocation({
   backup: { repository, password = '', env },
 }: ApplicationSpec): Location | undefined {
   return repository === undefined ? undefined : { repository, password, env }
 }
 
-export function backedUpVolumesOf({ services, backup }: ApplicationSpec): string[] {
-  return usesOf(services).flatMap(({ name }) => (isBackedUp(name, backup) ? name : []))
+export function listBackedUpVolumes({ services, backup }: ApplicationSpec): string[] {
+  return listVolumeUses(services).flatMap(({ name }) => (isBackedUp(name, backup) ? name : []))
 }
 
 /**
  * Chooses the host that lists the snapshots in `backup.repository`. Returns undefined if the plan
  * doesn't need that list, or if no host is able to read it yet.
  */
-export function hostToListOffsite({
+export function chooseHostToListOffsite({
   intent,
   application,
   members,
@@ -109,19 +112,22 @@ export function hostToListOffsite({
     return members.find(
       ({ label, agent }) =>
         agent.backups.settings?.offsite &&
-        (agent.isBalancer || offsiteHostsOf(application).includes(label)),
+        (agent.isBalancer || listOffsiteHosts(application).includes(label)),
     )?.label
-  if (intent.kind !== 'deploy' || intent.unset.length > 0 || !offsiteOf(application)) return undefined
-  const inFile = application.hosts.map(({ destination }) => labelOf(destination))
-  const isNeeded = backedUpVolumesOf(application).some(
+  if (intent.kind !== 'deploy' || intent.unset.length > 0 || !getOffsiteLocation(application))
+    return undefined
+  const inFile = application.hosts.map(({ destination }) => toHostLabel(destination))
+  const isNeeded = listBackedUpVolumes(application).some(
     name =>
       !volumes.some(known => known.name === name && known.isCurrent && inFile.includes(known.host)),
   )
   const able = members.filter(({ system }) => system.programs.includes('restic'))
-  return isNeeded ? offsiteHostsOf(application).find(host => labelsOf(able).includes(host)) : undefined
+  return isNeeded
+    ? listOffsiteHosts(application).find(host => labelsOf(able).includes(host))
+    : undefined
 }
 
-function* announce(
+function* reportVolumeBackup(
   site: Pick<Site, 'application' | 'members' | 'volumes'>,
   { agent }: Member,
   volume: Volume,
@@ -131,7 +137,7 @@ function* announce(
   const { name, host: on } = volume
   const { settings: before } = agent.backups
   const isNew = !volumes.some(known => known.isCurrent && isSameVolume(known, volume))
-  const method = nextServerOf(site, volume)?.engine ?? 'files'
+  const method = findNextDatabaseServer(site, volume)?.engine ?? 'files'
   if (!isBackedUp(name, settings)) {
     if (isNew && !settings.exclude.includes(name))
       yield { code: 'path-without-backup', volume: name, on }
@@ -142,7 +148,7 @@ function* announce(
       on,
       method,
       bytes: agent.found[name]?.bytes,
-      intervalMs: intervalOf(method, settings),
+      intervalMs: resolveBackupIntervalMs(method, settings),
       copyHost: members.find(({ label }) => label === settings.copyHost)?.label,
       isOffsite: settings.offsite !== undefined,
     }
@@ -158,12 +164,12 @@ function* checkBackupHost(
   to: string | undefined,
 ): Findings {
   const from = agent.backups.settings?.copyHost
-  const isInFile = site.application.hosts.some(({ destination }) => labelOf(destination) === from)
+  const isInFile = site.application.hosts.some(({ destination }) => toHostLabel(destination) === from)
   if (from === undefined || to === undefined || from === to || !isInFile) return
-  const token = tokenFor(site, 'backup-host-changes', label, to)
+  const token = computeConsentToken(site, 'backup-host-changes', label, to)
   if (!isAccepted(site, token)) yield { code: 'backup-host-changes', on: label, from, to, token }
 }
 
-function passwordOf({ facts }: Pick<Site, 'facts'>, { label, agent }: Member): string {
+function resolveBackupPassword({ facts }: Pick<Site, 'facts'>, { label, agent }: Member): string {
   return agent.backups.password ?? saltedHash(facts.fresh.backupSeed, label)
 }

@@ -2,8 +2,8 @@
  * Decides which of an application's hosts are load balancers, and whether to trust a host that claims
  * to be one. This file does no I/O.
  */
-import { type ApplicationSpec, labelOf } from '../../application/index.ts'
-import { type HostFacts, ipsOf, type Member, membersOf } from './facts.ts'
+import { type ApplicationSpec, toHostLabel } from '../../application/index.ts'
+import { type HostFacts, ipsOf, type Member, filterMembers } from './facts.ts'
 import type { History } from './history.ts'
 import type { Findings } from './steps.ts'
 
@@ -17,7 +17,7 @@ const BALANCERS_DEFAULT = 2
  * Returns the SSH destinations of the hosts that should be load balancers: the `balancers` setting of
  * `muster.yaml`, or by default the first two hosts.
  */
-export function balancersOf({
+export function listDesiredBalancers({
   balancers,
   hosts,
 }: Pick<ApplicationSpec, 'balancers' | 'hosts'>): readonly string[] {
@@ -35,11 +35,11 @@ export function findFormerBalancers(
 ): string[] | undefined {
   const [last] = history.releases
   if (!last?.isTrusted) return undefined
-  const ipOf = (label: string) =>
+  const findIp = (label: string) =>
     last.ips[label] ?? members.find(member => member.label === label)?.agent.ip ?? ''
   return hosts
     .map(({ destination }) => destination)
-    .filter(destination => last.balancers.includes(ipOf(labelOf(destination))))
+    .filter(destination => last.balancers.includes(findIp(toHostLabel(destination))))
 }
 
 /**
@@ -51,8 +51,10 @@ export function* checkBalancerClaims(
   found: readonly HostFacts[],
   application: ApplicationSpec,
 ): Findings {
-  const members = membersOf(found)
-  const named = members.filter(({ destination }) => balancersOf(application).includes(destination))
+  const members = filterMembers(found)
+  const named = members.filter(({ destination }) =>
+    listDesiredBalancers(application).includes(destination),
+  )
   for (const claimant of members.filter(isRunningBalancer))
     if (!named.some(other => vouchesFor(other, claimant)))
       yield { code: 'false-balancer', host: claimant.label }
@@ -83,7 +85,7 @@ export function findBalancersToKeep(
   hosts: ApplicationSpec['hosts'],
   members: readonly Pick<Member, 'destination' | 'label' | 'agent'>[],
 ): string[] | undefined {
-  const defaults = balancersOf({ hosts, balancers: undefined })
+  const defaults = listDesiredBalancers({ hosts, balancers: undefined })
   const trusted = members.filter(({ destination }) => defaults.includes(destination))
   const running = members
     .filter(member => member.agent.isBalancer && trusted.some(other => vouchesFor(other, member)))
@@ -100,7 +102,7 @@ export function findBalancersToKeep(
 }
 
 /** Returns the cluster's load balancers that are not among the hosts of this deploy. */
-export function otherBalancersOf(found: readonly HostFacts[]) {
+export function listOtherBalancers(found: readonly HostFacts[]) {
   const agents = found.flatMap(({ muster }) => muster?.agent ?? [])
   return ((agents.find(({ isBalancer }) => isBalancer) ?? agents[0])?.members ?? []).filter(
     ({ name, ip, isBalancer }) =>

@@ -4,74 +4,74 @@
  */
 import {
   type ApplicationSpec,
-  buildCommandsOf,
-  dockerBuildOf,
-  downloadCommandsOf,
-  hostPortsFor,
+  listBuildCommands,
+  findDockerBuild,
+  createDownloadCommands,
+  chooseHostPorts,
   MISE,
-  originOf,
-  processPartOf,
+  createOrigin,
+  chooseProcessPart,
   saltedHash,
-  sitePathsOf,
+  listSitePaths,
   withAddresses,
 } from '../../application/index.ts'
 import { groupBy } from '../../base/tools/index.ts'
 import { isDatabase } from '../../replicas/applications/index.ts'
 import { type Origin, releaseNameOf, type Volume } from '../../replicas/applications/schema.ts'
-import { buildDatabasesOf } from './build-databases.ts'
+import { planBuildDatabases } from './build-databases.ts'
 import { type DeployIntent, type HostFacts, labelsOf, type Member } from './facts.ts'
 import { planInstall } from './hosts.ts'
-import { buildHostsOf, withStandbys } from './secrets.ts'
-import { type Site, willBalance } from './site.ts'
+import { listBuildHosts, withStandbys } from './secrets.ts'
+import { type Site, willBeBalancer } from './site.ts'
 import type { Findings, Step } from './steps.ts'
 import {
   hasTree,
-  keyOf,
-  kindOf,
-  type Need,
-  needsOf,
+  toTreeKey,
+  describeHostKind,
+  type NeededPart,
+  listNeededParts,
   type Target,
-  targetOf,
+  buildTarget,
   withSiteAddresses,
 } from './targets.ts'
-import { planVolumes, transferOf, usesIn } from './volumes.ts'
+import { planVolumes, findTransfer, listUsedVolumes } from './volumes.ts'
 
 export function* planBuilds(site: Site, intent: DeployIntent): Findings<Target> {
   const { application, history, facts } = site
   const { source, isClean } = intent
-  const known =
+  const previousSalt =
     history.releases[0]?.origin.salt ?? site.members.find(({ agent }) => agent.salt)?.agent.salt
   // A new salt changes every tree's name, which forces a rebuild.
-  const salt = (isClean ? undefined : known) ?? facts.fresh.salt
+  const salt = (isClean ? undefined : previousSalt) ?? facts.fresh.salt
   const others = site.members
     .flatMap(({ agent }) => agent.applications)
     .filter(({ name }) => name !== application.name)
   const volumes = yield* planVolumes(site, application)
-  const ports = hostPortsFor(
+  const ports = chooseHostPorts(
     application,
-    runningPortsOf(site, volumes),
+    computeRunningPorts(site, volumes),
     others.flatMap(other => other.ports),
   )
   const addressed = {
     ...site,
-    application: withPresentAddresses(site, ports),
+    application: withCurrentAddresses(site, ports),
     unaddressed: withAddresses(application, ports, () => ''),
   }
-  const buildHosts = buildHostsOf(application, intent.skipped)
+  const buildHosts = listBuildHosts(application, intent.skipped)
   const trees: Origin['trees'] = {}
   const steps: Step[] = []
   for (const [part, needs] of groupBy(
-    needsOf(site, withStandbys(addressed.application)),
+    listNeededParts(site, withStandbys(addressed.application)),
     need => need.part,
   )) {
     for (const need of needs) {
       const { tree, step } = planTree(addressed, intent, need, salt)
       if (step?.kind === 'build' && !buildHosts.includes(step.host))
         yield { code: 'no-build-host', hosts: labelsOf(need.hosts), kind: need.kind }
-      trees[keyOf(need)] = tree
+      trees[toTreeKey(need)] = tree
       if (step) steps.push(step)
     }
-    const unbuilt = needs.filter(need => trees[keyOf(need)]?.endsWith(UNBUILT))
+    const unbuilt = needs.filter(need => trees[toTreeKey(need)]?.endsWith(UNBUILT))
     if (unbuilt.length > 1)
       yield {
         code: 'several-builds',
@@ -79,11 +79,13 @@ export function* planBuilds(site: Site, intent: DeployIntent): Findings<Target> 
         kinds: unbuilt.map(({ kind, hosts }) => ({ kind, hosts: labelsOf(hosts) })),
       }
   }
-  const same = history.releases.find(past => past.isTrusted && past.origin.code === source.digest)
-  const commit = same === undefined ? source.commit : same.origin.commit
+  const releaseWithSameCode = history.releases.find(
+    past => past.isTrusted && past.origin.code === source.digest,
+  )
+  const commit = releaseWithSameCode === undefined ? source.commit : releaseWithSameCode.origin.commit
   const fileSalt = history.releases.find(past => past.origin.fileSalt)?.origin.fileSalt ?? salt
   const origin = {
-    ...originOf({ ...application, commit }, salt, source.digest),
+    ...createOrigin({ ...application, commit }, salt, source.digest),
     trees,
     ports,
     fileSalt,
@@ -96,7 +98,7 @@ export function* planBuilds(site: Site, intent: DeployIntent): Findings<Target> 
     const others = application.services.flatMap(service => (isDatabase(service) ? [] : service.name))
     const name = releaseNameOf(saltedHash(facts.fresh.salt, 'load'))
     yield { code: 'after-loading' }
-    return { ...targetOf(site, name, {}, origin, volumes, others), onlyLoads: true }
+    return { ...buildTarget(site, name, {}, origin, volumes, others), onlyLoads: true }
   }
   for (const host of application.downloads ? site.members : [])
     if (
@@ -106,7 +108,7 @@ export function* planBuilds(site: Site, intent: DeployIntent): Findings<Target> 
       yield* planInstall(site, host, [MISE], false)
   for (const step of steps)
     if (step.kind === 'build') {
-      const databases = buildDatabasesOf(site, origin, volumes)
+      const databases = planBuildDatabases(site, origin, volumes)
       yield {
         ...step,
         databases: databases.flatMap(({ services }) => services),
@@ -120,20 +122,21 @@ export function* planBuilds(site: Site, intent: DeployIntent): Findings<Target> 
     ...Object.entries(origin.downloads ?? {}),
   ]
   const name = saltedHash(salt, [origin.code, origin.packages, origin.sections, digests])
-  return targetOf(site, releaseNameOf(name), source, origin, volumes)
+  return buildTarget(site, releaseNameOf(name), source, origin, volumes)
 }
 
 /**
  * Returns the application with the databases' current addresses filled in. A build runs before any data
  * is moved, so it must connect to the hosts that the databases are still on.
  */
-function withPresentAddresses(
-  site: Pick<Site, 'application' | 'members' | 'witnesses' | 'named' | 'transfers'>,
+function withCurrentAddresses(
+  site: Pick<Site, 'application' | 'members' | 'trustedMembers' | 'named' | 'transfers'>,
   ports: Origin['ports'],
 ): ApplicationSpec {
   const { application, members } = site
   const services = application.services.map(service => {
-    const { formerHost } = usesIn([service]).flatMap(use => transferOf(site, use) ?? [])[0] ?? {}
+    const { formerHost } =
+      listUsedVolumes([service]).flatMap(use => findTransfer(site, use) ?? [])[0] ?? {}
     const former = members.find(({ label }) => label === formerHost)
     return former && service.hosts.length === 1 ? { ...service, hosts: [former.destination] } : service
   })
@@ -149,7 +152,7 @@ function withPresentAddresses(
  * Returns the host ports of the running release, by service. A renamed database inherits the port of
  * its old name, so that the running release can still reach it.
  */
-function runningPortsOf(
+function computeRunningPorts(
   { application, history, volumes: known }: Pick<Site, 'application' | 'history' | 'volumes'>,
   volumes: readonly Volume[],
 ): Record<string, number> {
@@ -158,8 +161,8 @@ function runningPortsOf(
   for (const { name, host, users } of volumes) {
     const before = known.find(old => old.name === name && old.host === host)?.users ?? []
     const gone = before.find(({ service }) => service in ports && !services.includes(service))
-    const heir = users.find(({ service, isDatabase }) => isDatabase && !(service in ports))
-    if (gone && heir) ports[heir.service] = ports[gone.service] as number
+    const successor = users.find(({ service, isDatabase }) => isDatabase && !(service in ports))
+    if (gone && successor) ports[successor.service] = ports[gone.service] as number
   }
   return ports
 }
@@ -175,14 +178,19 @@ interface PlannedTree {
   readonly step?: Step
 }
 
-function planTree(site: AddressedSite, intent: DeployIntent, need: Need, salt: string): PlannedTree {
+function planTree(
+  site: AddressedSite,
+  intent: DeployIntent,
+  need: NeededPart,
+  salt: string,
+): PlannedTree {
   const { source, isClean } = intent
   const { part, kind, hosts } = need
-  const image = dockerBuildOf(site.application, part)
+  const image = findDockerBuild(site.application, part)
   if (image !== undefined) {
-    const prefix = prefixOf(part, salt, [source.digest, image, kind])
+    const prefix = computeTreePrefix(part, salt, [source.digest, image, kind])
     const input = { ...image, prefix, isClean }
-    return unlessKnown(site, hosts, prefix, {
+    return reuseOrBuildTree(site, hosts, prefix, {
       kind: 'build-image',
       service: image.builtAs,
       platform: `linux/${kind}`,
@@ -190,17 +198,17 @@ function planTree(site: AddressedSite, intent: DeployIntent, need: Need, salt: s
     })
   }
   const builder =
-    part === 'site' ? siteBuilderOf(site, site.members) : kind && chooseBuilder(site, need)
+    part === 'site' ? chooseSiteBuilder(site, site.members) : kind && chooseBuilder(site, need)
   if (!builder) return { tree: `${part}.${source.secretDigests[part] ?? source.digest}` }
-  const only = part === 'site' ? sitePathsOf(site.application) : undefined
-  if (only === undefined || processPartOf(site.application, builder.destination) === 'site')
+  const only = part === 'site' ? listSitePaths(site.application) : undefined
+  if (only === undefined || chooseProcessPart(site.application, builder.destination) === 'site')
     return planCommands(site, intent, builder, salt, only)
   // Take the static site from the application's build, because a second build could produce different
   // file names.
   const { tree: code } = planCommands(site, intent, builder, salt)
-  const prefix = prefixOf(part, salt, [code, only])
+  const prefix = computeTreePrefix(part, salt, [code, only])
   const input = { code, commands: [], only, prefix, salt, isClean }
-  return unlessKnown(site, [builder], prefix, { kind: 'take-site', host: builder.label, input })
+  return reuseOrBuildTree(site, [builder], prefix, { kind: 'take-site', host: builder.label, input })
 }
 
 /**
@@ -215,25 +223,35 @@ function planCommands(
   only?: string[],
 ): PlannedTree {
   const { application } = site
-  const commandsOf = (spec: ApplicationSpec) => [
-    ...downloadCommandsOf(spec, builder.agent.stateDir),
-    ...buildCommandsOf(spec, builder.agent.stateDir),
+  const listCommands = (spec: ApplicationSpec) => [
+    ...createDownloadCommands(spec, builder.agent.stateDir),
+    ...listBuildCommands(spec, builder.agent.stateDir),
   ]
-  const commands = commandsOf(application)
+  const commands = listCommands(application)
   // The recipe includes the commands' environment variables, because a command can embed them in its
   // output. (A Dockerfile gets no environment variables.) The addresses of other services are left out,
   // because a build that needs its database can't run while that database is moving to a new host.
   const recipe = [
     source.digest,
-    [application.packages, commandsOf(site.unaddressed)],
-    only ?? kindOf(application, 'app', builder),
+    [application.packages, listCommands(site.unaddressed)],
+    only ?? describeHostKind(application, 'app', builder),
   ]
-  const prefix = prefixOf(only ? 'site' : 'app', salt, recipe)
+  const prefix = computeTreePrefix(only ? 'site' : 'app', salt, recipe)
   // The commit is not part of the tree's name, so that another commit with the same code doesn't cause
   // a rebuild.
-  const own = commands.map(each => ({ ...each, env: { SOURCE_COMMIT: source.commit, ...each.env } }))
-  const build = { code: `code.${source.digest}`, commands: own, only, prefix, salt, isClean }
-  return unlessKnown(site, [builder], prefix, {
+  const commandsWithCommit = commands.map(each => ({
+    ...each,
+    env: { SOURCE_COMMIT: source.commit, ...each.env },
+  }))
+  const build = {
+    code: `code.${source.digest}`,
+    commands: commandsWithCommit,
+    only,
+    prefix,
+    salt,
+    isClean,
+  }
+  return reuseOrBuildTree(site, [builder], prefix, {
     kind: 'build',
     host: builder.label,
     databases: [],
@@ -241,11 +259,11 @@ function planCommands(
   })
 }
 
-function prefixOf(part: string, salt: string, recipe: unknown): string {
+function computeTreePrefix(part: string, salt: string, recipe: unknown): string {
   return `${part}.${saltedHash(salt, recipe).slice(0, 12)}`
 }
 
-function unlessKnown(
+function reuseOrBuildTree(
   site: Pick<Site, 'facts' | 'members' | 'history'>,
   hosts: readonly Member[],
   prefix: string,
@@ -262,19 +280,23 @@ function unlessKnown(
  * Chooses the host that builds the static sites, preferring a host that needs the complete build
  * anyway. Returns undefined if no service has a build command.
  */
-export function siteBuilderOf<Host extends HostFacts>(
+export function chooseSiteBuilder<Host extends HostFacts>(
   site: Pick<Site, 'intent' | 'application' | 'named'>,
   hosts: readonly Host[],
 ): Host | undefined {
   const { application } = site
   const having = (part: string) =>
-    hosts.filter(({ destination }) => processPartOf(application, destination) === part)
+    hosts.filter(({ destination }) => chooseProcessPart(application, destination) === part)
   if (!application.services.some(({ build }) => typeof build === 'string')) return undefined
   const allowed = hosts.filter(({ label }) =>
-    buildHostsOf(application, site.intent.skipped).includes(label),
+    listBuildHosts(application, site.intent.skipped).includes(label),
   )
   const among = (part: string) => having(part).filter(host => allowed.includes(host))
-  return builderFor(site, among('app')) ?? builderFor(site, among('site')) ?? builderFor(site, allowed)
+  return (
+    chooseBestBuildHost(site, among('app')) ??
+    chooseBestBuildHost(site, among('site')) ??
+    chooseBestBuildHost(site, allowed)
+  )
 }
 
 /**
@@ -283,12 +305,13 @@ export function siteBuilderOf<Host extends HostFacts>(
  */
 function chooseBuilder(
   site: Pick<Site, 'intent' | 'application' | 'members' | 'named'>,
-  { part, kind, hosts }: Need,
+  { part, kind, hosts }: NeededPart,
 ): Member | undefined {
-  const own = builderFor(site, hosts)
-  if (buildHostsOf(site.application, site.intent.skipped).includes(own?.label ?? '')) return own
-  const other = siteBuilderOf(site, site.members)
-  return other && kindOf(site.application, part, other) === kind ? other : own
+  const preferred = chooseBestBuildHost(site, hosts)
+  if (listBuildHosts(site.application, site.intent.skipped).includes(preferred?.label ?? ''))
+    return preferred
+  const other = chooseSiteBuilder(site, site.members)
+  return other && describeHostKind(site.application, part, other) === kind ? other : preferred
 }
 
 /**
@@ -296,15 +319,15 @@ function chooseBuilder(
  * built, since that host has their secrets anyway. It avoids hosts with a database, because a build can
  * starve the database of resources.
  */
-function builderFor<Host extends HostFacts>(
+function chooseBestBuildHost<Host extends HostFacts>(
   site: Pick<Site, 'intent' | 'application' | 'named'>,
   hosts: readonly Host[],
 ): Host | undefined {
   const { services } = site.application
   const built = services.filter(({ build }) => typeof build === 'string')
   const databases = services.filter(isDatabase)
-  const allowed = buildHostsOf(site.application, site.intent.skipped)
-  const costOf = (host: Host) => {
+  const allowed = listBuildHosts(site.application, site.intent.skipped)
+  const computeCost = (host: Host) => {
     const runs = ({ hosts: own }: (typeof services)[number]) => own.includes(host.destination)
     const hasDatabase = host.muster?.agent?.hasDatabase || databases.some(runs)
     const foreign = built.filter(service => !runs(service)).length
@@ -312,8 +335,8 @@ function builderFor<Host extends HostFacts>(
       (allowed.includes(host.label) ? 0 : 10_000) +
       (foreign === built.length ? 1_000 : foreign * 2) +
       (hasDatabase ? 500 : 0) +
-      Number(willBalance(site, host))
+      Number(willBeBalancer(site, host))
     )
   }
-  return hosts.toSorted((a, b) => costOf(a) - costOf(b))[0]
+  return hosts.toSorted((a, b) => computeCost(a) - computeCost(b))[0]
 }

@@ -21,7 +21,7 @@ export interface CarryOver {
  * A volume that the next release no longer uses. `label` is the name to use in the export command,
  * which includes the application if the volume belongs to a different one.
  */
-export type LeftVolume = VolumeUse & { readonly label: string }
+export type AbandonedVolume = VolumeUse & { readonly label: string }
 
 /**
  * Pairs old volumes with new ones, and returns the exports and imports that copy the data. Volumes
@@ -33,14 +33,16 @@ export type LeftVolume = VolumeUse & { readonly label: string }
  */
 export function pairVolumes(
   directory: string,
-  left: readonly LeftVolume[],
+  left: readonly AbandonedVolume[],
   fresh: readonly VolumeUse[],
 ) {
   const exports = new Map<string, string>()
   const imports: [string, string][] = []
   for (const next of fresh) {
-    const own = `${directory}/${next.name.replaceAll('/', '_')}`
-    const matching = left.filter(old => old.name === next.name || subpathOf(old, next) !== undefined)
+    const exportDirectory = `${directory}/${next.name.replaceAll('/', '_')}`
+    const matching = left.filter(
+      old => old.name === next.name || findSharedSubpath(old, next) !== undefined,
+    )
     const sources = matching.length === 0 && left.length === 1 && fresh.length === 1 ? left : matching
     const [first] = sources
     if (first === undefined) continue
@@ -48,12 +50,12 @@ export function pairVolumes(
       // One export of DATA_DIR can fill several volumes.
       const whole = exports.get(first.label) ?? `${directory}/${DATA_DIR}`
       exports.set(first.label, whole)
-      imports.push([next.name, [whole, subpathOf(first, next)].filter(Boolean).join('/')])
+      imports.push([next.name, [whole, findSharedSubpath(first, next)].filter(Boolean).join('/')])
       continue
     }
     for (const old of next.name === DATA_DIR ? sources : [first])
-      exports.set(old.label, [own, subpathOf(old, next)].filter(Boolean).join('/'))
-    imports.push([next.name, own])
+      exports.set(old.label, [exportDirectory, findSharedSubpath(old, next)].filter(Boolean).join('/'))
+    imports.push([next.name, exportDirectory])
   }
   return { exports: [...exports], imports }
 }
@@ -64,7 +66,7 @@ export function pairVolumes(
  *   subdirectory of `DATA_DIR` that corresponds to the other volume, such as `db` for a mount at
  *   `/app/db`. Otherwise, an empty string.
  */
-function subpathOf(a: VolumeUse, b: VolumeUse): string | undefined {
+function findSharedSubpath(a: VolumeUse, b: VolumeUse): string | undefined {
   const pathsOf = ({ users }: VolumeUse) => users.flatMap(({ paths }) => paths)
   if ((a.name === DATA_DIR) === (b.name === DATA_DIR))
     return pathsOf(a).some(path => pathsOf(b).includes(path)) ? '' : undefined

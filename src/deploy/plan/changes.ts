@@ -3,10 +3,10 @@
  * values.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { textsIn } from '../../application/index.ts'
-import { shortNameOf } from '../../cluster/tags/tags.ts'
+import { collectStrings } from '../../application/index.ts'
+import { toShortName } from '../../cluster/tags/tags.ts'
 import { isRecord } from '../../config/settings.ts'
-import { OWN_IMAGES } from '../../replicas/applications/index.ts'
+import { BUILT_IMAGE_REGISTRY } from '../../replicas/applications/index.ts'
 import { isProcessTree, type Release } from '../../replicas/applications/schema.ts'
 
 type Services = Release['settings']['services']
@@ -23,54 +23,57 @@ export interface Change {
   readonly variables?: readonly string[]
 }
 
-export function changesOf(before: Release | undefined, after: Release): Change[] {
+export function listReleaseChanges(before: Release | undefined, after: Release): Change[] {
   const none: Release['settings'] = { services: {} }
-  const { services: old, ...oldSections } = before === undefined ? none : neutral(before)
-  const { services: next, ...sections } = neutral(after)
-  const ofServices = Object.keys({ ...next, ...old }).flatMap((fullName): Change | [] => {
-    const [name, was, is] = [shortNameOf(fullName), old[fullName], next[fullName]]
+  const { services: old, ...oldSections } = before === undefined ? none : stripBuildNames(before)
+  const { services: next, ...sections } = stripBuildNames(after)
+  const serviceChanges = Object.keys({ ...next, ...old }).flatMap((fullName): Change | [] => {
+    const [name, was, is] = [toShortName(fullName), old[fullName], next[fullName]]
     if (before === undefined || was === undefined) return { name, how: 'new' }
     if (is === undefined) return { name, how: 'removed' }
-    const isRebuilt = !isDeepStrictEqual(filesOf(before, fullName), filesOf(after, fullName))
+    const isRebuilt = !isDeepStrictEqual(
+      listServiceArtifacts(before, fullName),
+      listServiceArtifacts(after, fullName),
+    )
     const keys = differingKeys(was, is).filter(
       key => !['env', 'mounts', 'writable_layer'].includes(key),
     )
-    const variables = variablesBetween(was, is)
+    const variables = diffVariables(was, is)
     if (isRebuilt || keys.length + variables.length > 0)
       return { name, how: 'changed', isRebuilt, keys, variables }
     return was.writable_layer === is.writable_layer ? [] : { name, how: 'restarted' }
   })
-  const ofSections = differingKeys(oldSections, sections).map(
+  const sectionChanges = differingKeys(oldSections, sections).map(
     (name): Change => ({ name, how: name in oldSections ? 'changed' : 'new' }),
   )
-  return [...ofServices, ...ofSections]
+  return [...serviceChanges, ...sectionChanges]
 }
 
 /**
  * Returns the names of the environment variables and `secrets` that changed, for the services that
  * exist in both releases.
  */
-export function changedVariables(before: Release, after: Release): string[] {
+export function listChangedVariables(before: Release, after: Release): string[] {
   const old = before.settings.services
   return Object.entries(after.settings.services).flatMap(([name, service]) =>
     name in old
       ? [
-          ...variablesBetween(old[name], service),
-          ...differingKeys(secretsIn(before, name), secretsIn(after, name)),
+          ...diffVariables(old[name], service),
+          ...differingKeys(findServiceSecrets(before, name), findServiceSecrets(after, name)),
         ]
       : [],
   )
 }
 
-function secretsIn({ origin }: Release, fullName: string) {
-  return origin?.services.find(({ name }) => name === shortNameOf(fullName))?.written.secrets
+function findServiceSecrets({ origin }: Release, fullName: string) {
+  return origin?.services.find(({ name }) => name === toShortName(fullName))?.written.secrets
 }
 
 /**
  * Returns the names of the environment variables that differ. `SOURCE_COMMIT` is ignored, because it
  * changes whenever the code does.
  */
-function variablesBetween(a: Services[string] | undefined, b: Services[string]): string[] {
+function diffVariables(a: Services[string] | undefined, b: Services[string]): string[] {
   return differingKeys(a?.env, b.env).filter(name => name !== 'SOURCE_COMMIT')
 }
 
@@ -78,7 +81,7 @@ function variablesBetween(a: Services[string] | undefined, b: Services[string]):
  * Returns the access restrictions (`basic_auth` and `ip_allow_list`) that were changed or removed in
  * the pools that `after` still has.
  */
-export function changedAccess(
+export function listAccessChanges(
   before: Release,
   after: Release,
 ): { key: string; pool: string; isRemoved: boolean }[] {
@@ -91,14 +94,14 @@ export function changedAccess(
 }
 
 /** Returns the trees and the image from which a service runs. */
-function filesOf({ trees = [], settings }: Release, name: string): unknown[] {
+function listServiceArtifacts({ trees = [], settings }: Release, name: string): unknown[] {
   const service = settings.services[name] ?? {}
   const isUsed = (tree: string) =>
-    textsIn(service).some(text => text.includes(tree)) ||
+    collectStrings(service).some(text => text.includes(tree)) ||
     (isProcessTree(tree) && 'writable_layer' in service)
   return [
-    service.image?.startsWith(OWN_IMAGES) && service.image,
-    ...trees.filter(isOfBuild).filter(isUsed),
+    service.image?.startsWith(BUILT_IMAGE_REGISTRY) && service.image,
+    ...trees.filter(isBuildTree).filter(isUsed),
   ]
 }
 
@@ -106,12 +109,12 @@ function filesOf({ trees = [], settings }: Release, name: string): unknown[] {
  * Returns a release's settings without tree names and the tags of built images. A change to those is
  * reported once, as a rebuild, rather than in every setting that mentions them.
  */
-function neutral({ trees = [], settings }: Release): Release['settings'] {
+function stripBuildNames({ trees = [], settings }: Release): Release['settings'] {
   const strip = (value: unknown): unknown => {
     if (typeof value === 'string')
-      return value.startsWith(OWN_IMAGES)
-        ? OWN_IMAGES
-        : trees.filter(isOfBuild).reduce((rest, tree) => rest.replaceAll(tree, ''), value)
+      return value.startsWith(BUILT_IMAGE_REGISTRY)
+        ? BUILT_IMAGE_REGISTRY
+        : trees.filter(isBuildTree).reduce((rest, tree) => rest.replaceAll(tree, ''), value)
     if (Array.isArray(value)) return value.map(strip)
     if (!isRecord(value)) return value
     return Object.fromEntries(Object.entries(value).map(([key, child]) => [key, strip(child)]))
@@ -119,7 +122,7 @@ function neutral({ trees = [], settings }: Release): Release['settings'] {
   return strip(settings) as Release['settings']
 }
 
-function isOfBuild(tree: string): boolean {
+function isBuildTree(tree: string): boolean {
   return !tree.startsWith('settings-')
 }
 

@@ -7,7 +7,7 @@ import { saltedHash } from '../../application/index.ts'
 import type { Volume } from '../../replicas/applications/schema.ts'
 import type { Site } from './site.ts'
 
-export type Consents = Pick<Site, 'intent' | 'history'>
+export type ConsentContext = Pick<Site, 'intent' | 'history'>
 type Subject = Pick<Volume, 'name' | 'host' | 'generation'>
 
 /**
@@ -15,7 +15,11 @@ type Subject = Pick<Volume, 'name' | 'host' | 'generation'>
  * completed deploy. The token therefore stays valid if a command is interrupted and repeated, but a
  * token left in a script can't accept anything in a later deploy.
  */
-export function tokenFor({ intent, history }: Consents, action: string, ...subject: unknown[]): string {
+export function computeConsentToken(
+  { intent, history }: ConsentContext,
+  action: string,
+  ...subject: unknown[]
+): string {
   const lastDeploy = history.releases[0]?.deploy.number ?? 0
   return saltedHash(intent.application.name, [lastDeploy, action, ...subject]).slice(0, 8)
 }
@@ -28,8 +32,8 @@ export function isAccepted({ intent }: Pick<Site, 'intent'>, token: string | und
  * Returns the fields that every consent request about a volume has, including its token.
  * @param details additional values to include in the token's hash
  */
-export function aboutVolume<Code extends string>(
-  site: Consents,
+export function buildVolumeConsent<Code extends string>(
+  site: ConsentContext,
   code: Code,
   { name, host, generation }: Subject,
   ...details: unknown[]
@@ -38,6 +42,6 @@ export function aboutVolume<Code extends string>(
     code,
     volume: name,
     on: host,
-    token: tokenFor(site, code, name, host, generation, ...details),
+    token: computeConsentToken(site, code, name, host, generation, ...details),
   }
 }

@@ -3,11 +3,16 @@
  * these tables follow.
  */
 import { posix } from 'node:path'
-import { formatBytes, printable, shell, shorten, writeDuration } from '../../base/tools/index.ts'
+import { formatBytes, printable, shell, shorten, formatGoDuration } from '../../base/tools/index.ts'
 import { joinNames } from '../../base/tools/sentences.ts'
 import { DATA_DIR, type Obstacle, type WrittenPath } from '../../host/volumes/index.ts'
 import type { Engine } from '../../host/volumes/schema.ts'
-import { type Advice, PROCESSES, writtenVolumeOf, yamlList } from '../../replicas/applications/index.ts'
+import {
+  type DataAdvice,
+  PROCESSES,
+  toWrittenVolumeName,
+  formatYamlList,
+} from '../../replicas/applications/index.ts'
 import { type ListedSnapshot, SNAPSHOT_COLUMNS, snapshotRow } from '../../replicas/backups/index.ts'
 import { timeText } from '../../replicas/cron/sentences.ts'
 import type { CarryOver } from './carry-over.ts'
@@ -15,12 +20,12 @@ import { type Transfer, transferText } from './transfer.ts'
 
 type Wording = { fileOption: string; manual: string; isAnswered?: boolean }
 type Names = readonly string[]
-type Named = { volume: string; on: string }
+type VolumeOnHost = { volume: string; on: string }
 type Consent = { token: string }
-type Doubt<Fields = object> = Named & Consent & Fields
+type VolumeConsent<Fields = object> = VolumeOnHost & Consent & Fields
 type Writer<Fields> = { host: string; replica: string } & Fields
 type Written = Writer<{ paths: readonly WrittenPath[] }>
-type Advised = Written & Consent & { advice: Advice | undefined }
+type WrittenWithAdvice = Written & Consent & { advice: DataAdvice | undefined }
 type Carried = { carryOver?: CarryOver }
 
 const OBSTACLES: Record<Obstacle, string> = {
@@ -31,10 +36,10 @@ const OBSTACLES: Record<Obstacle, string> = {
 }
 
 export const DATA_REFUSALS = {
-  'volume-moves': (move: Doubt<{ to: string; services: Names }>) =>
+  'volume-moves': (move: VolumeConsent<{ to: string; services: Names }>) =>
     [
       `the volume ${move.volume} is on ${move.on}, but muster.yaml puts ${joinNames(move.services)} on ${move.to}. A service that stores data runs on the first host unless you set "hosts" for that service`,
-      `To keep the data where it is, add this line to ${joinNames(move.services)}: hosts: ${yamlList([move.on])}`,
+      `To keep the data where it is, add this line to ${joinNames(move.services)}: hosts: ${formatYamlList([move.on])}`,
       `To move the data to ${move.to}, which stops the application during the copy, ${consentText(move)}`,
     ].join('\n'),
   'backup-host-changes': (change: Consent & { on: string; from: string; to: string }) =>
@@ -56,7 +61,7 @@ export const DATA_REFUSALS = {
       'The application stops briefly. If the volume is not empty, its contents are saved as a snapshot',
       ...(fields.transfer.source.kind === 'snapshot'
         ? [
-            `If the damage happened before that time, choose an earlier snapshot with --time or --snapshot. ${toList({ fileOption })}`,
+            `If the damage happened before that time, choose an earlier snapshot with --time or --snapshot. ${listSnapshotsHint({ fileOption })}`,
           ]
         : []),
       ...(fields.silent
@@ -71,7 +76,7 @@ export const DATA_REFUSALS = {
     choices,
   }: {
     volume: string
-    choices: readonly (Doubt & { generation: number; lastWriteMs: number | undefined })[]
+    choices: readonly (VolumeConsent & { generation: number; lastWriteMs: number | undefined })[]
   }) =>
     [
       `the volume ${volume} has ${choices.length} copies that have diverged: each may have writes that the other lacks, because a deploy left a host out. Muster can't merge them`,
@@ -95,12 +100,12 @@ export const DATA_REFUSALS = {
   'no-build-host': ({ hosts, kind }: { hosts: Names; kind: string }) =>
     `${joinNames(hosts)} would need a separate build for ${printable(kind)}. A build gets the environment variables of all services with "build", but no host with that platform runs all of those services. Add one such host to "hosts" in each of those services, or use the same platform on all hosts`,
   'volume-left': (
-    left: Doubt<
+    left: VolumeConsent<
       {
         service: string
         paths: Names
         dropped: Names
-        instead: readonly (Named & { isOlder: boolean })[]
+        instead: readonly (VolumeOnHost & { isOlder: boolean })[]
       } & Carried
     >,
     wording: Wording,
@@ -111,21 +116,24 @@ export const DATA_REFUSALS = {
     const moves = instead.some(each => each.volume === volume)
     const line =
       volume !== DATA_DIR
-        ? `volumes: ${yamlList(paths.map(path => `${volume}:${path}`))}`
-        : `data: ${paths.length > 0 ? yamlList(paths) : true}`
+        ? `volumes: ${formatYamlList(paths.map(path => `${volume}:${path}`))}`
+        : `data: ${paths.length > 0 ? formatYamlList(paths) : true}`
     return [
       `${volumeText(left)} contains the data of ${service}, but this release would ${others.length > 0 ? `use ${joinNames(others)} instead` : `leave ${joinNames(dropped) || 'it'} unused`}`,
       moves
-        ? `To keep the data, keep ${on} in "hosts", and give the service: hosts: [${on}]. To move it: ${manual}/guides/data.md#move-a-volume\n${toRestore(on, { fileOption })}`
+        ? `To keep the data, keep ${on} in "hosts", and give the service: hosts: [${on}]. To move it: ${manual}/guides/data.md#move-a-volume\n${restoreHostHint(on, { fileOption })}`
         : `To keep the data, leave this line in the service: ${line}`,
       ...carryOverText(left, wording),
       `To continue WITHOUT that data, ${consentText(left)}. Its files are not deleted`,
     ].join('\n')
   },
-  'volume-remounted': (doubt: Doubt<{ service: string; from: string; to: string }>) =>
-    `${volumeText(doubt)} provides the data at ${doubt.from}, but this release expects the data at ${doubt.to}, so ${doubt.service} may start empty. To keep the data, keep the path ${doubt.from}\nIf you have made sure that ${doubt.service} finds its data at the new path, ${consentText(doubt)}`,
-  'volume-lost': (doubt: Doubt<{ hasFiles: boolean; allLost: Names }>, { fileOption }: Wording) =>
-    `${volumeText(doubt)} is gone${doubt.hasFiles ? ', and the files in its place are of unknown age' : ''}. If it is on a separate disk, mount that disk. To restore a backup: muster restore${doubt.allLost.map(name => shell` --volume ${name}`).join('')}${fileOption}\nTo start ${doubt.hasFiles ? 'with these files' : 'EMPTY'}, ${consentText(doubt)}`,
+  'volume-remounted': (refusal: VolumeConsent<{ service: string; from: string; to: string }>) =>
+    `${volumeText(refusal)} provides the data at ${refusal.from}, but this release expects the data at ${refusal.to}, so ${refusal.service} may start empty. To keep the data, keep the path ${refusal.from}\nIf you have made sure that ${refusal.service} finds its data at the new path, ${consentText(refusal)}`,
+  'volume-lost': (
+    refusal: VolumeConsent<{ hasFiles: boolean; allLost: Names }>,
+    { fileOption }: Wording,
+  ) =>
+    `${volumeText(refusal)} is gone${refusal.hasFiles ? ', and the files in its place are of unknown age' : ''}. If it is on a separate disk, mount that disk. To restore a backup: muster restore${refusal.allLost.map(name => shell` --volume ${name}`).join('')}${fileOption}\nTo start ${refusal.hasFiles ? 'with these files' : 'EMPTY'}, ${consentText(refusal)}`,
   'volume-has-backup': (
     fields: Consent & {
       volume: string
@@ -144,12 +152,12 @@ export const DATA_REFUSALS = {
       `To start WITHOUT that data, ${consentText(fields)}`,
     ].join('\n'),
   'nothing-to-restore': ({ problem }: { problem: string | undefined }, wording: Wording) =>
-    `${problem ? `${offsiteText(problem)}\n` : ''}none of the reachable snapshots matches these options. ${toList(wording)}`,
+    `${problem ? `${offsiteText(problem)}\n` : ''}none of the reachable snapshots matches these options. ${listSnapshotsHint(wording)}`,
   'snapshot-unknown': (
     fields: { id: string; isAmbiguous: boolean; problem: string | undefined },
     wording: Wording,
   ) =>
-    `${fields.problem ? `${offsiteText(fields.problem)}\n` : ''}${fields.isAmbiguous ? 'several snapshots have' : 'no snapshot has'} an ID that begins with ${fields.id}. ${toList(wording)}`,
+    `${fields.problem ? `${offsiteText(fields.problem)}\n` : ''}${fields.isAmbiguous ? 'several snapshots have' : 'no snapshot has'} an ID that begins with ${fields.id}. ${listSnapshotsHint(wording)}`,
   'snapshot-of-other-volume': (
     { id, volume }: { id: string; volume: string },
     { fileOption }: Wording,
@@ -160,7 +168,7 @@ export const DATA_REFUSALS = {
   'two-snapshots': ({ volume }: { volume: string }) =>
     `--snapshot names two snapshots of the volume ${volume}. Choose one`,
   'volume-not-replaceable': (
-    fields: Named & { obstacle: Obstacle; isUpgrade: boolean },
+    fields: VolumeOnHost & { obstacle: Obstacle; isUpgrade: boolean },
     { fileOption }: Wording,
   ) => {
     const { volume, obstacle, isUpgrade } = fields
@@ -179,30 +187,30 @@ export const DATA_REFUSALS = {
       `  ${shell`muster volumes import ${volume} ${dump}`}${fileOption}`,
     ].join('\n')
   },
-  'bind-mount-shared': (doubt: Doubt<{ others: Names }>) =>
-    `${volumeText(doubt)} has files that ${joinNames(doubt.others)} also writes to. A staging copy would change production's data there. If you are deploying one, use another path, or add :ro to make the mount read-only\nIf both applications should write there, ${consentText(doubt)}`,
+  'bind-mount-shared': (refusal: VolumeConsent<{ others: Names }>) =>
+    `${volumeText(refusal)} has files that ${joinNames(refusal.others)} also writes to. A staging copy would change production's data there. If you are deploying one, use another path, or add :ro to make the mount read-only\nIf both applications should write there, ${consentText(refusal)}`,
   'not-a-data-host': ({ from, hosts }: { from: string; hosts: Names }) =>
     `--from: there is no record of a volume on ${from}. This option expects a name from "hosts", and the data is on ${joinNames(hosts)}`,
   'data-changed': (_fields: object) =>
     'the volumes or their snapshots changed while this command was running, so it stopped',
   'two-changes': ({ volume }: { volume: string }) =>
     `this deploy would move existing files into the volume ${volume} and replace that volume at the same time. Add the new path in a separate deploy`,
-  'volume-host-skipped': (named: Named) =>
+  'volume-host-skipped': (named: VolumeOnHost) =>
     `${volumeText(named)} has yet to be created, so that host cannot be skipped`,
-  'volume-older': (doubt: Doubt) =>
-    `this release would use data that an earlier deploy left in ${volumeText(doubt)}. Anything written since then is missing from that data. To use that data anyway, ${consentText(doubt)}`,
-  'volume-split': (doubt: Doubt<{ to: string }>) =>
-    `${volumeText(doubt)} contains data, but ${doubt.to} would start without it. Hosts do not share a volume. To make all replicas use the existing data, add this line to the services that use the volume: hosts: [${doubt.on}]\nIf ${doubt.to} should have separate data, ${consentText(doubt)}`,
-  'volume-of-other-name': (doubt: Doubt<{ other: string } & Carried>, wording: Wording) =>
+  'volume-older': (refusal: VolumeConsent) =>
+    `this release would use data that an earlier deploy left in ${volumeText(refusal)}. Anything written since then is missing from that data. To use that data anyway, ${consentText(refusal)}`,
+  'volume-split': (refusal: VolumeConsent<{ to: string }>) =>
+    `${volumeText(refusal)} contains data, but ${refusal.to} would start without it. Hosts do not share a volume. To make all replicas use the existing data, add this line to the services that use the volume: hosts: [${refusal.on}]\nIf ${refusal.to} should have separate data, ${consentText(refusal)}`,
+  'volume-of-other-name': (refusal: VolumeConsent<{ other: string } & Carried>, wording: Wording) =>
     [
-      `${volumeText(doubt)} was used by ${doubt.other}. If you renamed that application, it would now start without its data. To keep the data, keep the old name: name: ${doubt.other}`,
-      ...carryOverText(doubt, wording),
-      `If this is another application, or to continue WITHOUT that data, ${consentText(doubt)}. Its files are not deleted`,
+      `${volumeText(refusal)} was used by ${refusal.other}. If you renamed that application, it would now start without its data. To keep the data, keep the old name: name: ${refusal.other}`,
+      ...carryOverText(refusal, wording),
+      `If this is another application, or to continue WITHOUT that data, ${consentText(refusal)}. Its files are not deleted`,
     ].join('\n'),
-  'volume-not-empty': (doubt: Doubt) =>
-    `this deploy would move files from outside the volumes into ${volumeText(doubt)}, which already contains files. Use a separate volume for the files being moved\nTo mix them with the existing files, ${consentText(doubt)}. The volume's current contents are kept as a snapshot`,
+  'volume-not-empty': (refusal: VolumeConsent) =>
+    `this deploy would move files from outside the volumes into ${volumeText(refusal)}, which already contains files. Use a separate volume for the files being moved\nTo mix them with the existing files, ${consentText(refusal)}. The volume's current contents are kept as a snapshot`,
   'no-copy-for-image': (
-    doubt: Doubt<{
+    refusal: VolumeConsent<{
       service: string
       obstacle: Obstacle | undefined
       bytes: number
@@ -211,26 +219,26 @@ export const DATA_REFUSALS = {
     { fileOption }: Wording,
   ) =>
     [
-      `${doubt.service} is changing to a new image, but Muster can't try it on a copy of ${volumeText(doubt)}, because ${doubt.obstacle ? OBSTACLES[doubt.obstacle] : `the disk needs ${formatBytes(doubt.bytes)} more free space`}. Without a copy, the new image runs on your live data, and could destroy that data if something goes wrong`,
-      doubt.hasBackup
-        ? `To take a backup and then change the image in place, ${consentText(doubt)}`
-        : `That volume has no backups, so first run: ${shell`muster volumes export ${doubt.volume} DIRECTORY`}${fileOption}\nThen, to change the image in place, ${consentText(doubt)}`,
+      `${refusal.service} is changing to a new image, but Muster can't try it on a copy of ${volumeText(refusal)}, because ${refusal.obstacle ? OBSTACLES[refusal.obstacle] : `the disk needs ${formatBytes(refusal.bytes)} more free space`}. Without a copy, the new image runs on your live data, and could destroy that data if something goes wrong`,
+      refusal.hasBackup
+        ? `To take a backup and then change the image in place, ${consentText(refusal)}`
+        : `That volume has no backups, so first run: ${shell`muster volumes export ${refusal.volume} DIRECTORY`}${fileOption}\nThen, to change the image in place, ${consentText(refusal)}`,
     ].join('\n'),
   'credentials-change': (
-    doubt: Doubt<{ service: string; variables: Names }>,
+    refusal: VolumeConsent<{ service: string; variables: Names }>,
     { fileOption }: Wording,
   ) => {
-    const { service, variables } = doubt
-    const commands = variables.flatMap(name => passwordCommandOf(name, service) ?? [])
+    const { service, variables } = refusal
+    const commands = variables.flatMap(name => buildPasswordCommand(name, service) ?? [])
     return [
       `the image of ${service} reads ${joinNames(variables)} only when it creates a new database. Restore the previous value, or first set the new value in the database`,
       ...commands.map(line => `  ${shell`muster run ${service}`}${fileOption} -- sh -c '${line}'`),
-      `${commands.length > 0 ? 'That command prompts for the new password. From then on, the running release cannot open new connections. ' : ''}Once you have changed it, ${consentText(doubt)}`,
+      `${commands.length > 0 ? 'That command prompts for the new password. From then on, the running release cannot open new connections. ' : ''}Once you have changed it, ${consentText(refusal)}`,
     ].join('\n')
   },
   'database-restarts': (restart: Consent & { services: Names; stopsAll: boolean }) =>
     `this release restarts or stops the database ${joinNames(restart.services)}, so ${restart.stopsAll ? 'the whole application is down while its data is copied and checked' : 'its clients fail until it is back'}. The restart loses no data. To allow it, ${consentText(restart)}`,
-  'written-files': (written: Advised, wording: Wording) =>
+  'written-files': (written: WrittenWithAdvice, wording: Wording) =>
     [
       `${writtenText(written)}, outside the application's volumes`,
       ...adviceText(written, wording),
@@ -259,7 +267,7 @@ export const DATA_REFUSALS = {
     `${writerText(unread.replica)} may have written data outside its volumes, but the search for such files failed: ${printable(unread.problem)}\nTo continue without them, ${consentText(unread)}`,
 }
 
-const WAITS: Record<Engine, string> = {
+const BACKUP_PAUSE_NOTES: Record<Engine, string> = {
   postgres: '',
   mysql: '. If a table is not InnoDB, writes are blocked during each backup',
   paused: '. Its database PAUSES for a few seconds during each backup',
@@ -269,7 +277,7 @@ const WAITS: Record<Engine, string> = {
 
 export const DATA_NOTES = {
   'first-backup': (
-    first: Named & {
+    first: VolumeOnHost & {
       method: Engine
       bytes: number | undefined
       intervalMs: number
@@ -283,17 +291,17 @@ export const DATA_NOTES = {
       places.length > 0
         ? `, with a copy in ${joinNames(places)}`
         : ', but ONLY ON THAT HOST. If the host or its disk is lost, the backups are lost too. Deploy with a second host, or set backup.repository'
-    return `note: ${volumeText(first)}${bytes ? ` (${formatBytes(bytes)})` : ''} is backed up after this deploy, and then every ${writeDuration(intervalMs)}${copies}${WAITS[method]}. Backups don't include files outside the volumes`
+    return `note: ${volumeText(first)}${bytes ? ` (${formatBytes(bytes)})` : ''} is backed up after this deploy, and then every ${formatGoDuration(intervalMs)}${copies}${BACKUP_PAUSE_NOTES[method]}. Backups don't include files outside the volumes`
   },
-  'path-without-backup': (path: Named) =>
-    `warning: ${volumeText(path)} is a bind mount, so it has NO BACKUP. To back it up, add: backup: { include: ${yamlList([path.volume])} }`,
+  'path-without-backup': (path: VolumeOnHost) =>
+    `warning: ${volumeText(path)} is a bind mount, so it has NO BACKUP. To back it up, add: backup: { include: ${formatYamlList([path.volume])} }`,
   'keep-backup-password': (_fields: object) =>
     'note: KEEP THE VALUE OF backup.password with your other secrets, somewhere other than your machine and the hosts. Without it, nobody can read backup.repository',
-  'data-host-skipped': (named: Named, wording: Wording) =>
-    `warning: ${volumeText(named)} is not moved, so the services that use it are DOWN until that host is back. ${toRestore(named.on, wording)}`,
-  'older-copy-kept': (named: Named) =>
+  'data-host-skipped': (named: VolumeOnHost, wording: Wording) =>
+    `warning: ${volumeText(named)} is not moved, so the services that use it are DOWN until that host is back. ${restoreHostHint(named.on, wording)}`,
+  'older-copy-kept': (named: VolumeOnHost) =>
     `note: ${volumeText(named)} is from before a restore, and may have writes that no other copy has. Inspect it before you delete it`,
-  'image-waits': (waiting: Doubt<{ service: string; image: string }>) =>
+  'image-waits': (waiting: VolumeConsent<{ service: string; image: string }>) =>
     `note: ${waiting.image} on ${waiting.on} now refers to a different image than the one that ${waiting.service} runs. To try the new image on a copy of the data and then switch to that image, ${consentText(waiting)}`,
   'no-backup-host': ({ on }: { on: string }, { fileOption }: Wording) =>
     `warning: after this restore, no other host copies the backups of ${on}. If the lost host doesn't come back, replace it with a new one in "hosts". Then deploy again (you will need the application's secrets): muster deploy${fileOption}`,
@@ -305,10 +313,10 @@ export const DATA_NOTES = {
   'volume-not-restored': ({ volume }: { volume: string }) =>
     `warning: the volume ${volume} is NOT restored, because no snapshot matches it`,
   'hosts-overridden': ({ service, to }: { service: string; to: string }) =>
-    `note: ${service} runs on ${to} after this restore. The next deploy will ask to move the data unless you add this line to the service in muster.yaml: hosts: ${yamlList([to])}`,
-  'volume-abandoned': (left: Named, { fileOption }: Wording) =>
+    `note: ${service} runs on ${to} after this restore. The next deploy will ask to move the data unless you add this line to the service in muster.yaml: hosts: ${formatYamlList([to])}`,
+  'volume-abandoned': (left: VolumeOnHost, { fileOption }: Wording) =>
     `warning: this release runs without the data in ${volumeText(left)}. To find or delete it: muster volumes${fileOption}`,
-  'written-files-found': (written: Advised, wording: Wording) =>
+  'written-files-found': (written: WrittenWithAdvice, wording: Wording) =>
     [
       `warning: ${writtenText(written)} outside its volumes, so this data has NO BACKUP`,
       ...(wording.isAnswered ? [] : adviceText(written, wording)),
@@ -332,7 +340,10 @@ function replacedLinkText(written: Written): string {
   ].join('\n')
 }
 
-function adviceText({ replica, host, token, advice }: Advised, { fileOption }: Wording): string[] {
+function adviceText(
+  { replica, host, token, advice }: WrittenWithAdvice,
+  { fileOption }: Wording,
+): string[] {
   if (advice === undefined) return []
   const { service, keep, ephemeral, loose, hasScale, isServed } = advice
   const [firstLoose] = loose
@@ -340,8 +351,8 @@ function adviceText({ replica, host, token, advice }: Advised, { fileOption }: W
   if (keep.length > 0) {
     lines.push(
       `To keep ${firstLoose ? 'the directories' : 'it'}, ${hasScale ? 'remove "scale", and ' : ''}give ${service} these lines. The deploy then moves the files, and ${service} runs on one host:`,
-      `  ${replica === PROCESSES ? 'data' : 'volumes'}: ${yamlList(keep)}`,
-      `  hosts: ${yamlList([host])}`,
+      `  ${replica === PROCESSES ? 'data' : 'volumes'}: ${formatYamlList(keep)}`,
+      `  hosts: ${formatYamlList([host])}`,
     )
     if (replica !== PROCESSES)
       lines.push(
@@ -358,14 +369,14 @@ function adviceText({ replica, host, token, advice }: Advised, { fileOption }: W
     lines.push(
       `No volume can keep ${joinNames(loose.map(printable))} at that path. FIRST change the application's code or configuration so that it stores these files in ${directory}, and make sure that ${service} has "${setting}". Otherwise the application won't find its data after the move. Then copy the files into the volume:`,
       `  ${shell`muster deploy --remove --accept ${token}`}${fileOption}`,
-      `  ${shell`muster volumes export ${writtenVolumeOf(replica)} ../written`}${fileOption}`,
+      `  ${shell`muster volumes export ${toWrittenVolumeName(replica)} ../written`}${fileOption}`,
       `  ${shell`muster volumes import ${volume} ${posix.dirname(`../written${firstLoose}`)}`}${fileOption}`,
     )
   }
   return [
     ...lines,
     "If you don't need these files, and it is safe for every deploy to delete them:",
-    `  ephemeral: ${yamlList(ephemeral)}`,
+    `  ephemeral: ${formatYamlList(ephemeral)}`,
   ]
 }
 
@@ -383,19 +394,19 @@ function carryOverText({ carryOver }: Carried, { fileOption }: Wording): string[
 }
 
 function tableLines(rows: readonly Names[]): string[] {
-  const widthOf = (column: number) => Math.max(...rows.map(row => row[column]?.length ?? 0))
+  const columnWidth = (column: number) => Math.max(...rows.map(row => row[column]?.length ?? 0))
   return rows.map(
     row =>
       `  ${printable(
         row
-          .map((cell, at) => cell.padEnd(widthOf(at)))
+          .map((cell, at) => cell.padEnd(columnWidth(at)))
           .join('  ')
           .trimEnd(),
       )}`,
   )
 }
 
-function toList({ fileOption }: Pick<Wording, 'fileOption'>): string {
+function listSnapshotsHint({ fileOption }: Pick<Wording, 'fileOption'>): string {
   return `To list the snapshots: muster backup${fileOption} --list`
 }
 
@@ -404,7 +415,7 @@ function toList({ fileOption }: Pick<Wording, 'fileOption'>): string {
  * password variable. The command runs in the database's image. It logs in with the old password from
  * the environment, and prompts for the new one.
  */
-function passwordCommandOf(variable: string, service: string): string | undefined {
+function buildPasswordCommand(variable: string, service: string): string | undefined {
   const [, product, root] = /^(POSTGRES|MYSQL|MARIADB)_(ROOT_)?PASSWORD$/.exec(variable) ?? []
   if (product === undefined) return undefined
   if (product === 'POSTGRES')
@@ -430,7 +441,7 @@ export function choiceText(
     : `Continue with the copy on ${choice.on}`
 }
 
-export function toRestore(host: string, { fileOption }: Pick<Wording, 'fileOption'>): string {
+export function restoreHostHint(host: string, { fileOption }: Pick<Wording, 'fileOption'>): string {
   return (
     shell`If that host is lost, restore its data on another host: muster restore --from ${host}` +
     fileOption
@@ -441,7 +452,7 @@ function offsiteText(problem: string): string {
   return `cannot read backup.repository. Check that setting, backup.password and backup.env: ${problem}`
 }
 
-function volumeText({ volume, on }: Named): string {
+function volumeText({ volume, on }: VolumeOnHost): string {
   return `the volume ${volume} on ${on}`
 }
 

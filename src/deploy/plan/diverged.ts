@@ -4,10 +4,10 @@
  */
 import { groupBy } from '../../base/tools/index.ts'
 import type { Volume } from '../../replicas/applications/schema.ts'
-import { aboutVolume, type Consents, isAccepted } from './consent.ts'
+import { buildVolumeConsent, type ConsentContext, isAccepted } from './consent.ts'
 import type { Facts, Member } from './facts.ts'
 import type { KnownVolume } from './known-volumes.ts'
-import { offsiteHostsOf } from './secrets.ts'
+import { listOffsiteHosts } from './secrets.ts'
 import type { Findings } from './steps.ts'
 
 /**
@@ -19,24 +19,24 @@ export function findDiverged(
   volumes: readonly KnownVolume[],
 ): KnownVolume[][] {
   const newest = Math.max(...members.map(({ agent }) => agent.volumes.deploy))
-  const isUnknown = (copy: KnownVolume, current: KnownVolume) => {
+  const hasDivergedFrom = (copy: KnownVolume, current: KnownVolume) => {
     const holder = members.find(({ label }) => label === copy.host)
-    const isIt = ({ name, ip, generation }: Volume) =>
+    const matchesCopy = ({ name, ip, generation }: Volume) =>
       name === copy.name && ip === copy.ip && generation >= copy.generation
-    const own = holder?.agent.volumes.volumes.find(isIt)
+    const holderRecord = holder?.agent.volumes.volumes.find(matchesCopy)
     // `hasFiles` defaults to true, because a host can't inspect its copy while Docker is down, and that
     // copy must still block the deploy.
     const { hasFiles = true, isLost } = holder?.agent.found[copy.name] ?? {}
-    if (own === undefined || !hasFiles || isLost) return false
+    if (holderRecord === undefined || !hasFiles || isLost) return false
     if (copy.generation > current.generation) return true
     const mayBeNewer =
-      own.deploy === holder?.agent.volumes.deploy || copy.generation === current.generation
+      holderRecord.deploy === holder?.agent.volumes.deploy || copy.generation === current.generation
     const others = members.filter(member => member !== holder && member.agent.volumes.deploy === newest)
     const balancers = others.filter(({ agent }) => agent.isBalancer)
     // The copy has diverged unless the hosts of the latest deploy knew about the last deploy that used
     // it.
     const wasKnown = (balancers.length > 0 ? balancers : others).some(({ agent }) =>
-      agent.volumes.volumes.some(entry => isIt(entry) && entry.deploy >= own.deploy),
+      agent.volumes.volumes.some(entry => matchesCopy(entry) && entry.deploy >= holderRecord.deploy),
     )
     return mayBeNewer && others.length > 0 && !wasKnown
   }
@@ -50,8 +50,8 @@ export function findDiverged(
     const currents = same.filter(({ isCurrent }) => isCurrent)
     const [current, ...moreCurrent] = currents.length > 1 ? currents.filter(isInLatest) : currents
     if (current === undefined || moreCurrent.length > 0) return []
-    const rivals = same.filter(copy => copy !== current && isUnknown(copy, current))
-    return rivals.length > 0 ? [[current, ...rivals]] : []
+    const diverged = same.filter(copy => copy !== current && hasDivergedFrom(copy, current))
+    return diverged.length > 0 ? [[current, ...diverged]] : []
   })
 }
 
@@ -61,16 +61,19 @@ export function findDiverged(
  *   missing
  */
 export function* chooseCopies(
-  site: Consents & { readonly members: readonly Member[]; readonly volumes: readonly KnownVolume[] },
+  site: ConsentContext & {
+    readonly members: readonly Member[]
+    readonly volumes: readonly KnownVolume[]
+  },
   lastWrites: Facts['lastWrites'],
 ): Findings<KnownVolume[] | undefined> {
   let volumes: KnownVolume[] | undefined = [...site.volumes]
   // Only newly trust the hosts on which `muster.yaml` places data or backups. Otherwise any host could
   // obtain a database's secrets by claiming to have a copy.
-  const entitled = offsiteHostsOf(site.intent.application)
+  const entitled = listOffsiteHosts(site.intent.application)
   for (const copies of findDiverged(site.members, site.volumes)) {
     const choices = copies.map(copy => ({
-      ...aboutVolume(site, 'copies-diverged', copy),
+      ...buildVolumeConsent(site, 'copies-diverged', copy),
       generation: copy.generation,
       lastWriteMs: lastWrites?.[`${copy.name} ${copy.host}`],
     }))

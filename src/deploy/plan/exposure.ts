@@ -4,7 +4,7 @@
  */
 import { posix } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import { type ApplicationSpec, closedFoldersOf, poolOf } from '../../application/index.ts'
+import { type ApplicationSpec, listUnservedDirectories, findPoolName } from '../../application/index.ts'
 import type { DeclaredService } from '../../replicas/applications/schema.ts'
 import type { Findings } from './steps.ts'
 
@@ -16,7 +16,7 @@ export function* checkServedFiles({ services }: ApplicationSpec): Findings {
     const root = php ?? served.static
     if (root !== undefined && posix.normalize(`${root}/`) === './')
       yield { code: 'whole-folder-served', service, isPhp: php !== undefined }
-    const paths = closedFoldersOf(served, services)
+    const paths = listUnservedDirectories(served, services)
     if (paths.length > 0) yield { code: 'data-not-served', service, paths }
   }
 }
@@ -28,10 +28,10 @@ export function* checkServedFiles({ services }: ApplicationSpec): Findings {
  */
 export function* checkProtectedCode({ services, sections }: ApplicationSpec): Findings {
   const servers = services.flatMap(service => {
-    const pool = poolOf(service)
+    const pool = findPoolName(service)
     if (pool === undefined) return []
     const keys = PROTECTIONS.filter(key => sections.balancer?.pools?.[pool]?.[key])
-    return { name: service.name, program: programOf(service), keys }
+    return { name: service.name, program: identifyProgram(service), keys }
   })
   for (const { name, program, keys } of servers) {
     const open = servers.filter(
@@ -42,7 +42,7 @@ export function* checkProtectedCode({ services, sections }: ApplicationSpec): Fi
   }
 }
 
-function programOf({ php, static: site, build, settings }: DeclaredService): unknown[] {
+function identifyProgram({ php, static: site, build, settings }: DeclaredService): unknown[] {
   const folder = posix.join(settings.cwd ?? '.', php ?? site ?? '.', '/')
   return [folder, settings.command, settings.image, typeof build === 'object' && build]
 }

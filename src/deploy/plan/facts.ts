@@ -113,11 +113,11 @@ export interface Facts {
   /** The names of the trees that this command has built. */
   readonly built: readonly string[]
   /**
-   * The result of the private network test for each host in `hostsToDial`: the address at which the
+   * The result of the private network test for each host in `chooseHostsToDial`: the address at which the
    * host was reached, and the address that the connection came from. Null if the host wasn't reachable.
    */
   readonly ways: Readonly<Record<string, { ip: string; from: string } | null>>
-  /** The snapshots in `backup.repository`, as listed by the host from `hostToListOffsite`. */
+  /** The snapshots in `backup.repository`, as listed by the host from `chooseHostToListOffsite`. */
   readonly offsite?: { readonly snapshots: readonly Snapshot[]; readonly problem?: string } | undefined
   /**
    * For a restore: the skipped hosts that are still reachable over SSH, each with the volumes whose
@@ -126,9 +126,9 @@ export interface Facts {
   readonly skipped?: Readonly<Record<string, readonly Volume[] | undefined>> | undefined
   /** The time of the last write to each copy of a diverged volume, keyed by `VOLUME HOST`. */
   readonly lastWrites?: Readonly<Record<string, number | undefined>> | undefined
-  /** The IP addresses of each domain in `domainsToResolve`. */
+  /** The IP addresses of each domain in `listDomainsToResolve`. */
   readonly dns: Readonly<Record<string, readonly string[]>>
-  /** For each other application in `neighboursToAsk`, what each host reports about it. */
+  /** For each other application in `listNeighborsToQuery`, what each host reports about it. */
   readonly neighbours: Readonly<Record<string, Readonly<Record<string, Agent | undefined>>>>
   /**
    * How the running commit relates to the code being deployed, according to git.
@@ -159,7 +159,7 @@ export interface Member extends HostFacts {
   readonly agent: Agent
 }
 
-export function membersOf(hosts: readonly HostFacts[]): Member[] {
+export function filterMembers(hosts: readonly HostFacts[]): Member[] {
   return hosts.flatMap(host => (host.muster?.agent ? { ...host, agent: host.muster.agent } : []))
 }
 

@@ -1,5 +1,10 @@
 import { expect, test } from 'vitest'
-import { originFor, originOf, readApplication, withSecrets } from '../../application/index.ts'
+import {
+  restrictOriginToHost,
+  createOrigin,
+  readApplication,
+  withSecrets,
+} from '../../application/index.ts'
 import type { Member } from './facts.ts'
 import { History } from './history.ts'
 import type { Findings } from './steps.ts'
@@ -32,9 +37,13 @@ function hostWith(
     commit: `c${number}`,
   }))
   const releases = numbers.map(number => {
-    const origin = { ...originOf(as, 'salt', `code${number}`), trees: { app: `app.${number}` } }
+    const origin = { ...createOrigin(as, 'salt', `code${number}`), trees: { app: `app.${number}` } }
     const settings = wasBalancer ? { balancer: { pools: {} } } : {}
-    return { hosts: IPS, origin: originFor(origin, { ...place, isBalancer: wasBalancer }), settings }
+    return {
+      hosts: IPS,
+      origin: restrictOriginToHost(origin, { ...place, isBalancer: wasBalancer }),
+      settings,
+    }
   })
   return { label, agent: { ...place, application: { complete }, releases } } as unknown as Member
 }
@@ -72,16 +81,16 @@ test("a load balancer can't be rolled back to a release that only other hosts go
 test("a lying host cannot move a service to itself to get the service's secrets", () => {
   const liar = hostWith('web', [9], { as: applicationOn('lb', 'db', 'web') })
   const history = new History([hostWith('lb', [3, 1]), liar, hostWith('db', [3, 1])], SHOP)
-  expect(resultOf(history.originToday(resultOf(history.target(undefined)), [])).services).toMatchObject(
-    [{ hosts: ['db'], written: { settings: { env: { KEY: 'secret' } } } }],
-  )
+  expect(
+    resultOf(history.resolveCurrentOrigin(resultOf(history.target(undefined)), [])).services,
+  ).toMatchObject([{ hosts: ['db'], written: { settings: { env: { KEY: 'secret' } } } }])
 })
 
 test('a rollback finds a host that was renamed in muster.yaml', () => {
   const [lb, renamed] = [hostWith('lb', [3, 1]), hostWith('db2', [3, 1])]
   const history = new History([lb, renamed], applicationOn('lb', 'db2'))
   expect(
-    resultOf(history.originToday(resultOf(history.target(undefined)), [])).services[0]?.hosts,
+    resultOf(history.resolveCurrentOrigin(resultOf(history.target(undefined)), [])).services[0]?.hosts,
   ).toEqual(['db2'])
 })
 
@@ -90,5 +99,5 @@ test('in a rollback, a host that is not a load balancer can only have its own se
   Object.assign(hosts[1]?.agent.releases[1]?.origin ?? {}, { secrets: ['secr'] })
   Object.assign(hosts[2]?.agent.releases[1]?.origin ?? {}, { secrets: ['secret'] })
   const history = new History(hosts, SHOP)
-  expect(history.secretsOf(resultOf(history.target(undefined)))).toEqual(['secret'])
+  expect(history.collectSecrets(resultOf(history.target(undefined)))).toEqual(['secret'])
 })

@@ -1,10 +1,10 @@
 /** Reads the release history from the hosts, and chooses the target of a rollback. */
 import {
   type ApplicationSpec,
-  labelOf,
+  toHostLabel,
   saltedHash,
-  textsIn,
-  volumesToday,
+  collectStrings,
+  findCurrentVolumes,
 } from '../../application/index.ts'
 import type { ApplicationReport } from '../../cluster/api/index.ts'
 import {
@@ -96,7 +96,7 @@ export class History {
   /** The releases that were replaced by a later deploy, rather than rolled back. */
   get replaced(): PastRelease[] {
     return this.releases.filter(
-      ({ name, isTrusted }) => isTrusted && name !== this.#running && !this.#isLeft(name),
+      ({ name, isTrusted }) => isTrusted && name !== this.#running && !this.#wasRolledBack(name),
     )
   }
 
@@ -123,29 +123,30 @@ export class History {
     const { releases, running } = this
     const found = releases.find(({ name, deploy: { commit } }) =>
       wanted === undefined
-        ? name !== this.#running && !this.#isLeft(name)
+        ? name !== this.#running && !this.#wasRolledBack(name)
         : name.startsWith(wanted) ||
           (commit && (commit.startsWith(wanted) || wanted.startsWith(commit))),
     )
     if (found === undefined) {
       const known = releases.map(past => ({
-        ...refOf(past),
+        ...toReleaseRef(past),
         runs: past === running,
-        isLeft: this.#isLeft(past.name),
+        isLeft: this.#wasRolledBack(past.name),
       }))
       return void (yield { code: 'no-such-release', wanted, known })
     }
     if (!found.hasRoutes && this.#members.some(({ agent }) => agent.isBalancer))
-      return void (yield { code: 'release-lacks-routes', ...refOf(found) })
+      return void (yield { code: 'release-lacks-routes', ...toReleaseRef(found) })
     if (wanted === found.name) return found
-    if (!found.isTrusted) yield { code: 'release-unconfirmed', host: found.host.label, ...refOf(found) }
+    if (!found.isTrusted)
+      yield { code: 'release-unconfirmed', host: found.host.label, ...toReleaseRef(found) }
     // The salt only changes in a clean deploy, so an older release with a different salt predates one.
     if (
       running &&
       running.origin.salt !== found.origin.salt &&
       found.deploy.number < running.deploy.number
     )
-      yield { code: 'release-before-clean', ...refOf(found) }
+      yield { code: 'release-before-clean', ...toReleaseRef(found) }
     return found
   }
 
@@ -155,14 +156,14 @@ export class History {
    * available.
    * @param standbys maps each lost host to the host that takes over the services that ran only there
    */
-  *originToday(
+  *resolveCurrentOrigin(
     target: PastRelease,
     volumes: readonly Volume[],
     standbys?: ReadonlyMap<string, string>,
   ): Findings<Origin | undefined> {
     const { origin } = target
     const reached = this.#members.map(({ label }) => label)
-    const inFile = this.#application.hosts.map(({ destination }) => labelOf(destination))
+    const inFile = this.#application.hosts.map(({ destination }) => toHostLabel(destination))
     const today = this.#all.find(
       ({ name, isTrusted, host }) => name === this.#running && (isTrusted || host === target.host),
     )
@@ -172,13 +173,13 @@ export class History {
       // Use the service's current hosts, unless it had volumes that the current release no longer uses.
       // That data is still on the old hosts.
       const follows = today && running && (running.hasVolumes || !service.hasVolumes)
-      const written = this.settingsOf(target, service)
+      const written = this.findServiceSettings(target, service)
       const holders = [
-        ...new Set(volumesToday(written ?? service.written, volumes).map(({ host }) => host)),
+        ...new Set(findCurrentVolumes(written ?? service.written, volumes).map(({ host }) => host)),
       ]
       const former = follows
-        ? this.#labelsIn(today, running.hosts)
-        : this.#labelsIn(target, service.hosts)
+        ? this.#toCurrentLabels(today, running.hosts)
+        : this.#toCurrentLabels(target, service.hosts)
       const placed = holders.length > 0 ? holders : former
       const hosts = placed?.length === 1 ? placed.map(host => standbys?.get(host) ?? host) : placed
       const hasVolumes = holders.length > 0 || service.hasVolumes
@@ -186,7 +187,7 @@ export class History {
       if (runsOn(reached) ? written === undefined : !runsOn(inFile))
         yield {
           code: 'release-lacks-service',
-          ...refOf(target),
+          ...toReleaseRef(target),
           service: service.name,
           hosts: service.hosts ?? [],
         }
@@ -197,7 +198,7 @@ export class History {
     return {
       ...origin,
       services,
-      secrets: [...this.secretsOf(target), ...(standbys ? (origin.secrets ?? []) : [])],
+      secrets: [...this.collectSecrets(target), ...(standbys ? (origin.secrets ?? []) : [])],
       ports: { ...origin.ports, ...today?.origin.ports },
     }
   }
@@ -207,7 +208,7 @@ export class History {
    * undefined if no host has its settings.
    */
   findDatabase(name: string) {
-    const witnesses = this.#members.toSorted(
+    const rankedMembers = this.#members.toSorted(
       (a, b) =>
         Number(b.agent.isBalancer) - Number(a.agent.isBalancer) ||
         b.agent.volumes.deploy - a.agent.volumes.deploy,
@@ -217,13 +218,13 @@ export class History {
       (a, b) => Number(!!a.deploy.keepsDatabases) - Number(!!b.deploy.keepsDatabases),
     )
     for (const origin of [
-      witnesses[0]?.agent.databaseRelease?.origin,
+      rankedMembers[0]?.agent.databaseRelease?.origin,
       ...deployed.map(past => past.origin),
     ]) {
       const service = origin?.services.find(each => each.name === name)
-      const copy = origin && service && this.#findCopy(origin.salt, service.digest)
+      const copy = origin && service && this.#findVerifiedSettings(origin.salt, service.digest)
       if (!origin || !service || !copy) continue
-      const texts = textsIn([copy.written.settings.env, copy.written.secrets])
+      const texts = collectStrings([copy.written.settings.env, copy.written.secrets])
       return {
         service: { ...service, written: copy.written },
         trees: Object.fromEntries(
@@ -261,7 +262,7 @@ export class History {
    * Searches all hosts for a service's settings. They can come from an untrusted host, because the
    * digest proves that they are genuine.
    */
-  #findCopy(salt: string, digest: string) {
+  #findVerifiedSettings(salt: string, digest: string) {
     return this.#members
       .flatMap(({ agent }) => [...agent.releases, agent.databaseRelease])
       .flatMap(release => release?.origin ?? [])
@@ -273,8 +274,8 @@ export class History {
    * Translates a past release's host labels to the current ones, because `muster.yaml` may now list the
    * same host under another name.
    */
-  #labelsIn({ ips }: PastRelease, labels: readonly string[] | undefined): string[] | undefined {
-    const inFile = this.#application.hosts.map(({ destination }) => labelOf(destination))
+  #toCurrentLabels({ ips }: PastRelease, labels: readonly string[] | undefined): string[] | undefined {
+    const inFile = this.#application.hosts.map(({ destination }) => toHostLabel(destination))
     return labels?.map(old =>
       inFile.includes(old)
         ? old
@@ -283,10 +284,10 @@ export class History {
   }
 
   /** Returns the settings that a service had in a past release, or undefined if no host has them. */
-  settingsOf({ origin }: PastRelease, { digest, written }: Origin['services'][number]) {
+  findServiceSettings({ origin }: PastRelease, { digest, written }: Origin['services'][number]) {
     return saltedHash(origin.salt, written) === digest
       ? written
-      : this.#findCopy(origin.salt, digest)?.written
+      : this.#findVerifiedSettings(origin.salt, digest)?.written
   }
 
   /**
@@ -294,14 +295,16 @@ export class History {
    * uses. An untrusted host may only contribute secrets that appear in its verified settings. Otherwise
    * it could submit guesses, and test them by seeing what another host masks.
    */
-  secretsOf(past: PastRelease): string[] {
+  collectSecrets(past: PastRelease): string[] {
     const digests = past.origin.services.map(({ digest }) => digest)
     const copies = this.#all.filter(({ name }) => name === past.name)
     return copies.flatMap(({ isTrusted, origin: { services, secrets = [] } }) => {
-      const own = services.filter(({ written }) =>
+      const verifiedServices = services.filter(({ written }) =>
         digests.includes(saltedHash(past.origin.salt, written)),
       )
-      const texts = textsIn(own.map(({ written }) => [written.settings.env, written.secrets]))
+      const texts = collectStrings(
+        verifiedServices.map(({ written }) => [written.settings.env, written.secrets]),
+      )
       return secrets.filter(secret => isTrusted || texts.some(text => text.includes(secret)))
     })
   }
@@ -310,7 +313,7 @@ export class History {
    * Returns true if a commit was deployed before the running commit. This shows that the commit is
    * older even when git can't tell, as in a shallow clone.
    */
-  hasReplaced(commit: string): boolean {
+  wasReplaced(commit: string): boolean {
     const { running } = this
     return (
       running !== undefined &&
@@ -324,19 +327,19 @@ export class History {
    * contains the bad code after a rollback, so a deploy that only changes a secret or a host could
    * restore it by accident.
    */
-  *checkCode(digest: string, commit: string): Findings {
+  *checkRolledBackCode(digest: string, commit: string): Findings {
     const { releases } = this
-    const left = releases.filter(({ name }) => this.#isLeft(name))
-    const good = this.running ?? releases.find(past => !left.includes(past))
-    const same = left.find(
+    const rolledBack = releases.filter(({ name }) => this.#wasRolledBack(name))
+    const good = this.running ?? releases.find(past => !rolledBack.includes(past))
+    const same = rolledBack.find(
       ({ origin, deploy }) =>
         (origin.code === digest && digest !== good?.origin.code) ||
         (deploy.commit === commit && commit !== good?.deploy.commit && !commit.endsWith('-dirty')),
     )
-    const [last] = left
-    if (same !== undefined) yield { code: 'code-was-left', ...refOf(same) }
+    const [last] = rolledBack
+    if (same !== undefined) yield { code: 'code-was-left', ...toReleaseRef(same) }
     else if (last !== undefined && good?.deploy.keepsDatabases && digest !== good.origin.code)
-      yield { code: 'left-code-returns', user: good.deploy.user, ...refOf(last) }
+      yield { code: 'left-code-returns', user: good.deploy.user, ...toReleaseRef(last) }
   }
 
   /**
@@ -344,7 +347,7 @@ export class History {
    * doesn't know about it, and one that missed a later deploy has an outdated record. So any record of
    * the release's latest deploy counts, and older records don't.
    */
-  #isLeft(release: string): boolean {
+  #wasRolledBack(release: string): boolean {
     const deploys = this.#all.filter(({ name }) => name === release).map(({ deploy }) => deploy)
     const newest = Math.max(...deploys.map(({ number }) => number))
     return (
@@ -353,6 +356,6 @@ export class History {
   }
 }
 
-export function refOf({ name, deploy }: PastRelease): ReleaseRef {
+export function toReleaseRef({ name, deploy }: PastRelease): ReleaseRef {
   return { release: name, commit: deploy.commit }
 }

@@ -2,12 +2,16 @@
  * The rules that apply to each host: whether a deploy can trust the host, and what has to be installed
  * on it.
  */
-import { type ApplicationSpec, processPartOf, runtimeOf } from '../../application/index.ts'
+import {
+  type ApplicationSpec,
+  chooseProcessPart,
+  parseRuntimePackageName,
+} from '../../application/index.ts'
 import { groupBy } from '../../base/tools/index.ts'
 import { isContainer } from '../../replicas/applications/index.ts'
 import type { System } from '../protocol/survey.ts'
 import { checkBalancerClaims } from './balancers.ts'
-import { type HostFacts, labelsOf, membersOf } from './facts.ts'
+import { type HostFacts, labelsOf, filterMembers } from './facts.ts'
 import type { Site } from './site.ts'
 import type { Findings } from './steps.ts'
 
@@ -43,17 +47,18 @@ export function* checkHosts({
   }
   // Only check the load balancers' claims if all hosts responded, because a missing host may be the one
   // that vouches for another.
-  if (facts.failures.length === 0 && !hosts.some(isUnreadable))
+  if (facts.failures.length === 0 && !hosts.some(hasIncompatibleMuster))
     yield* checkBalancerClaims(hosts, application)
   yield* checkOneCluster(hosts)
 }
 
 function* checkOneCluster(hosts: readonly HostFacts[]): Findings {
-  const members = membersOf(hosts)
+  const members = filterMembers(hosts)
   const [first] = members
   if (first === undefined) return
-  const stranger = members.find(({ agent }) => agent.clusterKey !== first.agent.clusterKey)
-  if (stranger !== undefined) return yield { code: 'two-clusters', hosts: labelsOf([first, stranger]) }
+  const otherClusterMember = members.find(({ agent }) => agent.clusterKey !== first.agent.clusterKey)
+  if (otherClusterMember !== undefined)
+    return yield { code: 'two-clusters', hosts: labelsOf([first, otherClusterMember]) }
   if (hosts.length > 1 && first.agent.clusterKey === undefined)
     yield { code: 'no-cluster-key', host: first.label }
   for (const [node, same] of groupBy(members, ({ agent }) => agent.node))
@@ -65,7 +70,7 @@ function* checkOneCluster(hosts: readonly HostFacts[]): Findings {
  * @returns true if there is such a host, in which case nothing else can be planned until it is upgraded
  */
 export function* planProtocolUpgrades(site: Pick<Site, 'facts' | 'hosts'>): Findings<boolean> {
-  const old = site.hosts.filter(isUnreadable)
+  const old = site.hosts.filter(hasIncompatibleMuster)
   for (const host of old) yield* planInstall(site, host, [], true)
   if (old.length > 0) yield { code: 'after-upgrade', hosts: labelsOf(old) }
   return old.length > 0
@@ -73,15 +78,15 @@ export function* planProtocolUpgrades(site: Pick<Site, 'facts' | 'hosts'>): Find
 
 export function* planInstall(
   { facts }: Pick<Site, 'facts'>,
-  found: HostFacts,
+  hostFacts: HostFacts,
   packages: string[],
   withMuster: boolean,
 ): Findings {
-  const { label: host, system } = found
+  const { label: host, system } = hostFacts
   if (!withMuster && packages.length === 0) return
   const isUpgrade = withMuster && system.programs.includes('muster')
   if (isUpgrade && system.muster === undefined) yield { code: 'foreign-muster', host }
-  const needsApt = withMuster || packages.some(name => runtimeOf(name) === undefined)
+  const needsApt = withMuster || packages.some(name => parseRuntimePackageName(name) === undefined)
   if (needsApt && !isSupported(system)) yield { code: 'wrong-system', host, system: system.name }
   else if (!Object.hasOwn(CPUS, system.cpu)) yield { code: 'wrong-cpu', host, cpu: system.cpu }
   if (system.freeKib < FREE_MIB_MIN * 1024) yield { code: 'disk-full', host, mib: FREE_MIB_MIN }
@@ -103,7 +108,7 @@ export function needsMuster({ facts }: Pick<Site, 'facts'>, { muster, system }: 
  * @param builds true if the host builds a static site. A host that only serves the site needs no
  *   language runtime.
  */
-export function missingPackages(
+export function listMissingPackages(
   { system, destination, muster }: HostFacts,
   isBalancer: boolean,
   application: ApplicationSpec,
@@ -113,8 +118,8 @@ export function missingPackages(
     services,
     sections: { balancer },
   } = application
-  const needsRuntimes = builds || processPartOf(application, destination) !== 'site'
-  const packages = application.packages.filter(name => needsRuntimes || !runtimeOf(name))
+  const needsRuntimes = builds || chooseProcessPart(application, destination) !== 'site'
+  const packages = application.packages.filter(name => needsRuntimes || !parseRuntimePackageName(name))
   const hasContainer = services.some(
     service => isContainer(service) && service.hosts.includes(destination),
   )
@@ -132,11 +137,13 @@ export function missingPackages(
     ...needs.flatMap(([program, name, isNeeded]) =>
       isNeeded && !system.programs.includes(program) ? name : [],
     ),
-    ...packages.filter(name => !system.packages.includes(name) && runtimeOf(name)?.name !== 'mise'),
+    ...packages.filter(
+      name => !system.packages.includes(name) && parseRuntimePackageName(name)?.name !== 'mise',
+    ),
   ]
 }
 
-function isUnreadable({ muster, system }: HostFacts): boolean {
+function hasIncompatibleMuster({ muster, system }: HostFacts): boolean {
   return muster === undefined && (system.programs.includes('muster') || system.muster !== undefined)
 }
 

@@ -1,5 +1,5 @@
 /** Merges the hosts' records of an application's volumes. */
-import { type ApplicationSpec, labelOf } from '../../application/index.ts'
+import { type ApplicationSpec, toHostLabel } from '../../application/index.ts'
 import { groupBy } from '../../base/tools/index.ts'
 import type { Volume } from '../../replicas/applications/schema.ts'
 import type { Member } from './facts.ts'
@@ -27,18 +27,21 @@ export interface KnownVolume extends Volume {
  * Merges the members' volume records, giving precedence to the load balancers' newest records. Any
  * other host can add a volume to the result, but can't hide one.
  */
-export function knownVolumesOf(members: readonly Member[], { hosts }: ApplicationSpec): KnownVolume[] {
+export function mergeKnownVolumes(
+  members: readonly Member[],
+  { hosts }: ApplicationSpec,
+): KnownVolume[] {
   const balancers = members.filter(({ agent }) => agent.isBalancer && agent.volumes.deploy > 0)
-  const witnesses = balancers.length > 0 ? balancers : members
-  const newest = Math.max(...witnesses.map(({ agent }) => agent.volumes.deploy))
+  const trustedMembers = balancers.length > 0 ? balancers : members
+  const newest = Math.max(...trustedMembers.map(({ agent }) => agent.volumes.deploy))
   const all = members.flatMap(({ agent }) =>
     agent.volumes.volumes.map(volume => ({ ...volume, isTrusted: agent.isBalancer })),
   )
-  const labelFor = ({ name, host, ip }: Volume) => {
+  const resolveLabel = ({ name, host, ip }: Volume) => {
     const named = members.find(({ label }) => label === host)
     // True if the label now refers to a different machine, which has its own copy of the volume.
     const isOther = all.some(other => other.name === name && named && other.ip === named.agent.ip)
-    const isSkipped = !named && hosts.some(({ destination }) => labelOf(destination) === host)
+    const isSkipped = !named && hosts.some(({ destination }) => toHostLabel(destination) === host)
     return (
       (!isSkipped && members.find(({ agent }) => agent.ip === ip)?.label) || (isOther && ip) || host
     )
@@ -46,14 +49,14 @@ export function knownVolumesOf(members: readonly Member[], { hosts }: Applicatio
   // If a host loses its connection while a volume's contents are being replaced, it undoes the
   // replacement, even though the other hosts have recorded it.
   const hasUndone = (volume: Volume) => {
-    const own = members.find(({ label }) => label === labelFor(volume))?.agent.volumes.volumes
+    const own = members.find(({ label }) => label === resolveLabel(volume))?.agent.volumes.volumes
     return own?.every(({ name, filledBy }) => name !== volume.name || filledBy !== volume.filledBy)
   }
   const known = all
     .sort((a, b) => b.deploy - a.deploy)
     .map(({ deploy, ...volume }) => ({
       ...volume,
-      host: labelFor(volume),
+      host: resolveLabel(volume),
       filledBy: hasUndone(volume) ? undefined : volume.filledBy,
       isCurrent: deploy >= newest,
     }))

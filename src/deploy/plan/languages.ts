@@ -8,11 +8,11 @@ import subset from 'semver/ranges/subset.js'
 import {
   type ApplicationSpec,
   type Declaration,
-  intersection,
+  intersectRanges,
   type LanguageName,
   MISE,
-  nearestLine,
-  runtimeOf,
+  chooseNearestReleaseLine,
+  parseRuntimePackageName,
 } from '../../application/index.ts'
 import { isContainer } from '../../replicas/applications/index.ts'
 import type { DeployIntent } from './facts.ts'
@@ -28,7 +28,7 @@ const APT_PACKAGES = {
 /**
  * Matches the entries of `packages` that install a language directly, rather than through `runtimes`.
  */
-const BY_PACKAGES: Readonly<Partial<Record<LanguageName, RegExp>>> = {
+const LANGUAGE_PACKAGE_PATTERNS: Readonly<Partial<Record<LanguageName, RegExp>>> = {
   python: /^python3(-|$)/,
   ruby: /^ruby(-|$)/,
   php: /(^|-)php(-|$)/,
@@ -37,10 +37,12 @@ const BY_PACKAGES: Readonly<Partial<Record<LanguageName, RegExp>>> = {
 }
 
 /** Lists the languages for which the plan needs to know which version apt provides. */
-export function languagesToAsk(application: ApplicationSpec): string[] {
+export function listLanguagesToQuery(application: ApplicationSpec): string[] {
   return [
     ...Object.keys(APT_PACKAGES).filter(name => name in application.runtimes),
-    ...Object.keys(BY_PACKAGES).filter(name => isByPackages(name as LanguageName, application)),
+    ...Object.keys(LANGUAGE_PACKAGE_PATTERNS).filter(name =>
+      isInstalledByPackages(name as LanguageName, application),
+    ),
   ]
 }
 
@@ -60,22 +62,22 @@ export function* planLanguages(
   for (const language of ['python', 'ruby', 'go', 'java'] as const) {
     const written = application.runtimes[language]
     if (written === undefined) continue
-    const needs = source.declarations.filter(each => each.language === language && !each.isWish)
-    const range = intersection([written, ...needs.map(need => need.range)]) ?? written
-    const unfit = versionsInApt(site, language).find(({ found }) => !satisfies(found, range))
+    const needs = source.declarations.filter(each => each.language === language && !each.isPreference)
+    const range = intersectRanges([written, ...needs.map(need => need.range)]) ?? written
+    const unfit = listAptVersions(site, language).find(({ found }) => !satisfies(found, range))
     packages.push(...(unfit ? [MISE] : APT_PACKAGES[language]), 'ca-certificates')
     if (unfit === undefined) continue
     // Use the latest Go if the range allows it. A program inherits the vulnerabilities of the Go
     // version that compiled it, and every Go 1.x release can build older code.
     const isNewest = language === 'go' && satisfies('1.999.0', range)
-    const version = isNewest ? 'latest' : nearestLine(language, range, unfit.found)
+    const version = isNewest ? 'latest' : chooseNearestReleaseLine(language, range, unfit.found)
     downloads = { ...downloads, [language]: version }
     if (running?.downloads?.[language] !== version)
       yield { code: 'language-downloaded', language, version, range, found: unfit.found }
   }
-  const node = packages.find(name => runtimeOf(name)?.name === 'node')
+  const node = packages.find(name => parseRuntimePackageName(name)?.name === 'node')
   if (node !== undefined && !application.runtimes.node && !running?.packages.includes(node))
-    yield { code: 'node-chosen', version: runtimeOf(node)?.version ?? '' }
+    yield { code: 'node-chosen', version: parseRuntimePackageName(node)?.version ?? '' }
   return { ...application, packages: [...new Set(packages)], downloads }
 }
 
@@ -88,20 +90,27 @@ function* checkDeclarations(
   declarations: readonly Declaration[],
 ): Findings {
   for (const language of new Set(declarations.map(each => each.language))) {
-    const own = declarations.filter(each => each.language === language)
-    const wanted = intersection(own.map(({ range }) => range)) ?? ''
+    const languageDeclarations = declarations.filter(each => each.language === language)
+    const wanted = intersectRanges(languageDeclarations.map(({ range }) => range)) ?? ''
     const written = language === 'php' ? undefined : site.application.runtimes[language]
     if (written !== undefined) {
-      const other = own.find(({ range, isWish }) =>
-        isWish ? !subset(written, range) : !intersection([written, range]),
+      const other = languageDeclarations.find(({ range, isPreference }) =>
+        isPreference ? !subset(written, range) : !intersectRanges([written, range]),
       )
       if (other !== undefined)
-        yield { code: other.isWish ? 'runtime-differs' : 'runtime-unfit', ...other, written, wanted }
-    } else if (isByPackages(language, site.application)) {
-      const unfit = versionsInApt(site, language).flatMap(({ host, found }) =>
-        own.flatMap(each => (!found || satisfies(found, each.range) ? [] : { ...each, host, found })),
+        yield {
+          code: other.isPreference ? 'runtime-differs' : 'runtime-unfit',
+          ...other,
+          written,
+          wanted,
+        }
+    } else if (isInstalledByPackages(language, site.application)) {
+      const unfit = listAptVersions(site, language).flatMap(({ host, found }) =>
+        languageDeclarations.flatMap(each =>
+          !found || satisfies(found, each.range) ? [] : { ...each, host, found },
+        ),
       )
-      const fatal = unfit.find(each => mustFail(each, each.found, site.application))
+      const fatal = unfit.find(each => isFatalMismatch(each, each.found, site.application))
       if (fatal) yield { code: 'language-unfit', ...fatal, wanted }
       else if (unfit[0]) yield { code: 'language-differs', ...unfit[0], wanted }
     }
@@ -113,27 +122,27 @@ function* checkDeclarations(
  * except that Composer refuses it. Go 1.21 and later are always acceptable, because they download a
  * newer toolchain when needed.
  */
-function mustFail(
-  { language, range, isWish }: Declaration,
+function isFatalMismatch(
+  { language, range, isPreference }: Declaration,
   found: string,
   { services }: ApplicationSpec,
 ): boolean {
-  if (isWish || (language === 'go' && satisfies(found, '>=1.21'))) return false
+  if (isPreference || (language === 'go' && satisfies(found, '>=1.21'))) return false
   const hasComposer = services.some(
     ({ build }) => typeof build === 'string' && /composer (?!.*--ignore-platform)/.test(build),
   )
   return ltr(found, range) || (language === 'php' && hasComposer)
 }
 
-function isByPackages(name: LanguageName, { runtimes, packages }: ApplicationSpec): boolean {
-  return !(name in runtimes) && packages.some(each => BY_PACKAGES[name]?.test(each))
+function isInstalledByPackages(name: LanguageName, { runtimes, packages }: ApplicationSpec): boolean {
+  return !(name in runtimes) && packages.some(each => LANGUAGE_PACKAGE_PATTERNS[name]?.test(each))
 }
 
 /**
  * Returns the version of a language that apt provides on each host that runs a process. `found` is
  * empty if apt doesn't have the language.
  */
-function versionsInApt(
+function listAptVersions(
   { hosts, application }: Pick<Site, 'application' | 'hosts'>,
   language: LanguageName,
 ) {

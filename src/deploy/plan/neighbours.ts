@@ -3,26 +3,26 @@
  * load balancer. The releases are relayed from host to host through the user's machine, so their
  * repositories aren't needed. A problem with a neighbor never stops this deploy.
  */
-import { applicationFrom } from '../../application/index.ts'
+import { recreateApplication } from '../../application/index.ts'
 import { groupBy } from '../../base/tools/index.ts'
-import { shortNameOf } from '../../cluster/tags/tags.ts'
-import { touchedDatabases } from '../../replicas/applications/index.ts'
+import { toShortName } from '../../cluster/tags/tags.ts'
+import { listAffectedDatabases } from '../../replicas/applications/index.ts'
 import type { ApplicationSummary } from '../protocol/survey.ts'
 import { isRunningBalancer } from './balancers.ts'
 import { labelsOf, type Member } from './facts.ts'
 import type { PastRelease } from './history.ts'
-import { missingPackages } from './hosts.ts'
-import { ipsWithStatus, type Site, siteOf, willBalance } from './site.ts'
+import { listMissingPackages } from './hosts.ts'
+import { listIpsWithStatus, type Site, buildSite, willBeBalancer } from './site.ts'
 import type { Copy, Findings } from './steps.ts'
-import { hasTree, keyOf, needsOf, targetOf } from './targets.ts'
+import { hasTree, toTreeKey, listNeededParts, buildTarget } from './targets.ts'
 
-export function* planNeighbours(
-  site: Pick<Site, 'intent' | 'facts' | 'application' | 'members' | 'witnesses'>,
+export function* planNeighbors(
+  site: Pick<Site, 'intent' | 'facts' | 'application' | 'members' | 'trustedMembers'>,
 ): Findings {
-  for (const { summary, lacking, isRouted } of neighboursOf(site)) {
+  for (const { summary, lacking, isRouted } of listNeighbors(site)) {
     const { name: application } = summary
     const lacks = site.members.flatMap(host =>
-      lacking.includes(host) ? [] : (copyOn(host, application)?.lacks ?? []),
+      lacking.includes(host) ? [] : (findApplicationOnHost(host, application)?.lacks ?? []),
     )
     if (lacking.length > 0 && !isRouted) yield { code: 'neighbour-without-routes', application }
     else if (lacking.length > 0) lacks.push(...(yield* planCopies(site, summary, lacking)))
@@ -35,12 +35,14 @@ export function* planNeighbours(
  * Returns the names of the other applications that have to be copied to some host. The list is empty
  * until every host is set up in its role.
  */
-export function neighboursToAsk(
-  site: Pick<Site, 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+export function listNeighborsToQuery(
+  site: Pick<Site, 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
 ): string[] {
-  const isSetUp = site.hosts.every(host => host.muster?.agent?.isBalancer === willBalance(site, host))
+  const isSetUp = site.hosts.every(
+    host => host.muster?.agent?.isBalancer === willBeBalancer(site, host),
+  )
   const wanted = isSetUp
-    ? neighboursOf(site).filter(({ lacking, isRouted }) => lacking.length > 0 && isRouted)
+    ? listNeighbors(site).filter(({ lacking, isRouted }) => lacking.length > 0 && isRouted)
     : []
   return wanted.map(({ summary }) => summary.name)
 }
@@ -50,7 +52,7 @@ export function neighboursToAsk(
  * load balancer has routes for is reported but never copied, because an ordinary host could have
  * invented it in order to claim domains.
  */
-function neighboursOf(site: Pick<Site, 'application' | 'members' | 'witnesses'>) {
+function listNeighbors(site: Pick<Site, 'application' | 'members' | 'trustedMembers'>) {
   const { members, application } = site
   const routed = members
     .flatMap(({ agent }) => (agent.isBalancer ? agent.applications : []))
@@ -61,7 +63,7 @@ function neighboursOf(site: Pick<Site, 'application' | 'members' | 'witnesses'>)
       ? []
       : {
           summary,
-          lacking: members.filter(host => isLacking(site, host, summary)),
+          lacking: members.filter(host => lacksApplication(site, host, summary)),
           isRouted: routed.includes(summary),
         },
   )
@@ -71,19 +73,19 @@ function neighboursOf(site: Pick<Site, 'application' | 'members' | 'witnesses'>)
  * Returns true if a host should have an application but doesn't, or if it is a load balancer that lacks
  * the application's routes.
  */
-function isLacking(
-  site: Pick<Site, 'members' | 'witnesses'>,
+function lacksApplication(
+  site: Pick<Site, 'members' | 'trustedMembers'>,
   host: Member,
   summary: ApplicationSummary,
 ): boolean {
-  const { witnesses, members } = site
+  const { trustedMembers, members } = site
   const { isBalancer, applications } = host.agent
-  const own = copyOn(host, summary.name)
+  const own = findApplicationOnHost(host, summary.name)
   if (own !== undefined) return isBalancer && !own.hasRoutes
-  if (labelIn(site, summary, host) !== undefined) return true
+  if (findLabelInApplication(site, summary, host) !== undefined) return true
   // A new load balancer also needs the application if one of the application's own load balancers is
   // lost.
-  const alive = witnesses
+  const alive = trustedMembers
     .flatMap(({ agent }) => agent.members)
     .filter(({ status }) => status === 'alive')
   const isAlive = (ip: string) =>
@@ -98,20 +100,21 @@ function isLacking(
  * @returns the parts of the application that those hosts will still lack afterward
  */
 function* planCopies(
-  own: Pick<Site, 'intent' | 'facts' | 'members' | 'witnesses'>,
+  currentSite: Pick<Site, 'intent' | 'facts' | 'members' | 'trustedMembers'>,
   summary: ApplicationSummary,
   lacking: readonly Member[],
 ): Findings<string[]> {
   const { name: application } = summary
-  const site = siteOfNeighbour(own, summary, lacking)
+  const site = buildNeighborSite(currentSite, summary, lacking)
   const past = site.history.releases.find(
     ({ deploy, host }) => deploy.number === host.agent.application.inCluster?.number,
   )
   const lacks: string[] = []
   for (const { label: host, agent } of lacking) {
     const member = site.members.find(other => other.agent.node === agent.node)
-    const input = member && past?.isTrusted && past.hasRoutes ? copyFor(site, past, member) : undefined
-    if (input !== undefined || own.facts.neighbours[application] === undefined)
+    const input =
+      member && past?.isTrusted && past.hasRoutes ? buildReleaseCopy(site, past, member) : undefined
+    if (input !== undefined || currentSite.facts.neighbours[application] === undefined)
       yield { kind: 'copy', host, application, input }
     else yield { code: 'neighbour-not-copied', host, application, problem: undefined }
     lacks.push(...(input?.delivery.release.lacks ?? []))
@@ -123,8 +126,8 @@ function* planCopies(
  * Builds the `Site` of another application. Its `muster.yaml` may use different labels for the same
  * hosts. Its load balancers are taken to be the ones that this deploy has already verified.
  */
-function siteOfNeighbour(
-  site: Pick<Site, 'intent' | 'facts' | 'members' | 'witnesses'>,
+function buildNeighborSite(
+  site: Pick<Site, 'intent' | 'facts' | 'members' | 'trustedMembers'>,
   summary: ApplicationSummary,
   lacking: readonly Member[],
 ): Site {
@@ -132,10 +135,11 @@ function siteOfNeighbour(
   const { name } = summary
   const hosts = members.flatMap(host => {
     const [label, told] = [
-      labelIn(site, summary, host) ?? `${host.label} of ${intent.application.name}`,
+      findLabelInApplication(site, summary, host) ?? `${host.label} of ${intent.application.name}`,
       facts.neighbours[name]?.[host.label],
     ]
-    if (!host.muster || !told || !(lacking.includes(host) || copyOn(host, name))) return []
+    if (!host.muster || !told || !(lacking.includes(host) || findApplicationOnHost(host, name)))
+      return []
     const { application, releases, trees, running } = told
     const muster = { ...host.muster, agent: { ...host.agent, application, releases, trees, running } }
     return { ...host, destination: label, label, muster }
@@ -148,7 +152,7 @@ function siteOfNeighbour(
     hosts: [...labels].map(destination => ({ destination })),
     balancers,
   }
-  return siteOf({ ...intent, application }, { ...facts, hosts })
+  return buildSite({ ...intent, application }, { ...facts, hosts })
 }
 
 /**
@@ -156,8 +160,8 @@ function siteOfNeighbour(
  * volumes, and those whose settings or files are no longer available. Returns undefined if the copy
  * would restart a database.
  */
-function copyFor(
-  site: Pick<Site, 'application' | 'members' | 'witnesses' | 'named' | 'history'>,
+function buildReleaseCopy(
+  site: Pick<Site, 'application' | 'members' | 'trustedMembers' | 'named' | 'history'>,
   past: PastRelease,
   host: Member,
 ): Copy | undefined {
@@ -167,19 +171,19 @@ function copyFor(
     ...service,
     // A replacement load balancer isn't in this list, so it runs no services.
     hosts: service.hosts ?? Object.keys(past.ips),
-    written: history.settingsOf(past, service) ?? service.written,
+    written: history.findServiceSettings(past, service) ?? service.written,
   }))
-  const origin = { ...past.origin, services, secrets: history.secretsOf(past) }
-  const application = applicationFrom(origin, site.application)
-  const hasFiles = needsOf(site, application).every(
-    need => !need.hosts.includes(host) || hasTree(site, origin.trees[keyOf(need)]),
+  const origin = { ...past.origin, services, secrets: history.collectSecrets(past) }
+  const application = recreateApplication(origin, site.application)
+  const hasFiles = listNeededParts(site, application).every(
+    need => !need.hosts.includes(host) || hasTree(site, origin.trees[toTreeKey(need)]),
   )
-  const present = Object.keys(agent.releases[0]?.settings.services ?? {}).map(shortNameOf)
+  const present = Object.keys(agent.releases[0]?.settings.services ?? {}).map(toShortName)
   const omitted = services
     .filter(({ name, hosts }) => hosts.includes(label) && !present.includes(name))
-    .filter(service => !hasFiles || service.hasVolumes || !history.settingsOf(past, service))
+    .filter(service => !hasFiles || service.hasVolumes || !history.findServiceSettings(past, service))
     .map(({ name }) => name)
-  const { release: whole, assets } = targetOf(
+  const { release: whole, assets } = buildTarget(
     site,
     past.name,
     past.deploy,
@@ -197,9 +201,9 @@ function copyFor(
   }
   const { release: id, number, commit, subject, user } = past.deploy
   // An application's database may only be restarted by a deploy of that application.
-  if (agent.running && touchedDatabases(agent.running, release).length > 0) return undefined
+  if (agent.running && listAffectedDatabases(agent.running, release).length > 0) return undefined
   return {
-    packages: missingPackages(host, agent.isBalancer, application),
+    packages: listMissingPackages(host, agent.isBalancer, application),
     delivery: { id, release, assets, keepsDatabases: false, salt: origin.salt, isClean: false },
     offer:
       agent.application.complete[0]?.number === number
@@ -208,7 +212,7 @@ function copyFor(
   }
 }
 
-function copyOn({ agent }: Member, name: string): ApplicationSummary | undefined {
+function findApplicationOnHost({ agent }: Member, name: string): ApplicationSummary | undefined {
   return agent.applications.find(other => other.name === name)
 }
 
@@ -216,14 +220,14 @@ function copyOn({ agent }: Member, name: string): ApplicationSummary | undefined
  * Returns the label that another application's `muster.yaml` uses for a host, or undefined if the host
  * isn't one of that application's hosts.
  */
-function labelIn(
-  site: Pick<Site, 'witnesses'>,
+function findLabelInApplication(
+  site: Pick<Site, 'trustedMembers'>,
   { hosts }: ApplicationSummary,
   { label, agent }: Member,
 ): string | undefined {
   // Two applications can use the same label for different machines, so only match by label if the
   // recorded address is no longer alive.
   const isReplaced =
-    Object.hasOwn(hosts, label) && !ipsWithStatus(site, 'alive').includes(hosts[label] ?? '')
+    Object.hasOwn(hosts, label) && !listIpsWithStatus(site, 'alive').includes(hosts[label] ?? '')
   return Object.keys(hosts).find(name => hosts[name] === agent.ip) ?? (isReplaced ? label : undefined)
 }

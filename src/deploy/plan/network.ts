@@ -3,20 +3,33 @@
  * with the other hosts, and inside the WireGuard tunnel otherwise (docs/decisions/0067).
  */
 import { isDeepStrictEqual } from 'node:util'
-import { labelOf } from '../../application/index.ts'
+import { toHostLabel } from '../../application/index.ts'
 import { isPrivate } from '../../base/tools/index.ts'
-import { freeTunnelIp, type Peer, subnetOf, tunnelOf } from '../protocol/tunnel.ts'
-import { checkAddress, isUnrecorded, peersKnownTo, recordedPeersOf, routesOf } from './addresses.ts'
+import { findFreeTunnelIp, type Peer, toSubnet, buildTunnel } from '../protocol/tunnel.ts'
+import {
+  checkAddress,
+  isUnrecorded,
+  peersKnownTo,
+  listRecordedPeers,
+  listNetworkRoutes,
+} from './addresses.ts'
 import { isRunningBalancer } from './balancers.ts'
-import { type HostFacts, ipsOf, isPublic, labelsOf, membersOf } from './facts.ts'
-import { droppedIpsOf, ipsWithStatus, newHostsOf, placedOf, releasedIpsOf, type Site } from './site.ts'
+import { type HostFacts, ipsOf, isPublic, labelsOf, filterMembers } from './facts.ts'
+import {
+  listDroppedIps,
+  listIpsWithStatus,
+  listNewHosts,
+  listPlacedHosts,
+  findReleaseIps,
+  type Site,
+} from './site.ts'
 import type { Findings } from './steps.ts'
 
 /**
  * A placeholder address for a host that will be inside the tunnel, but hasn't been assigned an IP
  * address yet.
  */
-const INSIDE = 'tunnel'
+const IN_TUNNEL = 'tunnel'
 
 /** Maps each host to its cluster address, or to undefined if the host chooses the address itself. */
 type Addresses = Map<HostFacts, string | undefined>
@@ -26,17 +39,20 @@ type Addresses = Map<HostFacts, string | undefined>
  * @returns the cluster address of each host
  */
 export function* planNetwork(
-  site: Pick<Site, 'intent' | 'facts' | 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+  site: Pick<
+    Site,
+    'intent' | 'facts' | 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'
+  >,
 ): Findings<Addresses> {
   const ips = yield* chooseNetworks(site)
   const taken: Pick<Peer, 'ip' | 'isInside'>[] = [
-    ...recordedPeersOf(site),
+    ...listRecordedPeers(site),
     ...site.members.map(({ agent }) => ({ ip: agent.ip, isInside: false })),
   ]
-  for (const host of newHostsOf(site)) {
-    const isInside = ips.get(host) === INSIDE
-    const ip = isInside ? freeTunnelIp(taken, routesOf(site.hosts)) : ips.get(host)
-    const [recorded] = releasedIpsOf(site, host.label)
+  for (const host of listNewHosts(site)) {
+    const isInside = ips.get(host) === IN_TUNNEL
+    const ip = isInside ? findFreeTunnelIp(taken, listNetworkRoutes(site.hosts)) : ips.get(host)
+    const [recorded] = findReleaseIps(site, host.label)
     ips.set(host, ip)
     if (ip !== undefined) taken.push({ ip, isInside })
     if (!isInside) yield* ip === undefined ? [] : checkAddress(site, host, ip)
@@ -45,7 +61,7 @@ export function* planNetwork(
       yield { code: 'network-changed', host: host.label, recorded }
   }
   const inside = taken.find(({ isInside }) => isInside)
-  if (inside !== undefined) yield* planTunnel(site, ips, subnetOf(inside.ip))
+  if (inside !== undefined) yield* planTunnel(site, ips, toSubnet(inside.ip))
   else yield* planLeftoverPeers(site, ips)
   return ips
 }
@@ -55,32 +71,32 @@ export function* planNetwork(
  * assign the same private addresses, so only a successful connection proves that two hosts share a
  * network.
  */
-export function hostsToDial(
-  site: Pick<Site, 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+export function chooseHostsToDial(
+  site: Pick<Site, 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
 ): { from: HostFacts | undefined; to: HostFacts[] } {
-  const ips = knownAddressesOf(site)
+  const ips = collectKnownAddresses(site)
   const candidates = site.hosts.filter(
     host => !ips.has(host) && !site.application.wireguard && ipsOf(host).some(isPrivate),
   )
-  const subnets = recordedPeersOf(site).flatMap(({ ip, isInside }) => (isInside ? subnetOf(ip) : []))
-  const outside = [...ips.keys()].filter(host => !subnets.includes(subnetOf(ips.get(host) ?? '')))
+  const subnets = listRecordedPeers(site).flatMap(({ ip, isInside }) => (isInside ? toSubnet(ip) : []))
+  const outside = [...ips.keys()].filter(host => !subnets.includes(toSubnet(ips.get(host) ?? '')))
   const from = ips.size > 0 ? (outside.find(isRunningBalancer) ?? outside[0]) : candidates[0]
   return { from, to: from === undefined ? [] : candidates.filter(host => host !== from) }
 }
 
 function* chooseNetworks(
-  site: Pick<Site, 'facts' | 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+  site: Pick<Site, 'facts' | 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
 ): Findings<Addresses> {
   const { hosts, facts } = site
-  const ips = knownAddressesOf(site)
-  const { from, to } = hostsToDial(site)
+  const ips = collectKnownAddresses(site)
+  const { from, to } = chooseHostsToDial(site)
   const undialed = to.filter(({ label }) => facts.ways[label] === undefined)
   if (undialed.length > 0) yield { code: 'private-network', hosts: labelsOf(undialed) }
   const reached = to.filter(({ label }) => facts.ways[label] !== null)
-  for (const host of reached) ips.set(host, facts.ways[host.label]?.ip ?? expectedIpOf(site, host))
+  for (const host of reached) ips.set(host, facts.ways[host.label]?.ip ?? predictIp(site, host))
   if (from !== undefined && !ips.has(from) && (reached.length > 0 || hosts.length === 1))
     ips.set(from, facts.ways[reached[0]?.label ?? '']?.from)
-  return new Map(hosts.map(host => [host, ips.has(host) ? ips.get(host) : INSIDE]))
+  return new Map(hosts.map(host => [host, ips.has(host) ? ips.get(host) : IN_TUNNEL]))
 }
 
 /**
@@ -88,11 +104,11 @@ function* chooseNetworks(
  * Muster again. The result is the recorded address if the host still has it, and otherwise the host's
  * first private address.
  */
-function expectedIpOf(
-  site: Pick<Site, 'application' | 'witnesses'>,
+function predictIp(
+  site: Pick<Site, 'application' | 'trustedMembers'>,
   host: HostFacts,
 ): string | undefined {
-  const [recorded] = releasedIpsOf(site, host.label)
+  const [recorded] = findReleaseIps(site, host.label)
   return recorded && (ipsOf(host).includes(recorded) ? recorded : ipsOf(host).find(isPrivate))
 }
 
@@ -100,8 +116,8 @@ function expectedIpOf(
  * Returns the addresses of the hosts for which there is nothing to choose. A reinstalled host gets its
  * previous address back, because the releases refer to that address.
  */
-function knownAddressesOf(
-  site: Pick<Site, 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+function collectKnownAddresses(
+  site: Pick<Site, 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
 ): Addresses {
   const { hosts, members, application } = site
   const choosesItself =
@@ -109,12 +125,12 @@ function knownAddressesOf(
   const ips: Addresses = new Map()
   for (const host of hosts) {
     const used = [...ips.values(), ...members.map(({ agent }) => agent.ip)]
-    const vacant = recordedPeersOf(site).filter(
+    const vacant = listRecordedPeers(site).filter(
       ({ ip, isInside }) => !used.includes(ip) && (isInside || ipsOf(host).includes(ip)),
     )
     const former =
       vacant.find(({ label }) => label === host.label) ??
-      vacant.find(peer => isFormerOf(site, host, peer))
+      vacant.find(peer => isEarlierEntryForHost(site, host, peer))
     const ip = host.muster?.agent?.ip ?? host.bind ?? former?.ip
     if (ip !== undefined || choosesItself) ips.set(host, ip)
   }
@@ -122,14 +138,16 @@ function knownAddressesOf(
 }
 
 function* planTunnel(
-  site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+  site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
   ips: Addresses,
   subnet: string,
 ): Findings {
   // Only hosts with a private cluster address can join, because a public address can't be both the
   // tunnel's endpoint and an address routed through it.
   const joined = site.hosts.filter(host => isPrivate(ips.get(host) ?? ''))
-  const own = new Map(joined.map(host => [host, peerOf(site, host, ips.get(host) ?? '', subnet)]))
+  const peerByHost = new Map(
+    joined.map(host => [host, buildPeer(site, host, ips.get(host) ?? '', subnet)]),
+  )
   for (const { label: host, muster, system } of joined) {
     const packages = [
       'wireguard-tools',
@@ -138,27 +156,27 @@ function* planTunnel(
     ]
     if (muster?.network.tunnelKey === undefined) yield { kind: 'tunnel-key', host, packages }
   }
-  const ofBalancers = peersKnownTo(site.hosts.filter(isRunningBalancer))
-  const isKept = keptPeersOf(site)
+  const balancerPeers = peersKnownTo(site.hosts.filter(isRunningBalancer))
+  const isKept = createKeptPeerFilter(site)
   const added: Peer[] = []
-  for (const [host, self] of own) {
+  for (const [host, self] of peerByHost) {
     const before = host.muster?.network.tunnel
     // For the hosts that this deploy doesn't reach, use the load balancers' records. An ordinary host's
     // records of those hosts only go into that host's own peer list.
-    const input = tunnelOf(self, [
-      ...own.values(),
-      ...[...ofBalancers, ...(before?.peers ?? [])].filter(isKept),
+    const input = buildTunnel(self, [
+      ...peerByHost.values(),
+      ...[...balancerPeers, ...(before?.peers ?? [])].filter(isKept),
     ])
     added.push(...input.peers.filter(({ ip }) => !before?.peers.some(peer => peer.ip === ip)))
     if (!isDeepStrictEqual(input, before))
       yield { kind: 'tunnel', host: host.label, peers: labelsOf(input.peers), input }
-    const absent = input.peers.filter(peer => ![...own.values()].includes(peer))
+    const absent = input.peers.filter(peer => ![...peerByHost.values()].includes(peer))
     if (!host.muster?.agent && absent.length > 0)
       yield { code: 'tunnel-incomplete', host: host.label, peers: labelsOf(absent) }
   }
-  for (const [host, self] of own) {
-    const holder = holderOf(site, host, self, [...own.values()])
-    const [member] = membersOf([host])
+  for (const [host, self] of peerByHost) {
+    const holder = findConflictingPeer(site, host, self, [...peerByHost.values()])
+    const [member] = filterMembers([host])
     if (holder !== undefined) yield { code: 'address-taken', host: host.label, holder: holder.label }
     else if (member && !self.isInside && added.includes(self) && isUnrecorded(site, member))
       yield { code: 'address-changed', host: host.label, ip: self.ip }
@@ -171,10 +189,10 @@ function* planTunnel(
  * removed host would keep its tunnel to the remaining hosts.
  */
 function* planLeftoverPeers(
-  site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+  site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
   ips: Addresses,
 ): Findings {
-  const isKept = keptPeersOf(site)
+  const isKept = createKeptPeerFilter(site)
   const reachedIps = [...ips.values()]
   for (const { label, muster } of site.hosts) {
     const before = muster?.network.tunnel
@@ -188,18 +206,18 @@ function* planLeftoverPeers(
  * Builds a host's entry for the peer lists. Only the public key and the endpoint come from the host
  * itself. Until the host has a key, its label serves as a placeholder.
  */
-function peerOf(
+function buildPeer(
   site: Pick<Site, 'hosts' | 'members' | 'named'>,
   { label, muster, publicIps }: HostFacts,
   ip: string,
   subnet: string,
 ): Peer {
   const { publicKey = label, port = 0 } = muster?.network.tunnelKey ?? {}
-  const recorded = recordedPeersOf(site).find(peer => peer.ip === ip && peer.publicKey === publicKey)
+  const recorded = listRecordedPeers(site).find(peer => peer.ip === ip && peer.publicKey === publicKey)
   return {
     label: recorded?.label ?? label,
     ip,
-    isInside: subnetOf(ip) === subnet,
+    isInside: toSubnet(ip) === subnet,
     publicKey,
     publicIps: [...publicIps],
     port,
@@ -207,21 +225,21 @@ function peerOf(
 }
 
 /** Finds another peer that already has this host's tunnel address or public key. */
-function holderOf(
-  site: Pick<Site, 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+function findConflictingPeer(
+  site: Pick<Site, 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
   host: HostFacts,
   self: Peer,
   reached: readonly Peer[],
 ): Peer | undefined {
   const clashes = (peer: Peer) =>
     peer !== self && (peer.ip === self.ip || peer.publicKey === self.publicKey)
-  const recorded = recordedPeersOf(site).filter(clashes)
+  const recorded = listRecordedPeers(site).filter(clashes)
   const isRecorded = recorded.some(
     ({ ip, publicKey }) => ip === self.ip && publicKey === self.publicKey,
   )
   // This host is the recorded owner, so the other host is refused here or by `checkAddress`.
   if (isRecorded) return undefined
-  return reached.find(clashes) ?? recorded.find(peer => !isFormerOf(site, host, peer))
+  return reached.find(clashes) ?? recorded.find(peer => !isEarlierEntryForHost(site, host, peer))
 }
 
 /**
@@ -229,13 +247,15 @@ function holderOf(
  * different label for the host, so the public address can match too. Because any host can claim a
  * public address, that only counts if the peer is neither alive nor in `muster.yaml`.
  */
-function isFormerOf(
-  site: Pick<Site, 'application' | 'witnesses'>,
+function isEarlierEntryForHost(
+  site: Pick<Site, 'application' | 'trustedMembers'>,
   host: HostFacts,
   peer: Peer,
 ): boolean {
-  const isInFile = site.application.hosts.some(({ destination }) => labelOf(destination) === peer.label)
-  const isVacant = !isInFile && !ipsWithStatus(site, 'alive').includes(peer.ip)
+  const isInFile = site.application.hosts.some(
+    ({ destination }) => toHostLabel(destination) === peer.label,
+  )
+  const isVacant = !isInFile && !listIpsWithStatus(site, 'alive').includes(peer.ip)
   return peer.label === host.label || (isVacant && ipsOf(host).includes(peer.publicIps[0] ?? ''))
 }
 
@@ -243,16 +263,16 @@ function isFormerOf(
  * Returns a predicate for the peers that stay in the tunnel. A peer is removed once no application uses
  * it, unless it is still running. A running host needs the tunnel even to leave the cluster.
  */
-function keptPeersOf(
-  site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+function createKeptPeerFilter(
+  site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
 ): (peer: Peer) => boolean {
-  const { witnesses, application, intent } = site
-  const dropped = droppedIpsOf(site)
+  const { trustedMembers, application, intent } = site
+  const dropped = listDroppedIps(site)
   const kept = [
-    ...placedOf(site).map(({ ip }) => ip),
-    ...ipsWithStatus(site, 'alive'),
-    ...ipsWithStatus(site, 'failed').filter(ip => !dropped.includes(ip)),
-    ...witnesses
+    ...listPlacedHosts(site).map(({ ip }) => ip),
+    ...listIpsWithStatus(site, 'alive'),
+    ...listIpsWithStatus(site, 'failed').filter(ip => !dropped.includes(ip)),
+    ...trustedMembers
       .flatMap(({ agent }) => agent.applications)
       .flatMap(({ name, hosts }) => (name === application.name ? [] : Object.values(hosts))),
   ]

@@ -3,8 +3,8 @@ import { alertWith } from '../../../test/support/sample-facts.ts'
 import { alertText } from '../../base/tools/index.ts'
 import type { Alert } from '../../cluster/api/index.ts'
 import type { Inspection } from '../protocol/operations.ts'
-import { type OutsideFacts, outsideViewOf, type Visit } from './outside-view.ts'
-import { chosenIps } from './public-ips.ts'
+import { type OutsideFacts, buildOutsideView, type SiteProbe } from './outside-view.ts'
+import { choosePublicIps } from './public-ips.ts'
 
 function balancer(
   node: string,
@@ -25,7 +25,7 @@ function balancer(
   return [node, { node, isBalancer: true, hasHook: true, ips: [], failed, tunnelPort: 51_820, status }]
 }
 
-const at = (host: string | undefined, outcome: Visit['outcome']): Visit => ({
+const at = (host: string | undefined, outcome: SiteProbe['outcome']): SiteProbe => ({
   url: 'https://shop.example.org',
   ip: host ?? '192.0.2.1',
   host,
@@ -112,7 +112,7 @@ test.for<[string, string, Partial<OutsideFacts>, string]>([
     'their tunnel. Allow UDP traffic on port 51820',
   ],
 ])('if %s, the status is %s', ([, status, facts, words]) => {
-  const { summary, alerts } = outsideViewOf({ ...WELL, ...facts })
+  const { summary, alerts } = buildOutsideView({ ...WELL, ...facts })
   expect(summary.status).toBe(status)
   expect(alerts.map(alertText).join()).toContain(words)
 })
@@ -120,12 +120,12 @@ test.for<[string, string, Partial<OutsideFacts>, string]>([
 test('during a network partition, there is no advice to restore the data of a host that is still serving it', () => {
   const alerts = [alertWith('notes', { code: 'data-host-silent' })]
   const hosts = new Map([balancer('a'), balancer('b', { failed: ['a'], alerts })])
-  expect(outsideViewOf({ ...WELL, hosts }).alerts).toMatchObject([{ code: 'hosts-split' }])
+  expect(buildOutsideView({ ...WELL, hosts }).alerts).toMatchObject([{ code: 'hosts-split' }])
 })
 
 test('the status shows the newest release, even if the first host missed it', () => {
   const hosts = new Map([balancer('a', { number: 1 }), balancer('b')])
-  expect(outsideViewOf({ ...WELL, hosts }).status?.active?.release).toBe('v2')
+  expect(buildOutsideView({ ...WELL, hosts }).status?.active?.release).toBe('v2')
 })
 
 test.for([
@@ -138,7 +138,8 @@ test.for([
   'after a deploy of blog with %s, the hook gets the last confirmed address',
   ([, found, writtenIn, ip]) => {
     expect(
-      chosenIps({ ...found, ips: [...found.ips] }, { ips: ['203.0.113.1'], writtenIn }, 'blog').ips,
+      choosePublicIps({ ...found, ips: [...found.ips] }, { ips: ['203.0.113.1'], writtenIn }, 'blog')
+        .ips,
     ).toEqual([ip])
   },
 )

@@ -12,20 +12,20 @@ import {
   ifKnown,
   isFault,
   say,
-  textsOf,
+  renderAlertTexts,
   unquoteAgents,
-  valueFor,
+  resolveByFields,
 } from '../../base/tools/index.ts'
 import {
   type Alert,
   type ApplicationStatus,
   type Summary,
-  summaryWith,
+  buildSummary,
 } from '../../cluster/api/index.ts'
 import type { Inspection } from '../protocol/operations.ts'
 
 /** The result of one request to the site from the user's machine. */
-export interface Visit extends Probe {
+export interface SiteProbe extends Probe {
   /** The label of the host whose address was probed. */
   readonly host?: string | undefined
 }
@@ -44,7 +44,7 @@ export interface OutsideFacts {
   readonly hosts: ReadonlyMap<string, Inspection>
   /** The load balancers that didn't report a status for the application. */
   readonly silent: readonly { readonly host: string; readonly problem: string }[]
-  readonly visits: readonly Visit[]
+  readonly visits: readonly SiteProbe[]
   readonly ports: readonly TriedPort[]
 }
 
@@ -80,7 +80,7 @@ interface ClosedPorts {
 }
 
 const WARNING = { topic: 'host', severity: 'warning' } as const
-const THIS_COMPUTER = 'your machine'
+const USER_MACHINE = 'your machine'
 
 export const OUTSIDE_ALERTS: AlertTypes<OutsideAlert> = {
   ...SITE_ALERTS,
@@ -118,12 +118,13 @@ export const OUTSIDE_ALERTS: AlertTypes<OutsideAlert> = {
   },
 }
 
-export function outsideViewOf(facts: OutsideFacts): OutsideView {
+export function buildOutsideView(facts: OutsideFacts): OutsideView {
   const { application, hosts, visits } = facts
   const isVisited = (label: string) => visits.some(({ host }) => host === label)
-  const numberOf = ({ status }: Inspection) => (status ? (status.active?.number ?? 0) : -1)
+  const deployNumber = ({ status }: Inspection) => (status ? (status.active?.number ?? 0) : -1)
   const all = [...hosts].sort(
-    ([a, x], [b, y]) => numberOf(y) - numberOf(x) || Number(isVisited(b)) - Number(isVisited(a)),
+    ([a, x], [b, y]) =>
+      deployNumber(y) - deployNumber(x) || Number(isVisited(b)) - Number(isVisited(a)),
   )
   const isServed =
     visits.length > 0 &&
@@ -139,27 +140,28 @@ export function outsideViewOf(facts: OutsideFacts): OutsideView {
         isServed && !isVisited(label) && isFault(alert) ? { ...alert, severity: 'warning' } : alert,
     ),
   )
-  const own = [...conditionsOf(facts)].map(condition => alertOf(condition, application))
+  const localAlerts = [...findAlertConditions(facts)].map(condition => toAlert(condition, application))
   // During a network partition, each side advises giving up on the other side and restoring its data.
   // Those alerts are filtered out below.
-  const isSplit = own.some(({ code }) => code === 'hosts-split')
+  const isPartitioned = localAlerts.some(({ code }) => code === 'hosts-split')
   const isProbed = (url: string) =>
     visits.some(visit => visit.url === url) &&
-    !own.some(({ code, labels }) => code === 'site-unverified' && labels.subject === url)
-  const isTrue = (alert: Alert) => {
+    !localAlerts.some(({ code, labels }) => code === 'site-unverified' && labels.subject === url)
+  const shouldReport = (alert: Alert) => {
     const { code, labels } = alert
     // Prefer the probe from the user's machine to a load balancer's, because it is more recent and
     // comes from outside the cluster.
-    if (code in SITE_ALERTS) return own.includes(alert) || !isProbed(labels.subject)
-    if (code === 'host-failed') return !isSplit || all.every(([, { node }]) => node !== labels.subject)
-    return !(isSplit && isServed && ['data-host-silent', 'failover-withheld'].includes(code))
+    if (code in SITE_ALERTS) return localAlerts.includes(alert) || !isProbed(labels.subject)
+    if (code === 'host-failed')
+      return !isPartitioned || all.every(([, { node }]) => node !== labels.subject)
+    return !(isPartitioned && isServed && ['data-host-silent', 'failover-withheld'].includes(code))
   }
-  const alerts = merged([...own, ...reported].filter(isTrue))
+  const alerts = deduplicateAlerts([...localAlerts, ...reported].filter(shouldReport))
   const source = all[0]?.[1]
   const status = source?.status
-  const summary = summaryWith(alerts, status?.summary.count)
+  const summary = buildSummary(alerts, status?.summary.count)
   const lacksEvidence =
-    status?.active === undefined || own.some(({ code }) => code === 'site-unverified')
+    status?.active === undefined || localAlerts.some(({ code }) => code === 'site-unverified')
   const headline =
     status?.active === undefined && summary.status === 'ok'
       ? `${application} is not running.`
@@ -172,8 +174,8 @@ export function outsideViewOf(facts: OutsideFacts): OutsideView {
         ? { ...summary, headline, status: 'unknown' }
         : summary,
     alerts,
-    allAlerts: merged(
-      [...own, ...all.flatMap(([, { checks }]) => checks?.alerts ?? [])].filter(isTrue),
+    allAlerts: deduplicateAlerts(
+      [...localAlerts, ...all.flatMap(([, { checks }]) => checks?.alerts ?? [])].filter(shouldReport),
     ),
   }
 }
@@ -183,7 +185,7 @@ export function outsideViewOf(facts: OutsideFacts): OutsideView {
  * all of them isn't reported, because a firewall may only admit a CDN, or the user's machine may lack
  * IPv6.
  */
-export function closedPortsIn(tried: readonly TriedPort[]): ClosedPorts[] {
+export function findClosedPorts(tried: readonly TriedPort[]): ClosedPorts[] {
   const kindOf = ({ ip, port }: TriedPort) => `${ip.includes(':')} ${port}`
   const open = tried.filter(({ isOpen }) => isOpen).map(kindOf)
   const closed = tried.filter(each => !each.isOpen && open.includes(kindOf(each)))
@@ -194,7 +196,7 @@ export function closedPortsIn(tried: readonly TriedPort[]): ClosedPorts[] {
   }))
 }
 
-function* conditionsOf({ hosts, silent, visits, ports }: OutsideFacts): Generator<OutsideAlert> {
+function* findAlertConditions({ hosts, silent, visits, ports }: OutsideFacts): Generator<OutsideAlert> {
   for (const visit of visits.filter(({ outcome }) => outcome !== 'good' && outcome !== 'skipped')) {
     // Only count the ports with the same protocol as the URL, because port 80 may be open just for
     // ACME.
@@ -219,20 +221,20 @@ function* conditionsOf({ hosts, silent, visits, ports }: OutsideFacts): Generato
       if (failed.includes(other.node))
         yield { code: 'hosts-split', nodes: [node, other.node].sort(), tunnelPort }
   for (const balancer of silent) yield { code: 'balancer-silent', ...balancer }
-  for (const closed of closedPortsIn(ports)) yield { code: 'port-closed', ...closed }
+  for (const closed of findClosedPorts(ports)) yield { code: 'port-closed', ...closed }
 }
 
-function alertOf(condition: OutsideAlert, application: string): Alert {
+function toAlert(condition: OutsideAlert, application: string): Alert {
   const type = OUTSIDE_ALERTS[condition.code] as AlertType<OutsideAlert>
-  const fields = { ...condition, node: THIS_COMPUTER }
+  const fields = { ...condition, node: USER_MACHINE }
   const subject = type.subject?.(fields) ?? application
   return {
     id: `${condition.code} ${subject}`,
     code: condition.code,
-    severity: valueFor(type.severity, fields),
+    severity: resolveByFields(type.severity, fields),
     labels: { subject, pools: [], applications: [application] },
-    summary: valueFor(type.summary, fields),
-    ...textsOf(type, fields),
+    summary: resolveByFields(type.summary, fields),
+    ...renderAlertTexts(type, fields),
   }
 }
 
@@ -240,7 +242,7 @@ function alertOf(condition: OutsideAlert, application: string): Alert {
  * Removes duplicate alerts, keeping the most severe one for each ID. At equal severity, a load
  * balancer's own alert is preferred to another load balancer's quotation of it.
  */
-function merged(alerts: readonly Alert[]): Alert[] {
+function deduplicateAlerts(alerts: readonly Alert[]): Alert[] {
   const quotesIn = ({ next }: Alert) => unquoteAgents(next.advice).sources.length
   const sorted = alerts.toSorted((a, b) => bySeverity(a, b) || quotesIn(a) - quotesIn(b))
   return [...groupBy(sorted, ({ id }) => id).values()].flatMap(([first]) => first ?? [])

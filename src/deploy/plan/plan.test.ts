@@ -96,9 +96,9 @@ const secretFile = (TOKEN: string) => ({
   ...db({ secrets: { key: '${TOKEN}' } }),
   variables: { TOKEN },
 })
-const declares = (language: LanguageName, range: string, keys: object, isWish = false) => ({
+const declares = (language: LanguageName, range: string, keys: object, isPreference = false) => ({
   file: keys,
-  source: { declarations: [{ language, range, from: 'its-file', isWish }] },
+  source: { declarations: [{ language, range, from: 'its-file', isPreference }] },
 })
 const python = (range: string) => ({ runtimes: { python: range } })
 const withLanguages = (site: ModelSite) => {

@@ -6,7 +6,7 @@ import { checkProtectedCode, checkServedFiles } from './exposure.ts'
 import type { DeployIntent, Facts, Intent } from './facts.ts'
 import { checkHosts, planProtocolUpgrades } from './hosts.ts'
 import { planLanguages } from './languages.ts'
-import { planNeighbours } from './neighbours.ts'
+import { planNeighbors } from './neighbours.ts'
 import { planPublicIps } from './public-ips.ts'
 import { planRelease } from './release.ts'
 import { planRestore } from './restore.ts'
@@ -14,11 +14,11 @@ import { checkRoles, planDemotions } from './roles.ts'
 import { planRollback } from './rollback.ts'
 import { isLater, isRefusal, type Later, type Note, type Refusal } from './sentences.ts'
 import { planSetup } from './setup.ts'
-import { type Site, siteOf } from './site.ts'
+import { type Site, buildSite } from './site.ts'
 import { checkRunningCode, checkSecrets, checkSource } from './source.ts'
 import { stepText } from './step-text.ts'
 import { comesLast, type Findings, type Goal, type Plan, type Step, withoutInput } from './steps.ts'
-import { activeDeployOn } from './switch.ts'
+import { findActiveDeploy } from './switch.ts'
 import { emptyTarget } from './targets.ts'
 import { findTransfers } from './transfers.ts'
 
@@ -50,35 +50,35 @@ const REPEATABLE: readonly Step['kind'][] = [
  * steps.
  * @param done the steps that this command has already completed
  */
-export function planFor(intent: Intent, facts: Facts, done: readonly Step[] = []): Plan {
+export function createPlan(intent: Intent, facts: Facts, done: readonly Step[] = []): Plan {
   const steps: Step[] = []
   const refusals: Refusal[] = []
   const notes: Note[] = []
   const later: Later[] = []
-  const findings = applyRules(siteOf(intent, facts, done))
+  const findings = applyRules(buildSite(intent, facts, done))
   let next = findings.next()
   for (; !next.done; next = findings.next()) {
-    const found = next.value
-    if (!('code' in found)) steps.push(found)
-    else if (isRefusal(found)) refusals.push(found)
-    else if (isLater(found)) later.push(found)
-    else notes.push(found)
+    const finding = next.value
+    if (!('code' in finding)) steps.push(finding)
+    else if (isRefusal(finding)) refusals.push(finding)
+    else if (isLater(finding)) later.push(finding)
+    else notes.push(finding)
   }
   const goal = next.value
-  const identities = new Set(done.map(identityOf))
+  const identities = new Set(done.map(computeStepKey))
   const repeated = steps.filter(
-    step => !REPEATABLE.includes(step.kind) && identities.has(identityOf(step)),
+    step => !REPEATABLE.includes(step.kind) && identities.has(computeStepKey(step)),
   )
   const stuck = repeated.find(({ kind }) => goal === undefined || NEEDED_LATER.includes(kind))
   if (stuck && refusals.length === 0)
     refusals.push({ code: 'no-effect', on: 'host' in stuck ? stuck.host : '', step: stepText(stuck) })
   if (refusals.length > 0) return { steps: [], refusals, notes: [], later: [], goal: undefined }
-  const open = steps.filter(step => !repeated.includes(step))
-  const ordered = open.toSorted((a, b) => Number(comesLast(a)) - Number(comesLast(b)))
+  const remaining = steps.filter(step => !repeated.includes(step))
+  const ordered = remaining.toSorted((a, b) => Number(comesLast(a)) - Number(comesLast(b)))
   return { steps: ordered, refusals, notes, later, goal }
 }
 
-function identityOf(step: Step): string {
+function computeStepKey(step: Step): string {
   if (step.kind === 'build') return step.input.build.prefix
   const isBuild = step.kind === 'take-site' || step.kind === 'build-image'
   return isBuild ? step.input.prefix : JSON.stringify(withoutInput(step))
@@ -88,29 +88,31 @@ function identityOf(step: Step): string {
  * Applies the planning rules in order. Planning continues after a refusal, unless the remaining rules
  * would be working with incorrect facts.
  */
-function* applyRules(found: Site): Findings<Goal | undefined> {
-  const { intent, facts } = found
-  if (intent.kind === 'deploy') yield* checkSource(found, intent)
-  yield* checkHosts(found)
-  if (facts.failures.length > 0 || (yield* planProtocolUpgrades(found))) return undefined
-  yield* checkAddresses(found)
+function* applyRules(observedSite: Site): Findings<Goal | undefined> {
+  const { intent, facts } = observedSite
+  if (intent.kind === 'deploy') yield* checkSource(observedSite, intent)
+  yield* checkHosts(observedSite)
+  if (facts.failures.length > 0 || (yield* planProtocolUpgrades(observedSite))) return undefined
+  yield* checkAddresses(observedSite)
   // A removal doesn't need a choice between diverged copies. Stopping the application is always safe,
   // and it is how the operator stops the writes to both copies.
   const volumes =
-    intent.kind === 'remove' ? found.volumes : yield* chooseCopies(found, facts.lastWrites)
+    intent.kind === 'remove'
+      ? observedSite.volumes
+      : yield* chooseCopies(observedSite, facts.lastWrites)
   if (volumes === undefined) return undefined
-  const site = { ...found, volumes }
+  const site = { ...observedSite, volumes }
   if (intent.kind === 'deploy') return yield* planDeploy(site, intent)
   if (intent.kind === 'restore') return yield* planRestore(site, intent)
-  if (activeDeployOn(site.members) === undefined) return void (yield { code: 'not-deployed' })
+  if (findActiveDeploy(site.members) === undefined) return void (yield { code: 'not-deployed' })
   const target = intent.kind === 'remove' ? emptyTarget() : yield* planRollback(site, intent.to)
   return target && (yield* planRelease(site, target))
 }
 
-function* planDeploy(found: Site, intent: DeployIntent): Findings<Goal | undefined> {
-  yield* checkRunningCode(found, intent)
+function* planDeploy(observedSite: Site, intent: DeployIntent): Findings<Goal | undefined> {
+  yield* checkRunningCode(observedSite, intent)
   if (intent.unset.length > 0) return undefined
-  const site = { ...found, application: yield* planLanguages(found, intent) }
+  const site = { ...observedSite, application: yield* planLanguages(observedSite, intent) }
   yield* checkSecrets(site)
   yield* checkServedFiles(site.application)
   yield* checkProtectedCode(site.application)
@@ -118,7 +120,7 @@ function* planDeploy(found: Site, intent: DeployIntent): Findings<Goal | undefin
   // From here on, `members` describes the hosts as they will be after the setup steps.
   const ready = { ...site, members: yield* planSetup(site) }
   yield* planPublicIps(ready)
-  yield* planNeighbours(ready)
+  yield* planNeighbors(ready)
   const moving = { ...ready, transfers: yield* findTransfers(ready) }
   const goal = yield* planRelease(moving, yield* planBuilds(moving, intent))
   yield* planDemotions(site)

@@ -13,7 +13,7 @@ import type { Findings } from './steps.ts'
  * Chooses between the public addresses that this deploy found and those saved on the host. An
  * application that doesn't set `public_ip` never overrides another application that does.
  */
-export function chosenIps(
+export function choosePublicIps(
   found: PublicIps,
   saved: PublicIps | undefined,
   application: string,
@@ -40,7 +40,7 @@ export function* planPublicIps({
       ips: [...publicIps],
       ...(publicIp !== undefined && { writtenIn: application.name }),
     }
-    const input = chosenIps(found, saved, application.name)
+    const input = choosePublicIps(found, saved, application.name)
     const isSame = isDeepStrictEqual(input.ips, saved?.ips) && !input.writtenIn === !saved?.writtenIn
     const isNeeded = saved !== undefined || publicIp !== undefined || (hasHook && agent.isBalancer)
     if (isNeeded && !isSame && input.ips.length > 0)

@@ -1,41 +1,44 @@
 /** Plans the steps that send a release to the hosts that don't have it, and then switch to it. */
 import { isDeepStrictEqual } from 'node:util'
-import { applicationFrom, hasAddress } from '../../application/index.ts'
-import { hostNamesOf } from '../../balancer/haproxy/index.ts'
-import { shortNameOf } from '../../cluster/tags/tags.ts'
+import { recreateApplication, hasAddress } from '../../application/index.ts'
+import { listPublicDomains } from '../../balancer/haproxy/index.ts'
+import { toShortName } from '../../cluster/tags/tags.ts'
 import { isServerMount } from '../../host/volumes/index.ts'
-import { PROCESSES, touchedDatabases, withDatabases } from '../../replicas/applications/index.ts'
+import { PROCESSES, listAffectedDatabases, withDatabases } from '../../replicas/applications/index.ts'
 import { type Release, releaseNameOf } from '../../replicas/applications/schema.ts'
 import { planBackups } from './backups.ts'
-import { isRunningBalancer, otherBalancersOf } from './balancers.ts'
-import { changesOf } from './changes.ts'
-import { isAccepted, tokenFor } from './consent.ts'
+import { isRunningBalancer, listOtherBalancers } from './balancers.ts'
+import { listReleaseChanges } from './changes.ts'
+import { isAccepted, computeConsentToken } from './consent.ts'
 import { labelsOf, type Member } from './facts.ts'
-import { publicNamesOf } from './roles.ts'
-import { droppedIpsOf, placedOf, type Site } from './site.ts'
-import { snapshotsToPin } from './snapshots.ts'
-import type { Entrance, Findings, Goal, Switch } from './steps.ts'
+import { listSiteDomains } from './roles.ts'
+import { listDroppedIps, listPlacedHosts, type Site } from './site.ts'
+import { listSnapshotsToPin } from './snapshots.ts'
+import type { SiteAccess, Findings, Goal, Switch } from './steps.ts'
 import { checkTransfersUnchanged, planStop } from './stop.ts'
-import { activeDeployOn, switchFor } from './switch.ts'
-import { domainsIn, type Target } from './targets.ts'
-import { findLeftovers, isBrought, transferOf } from './volumes.ts'
+import { findActiveDeploy, planSwitch } from './switch.ts'
+import { listRequestableDomains, type Target } from './targets.ts'
+import { findLeftoverVolumes, isFromElsewhere, findTransfer } from './volumes.ts'
 import { checkWrittenFiles } from './written-files.ts'
 
 export function* planRelease(site: Site, target: Target): Findings<Goal> {
   const { intent, members } = site
   const isClean = intent.kind === 'deploy' && intent.isClean
   const keepsDatabases = intent.kind === 'rollback'
-  const input = switchOf(site, target, keepsDatabases)
+  const input = buildSwitchInput(site, target, keepsDatabases)
   const hosts = labelsOf(input?.hosts ?? [])
   const lacking = members.filter(({ label }) => hosts.includes(label))
   yield* checkTransfersUnchanged(site)
   yield* checkWrittenFiles(site, target, lacking)
   if (intent.kind === 'deploy') yield* checkRestarts(site, target, lacking)
   yield* checkAbsentHosts(site, target)
-  const awaitsDns = intent.kind === 'deploy' && (yield* checkHook(site))
+  const awaitsDns = intent.kind === 'deploy' && (yield* checkFailoverHook(site))
   const removed = new Set<string>()
   for (const host of lacking) {
-    const changes = changesOf(host.agent.running, runningAfter(target, host, keepsDatabases))
+    const changes = listReleaseChanges(
+      host.agent.running,
+      computeRunningRelease(target, host, keepsDatabases),
+    )
     for (const { name, how } of changes) if (how === 'removed') removed.add(name)
     if (host.agent.stored.includes(target.id)) continue
     // A rollback sends no salt, so that rolling back past a clean deploy doesn't restore the old salt.
@@ -47,7 +50,7 @@ export function* planRelease(site: Site, target: Target): Findings<Goal> {
       input: {
         id: target.id,
         ...target.partOf(host),
-        ...dataInputOf(site, target, host),
+        ...buildDataInput(site, target, host),
         keepsDatabases,
         salt,
         isClean,
@@ -59,7 +62,7 @@ export function* planRelease(site: Site, target: Target): Findings<Goal> {
   const databases =
     intent.kind === 'remove'
       ? []
-      : members.flatMap(({ agent }) => agent.running?.databases ?? []).map(shortNameOf)
+      : members.flatMap(({ agent }) => agent.running?.databases ?? []).map(toShortName)
   const services = [...removed].filter(
     name =>
       !databases.includes(name) && !target.origin?.services.some(service => service.name === name),
@@ -75,24 +78,28 @@ export function* planRelease(site: Site, target: Target): Findings<Goal> {
   // Save each rejected copy of a diverged volume as a snapshot. That isn't needed if a transfer
   // replaces the copy, because the swap already saves it.
   for (const { name: volume, host, generation, hasDiverged, isCurrent } of site.volumes)
-    if (hasDiverged && !isCurrent && !transferOf(site, { name: volume, host, users: [] }))
+    if (hasDiverged && !isCurrent && !findTransfer(site, { name: volume, host, users: [] }))
       yield { kind: 'keep-copy', host, volume, generation }
-  const entrance = entranceOf(site, target, awaitsDns)
-  return { id: target.id, commit: target.commit, former: activeDeployOn(members), entrance }
+  const access = buildSiteAccess(site, target, awaitsDns)
+  return { id: target.id, commit: target.commit, former: findActiveDeploy(members), access }
 }
 
-function switchOf(
+function buildSwitchInput(
   { members, intent }: Pick<Site, 'intent' | 'members'>,
   target: Target,
   keepsDatabases: boolean,
 ): Switch | undefined {
   const { id: release, commit, subject } = target
-  return switchFor(members, { release, commit, subject, user: intent.user, keepsDatabases }, host =>
-    runningAfter(target, host, keepsDatabases),
+  return planSwitch(members, { release, commit, subject, user: intent.user, keepsDatabases }, host =>
+    computeRunningRelease(target, host, keepsDatabases),
   )
 }
 
-function runningAfter({ partOf, origin }: Target, host: Member, keepsDatabases: boolean): Release {
+function computeRunningRelease(
+  { partOf, origin }: Target,
+  host: Member,
+  keepsDatabases: boolean,
+): Release {
   const [{ release }, { running }] = [partOf(host), host.agent]
   return keepsDatabases && origin && running ? withDatabases(release, running) : release
 }
@@ -114,13 +121,13 @@ function* checkRestarts(
     const { running, application } = host.agent
     if (running === undefined || application.isFenced) return []
     const isServer = (name: string) => running.settings.services[name]?.mounts?.some(isServerMount)
-    return touchedDatabases(running, target.partOf(host).release).filter(isServer)
+    return listAffectedDatabases(running, target.partOf(host).release).filter(isServer)
   })
-  const services = [...new Set(touched.map(shortNameOf))].sort()
+  const services = [...new Set(touched.map(toShortName))].sort()
   const images = services.map(
     name => site.application.services.find(each => each.name === name)?.settings.image,
   )
-  const token = tokenFor(site, 'database-restarts', services, images)
+  const token = computeConsentToken(site, 'database-restarts', services, images)
   const stopsAll = site.transfers.length > 0
   if (services.length > 0 && !isAccepted(site, token))
     yield { code: 'database-restarts', services, stopsAll, token }
@@ -131,20 +138,20 @@ function* checkRestarts(
  * here, because `planVolumes` refuses a lost volume unless the operator accepted the loss or new
  * contents are being transferred.
  */
-function dataInputOf(
+function buildDataInput(
   site: Pick<Site, 'intent' | 'facts' | 'application' | 'members' | 'volumes' | 'transfers'>,
   { volumes }: Target,
   member: Member,
 ) {
   const { label, agent } = member
-  const own = volumes.filter(({ host }) => host === label)
-  const lost = own.filter(
-    volume => agent.found[volume.name]?.isLost && !isBrought(transferOf(site, volume)),
+  const hostVolumes = volumes.filter(({ host }) => host === label)
+  const lost = hostVolumes.filter(
+    volume => agent.found[volume.name]?.isLost && !isFromElsewhere(findTransfer(site, volume)),
   )
   return {
     acceptsLoss: lost.map(({ name }) => name),
-    leftovers: findLeftovers(site, member),
-    pins: site.intent.kind === 'remove' ? [] : snapshotsToPin(site, volumes),
+    leftovers: findLeftoverVolumes(site, member),
+    pins: site.intent.kind === 'remove' ? [] : listSnapshotsToPin(site, volumes),
     movedPaths: site.transfers.flatMap(({ to, source }) =>
       to === label && source.kind === 'written' && source.replica === PROCESSES ? source.paths : [],
     ),
@@ -153,17 +160,19 @@ function dataInputOf(
 
 /** Reports the problems and notes that concern the hosts that this command doesn't reach. */
 function* checkAbsentHosts(
-  site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+  site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
   { id, origin, volumes }: Target,
 ): Findings {
   const { hosts, members, intent } = site
-  const placed = placedOf(site)
+  const placed = listPlacedHosts(site)
   for (const service of origin
-    ? applicationFrom(origin, site.application).services.filter(hasAddress)
+    ? recreateApplication(origin, site.application).services.filter(hasAddress)
     : [])
     if (placed.some(({ destination, ip }) => destination === service.hosts[0] && ip === undefined))
       yield { code: 'no-service-address', service: service.name }
-  const nodes = otherBalancersOf(hosts).flatMap(({ name, status }) => (status === 'alive' ? name : []))
+  const nodes = listOtherBalancers(hosts).flatMap(({ name, status }) =>
+    status === 'alive' ? name : [],
+  )
   if (nodes.length > 0) yield { code: 'balancer-without-routes', nodes }
   if (intent.skipped.length > 0) {
     const hasNewKey = !hosts.some(isRunningBalancer) && members.some(({ agent }) => agent.isBalancer)
@@ -178,7 +187,7 @@ function* checkAbsentHosts(
   }
   for (const { name: volume, host: on } of volumes)
     if (intent.skipped.includes(on)) yield { code: 'data-host-skipped', volume, on }
-  const ips = droppedIpsOf(site)
+  const ips = listDroppedIps(site)
   if (ips.length > 0) yield { code: 'hosts-dropped', ips }
 }
 
@@ -187,7 +196,7 @@ function* checkAbsentHosts(
  * wherever they go now, even from a site that runs elsewhere.
  * @returns true if the hook will redirect any clients
  */
-function* checkHook({
+function* checkFailoverHook({
   members,
   application,
 }: Pick<Site, 'application' | 'members'>): Findings<boolean> {
@@ -195,9 +204,9 @@ function* checkHook({
   const hadHook = balancers.some(({ hasFailoverHook }) => hasFailoverHook)
   if (!hadHook && !application.sections.balancer?.failover?.hook) return false
   const before = balancers.flatMap(({ releases }) =>
-    hostNamesOf(releases[0]?.settings.balancer?.pools ?? {}),
+    listPublicDomains(releases[0]?.settings.balancer?.pools ?? {}),
   )
-  const domains = publicNamesOf(application).filter(name => !hadHook || !before.includes(name))
+  const domains = listSiteDomains(application).filter(name => !hadHook || !before.includes(name))
   const withOthers =
     !hadHook &&
     balancers.some(({ applications }) =>
@@ -208,19 +217,19 @@ function* checkHook({
   return true
 }
 
-function entranceOf(
+function buildSiteAccess(
   { members, named }: Pick<Site, 'members' | 'named'>,
   target: Target,
   awaitsDns: boolean,
-): Entrance | undefined {
+): SiteAccess | undefined {
   const balancers = members.filter(
     ({ agent, destination }) => agent.isBalancer && named.includes(destination),
   )
   const [first] = balancers
   if (first === undefined) return undefined
   const { ip, releases, httpPort = 80, httpsPort = 443 } = first.agent
-  const domains = domainsIn(target.partOf(first).release)
-  const areDomainsNew = !isDeepStrictEqual(domains, domainsIn(releases[0]))
+  const domains = listRequestableDomains(target.partOf(first).release)
+  const areDomainsNew = !isDeepStrictEqual(domains, listRequestableDomains(releases[0]))
   return {
     balancers: balancers.map(({ label: host, publicIps: ips }) => ({ host, ips })),
     ip,

@@ -2,20 +2,25 @@
  * Plans a restore. A restore only changes data and runs the release that the hosts already have, so it
  * needs no secrets, build or commit.
  */
-import { applicationFrom, labelOf, saltedHash, withVolumes } from '../../application/index.ts'
+import {
+  recreateApplication,
+  toHostLabel,
+  saltedHash,
+  withCurrentVolumes,
+} from '../../application/index.ts'
 import { isServerMount } from '../../host/volumes/index.ts'
-import { isDatabase, usesOf, writableMountsOf } from '../../replicas/applications/index.ts'
+import { isDatabase, listVolumeUses, listWritableMounts } from '../../replicas/applications/index.ts'
 import type { Origin } from '../../replicas/applications/schema.ts'
 import { labelsOf, type Restore } from './facts.ts'
-import { type PastRelease, refOf } from './history.ts'
-import { missingPackages, planInstall } from './hosts.ts'
+import { type PastRelease, toReleaseRef } from './history.ts'
+import { listMissingPackages, planInstall } from './hosts.ts'
 import type { KnownVolume } from './known-volumes.ts'
 import { planRelease } from './release.ts'
 import { findTrees } from './rollback.ts'
-import { backupHostOf } from './secrets.ts'
+import { chooseBackupHost } from './secrets.ts'
 import type { Site } from './site.ts'
 import type { Findings, Goal, Transfer } from './steps.ts'
-import { targetOf } from './targets.ts'
+import { buildTarget } from './targets.ts'
 import { findTransfers } from './transfers.ts'
 import { planVolumes } from './volumes.ts'
 
@@ -35,22 +40,26 @@ export function* planRestore(site: Site, restore: Restore): Findings<Goal | unde
   )
   const running = withRunningDatabases(site, past, current)
   const standbys = yield* findStandbys(site, running, current, restore)
-  const today = standbys && (yield* history.originToday(running, current, standbys))
+  const today = standbys && (yield* history.resolveCurrentOrigin(running, current, standbys))
   if (today === undefined) return undefined
 
-  const place = (origin: Origin) => withVolumes(applicationFrom(origin, site.application), current)
+  const place = (origin: Origin) =>
+    withCurrentVolumes(recreateApplication(origin, site.application), current)
   const transfers = yield* findTransfers({ ...site, application: place(today) })
-  const origin = withImagesOf(transfers, today)
+  const origin = withSnapshotImages(transfers, today)
   const restoring = { ...site, application: place(origin), transfers }
   const { application } = restoring
   const trees = yield* findTrees(restoring, past, origin, application)
   const volumes = yield* planVolumes(restoring, application)
   for (const host of members.filter(({ label }) => [...(standbys?.values() ?? [])].includes(label)))
-    yield* planInstall(site, host, missingPackages(host, host.agent.isBalancer, application), false)
+    yield* planInstall(site, host, listMissingPackages(host, host.agent.isBalancer, application), false)
   yield* describeConsequences(site, restoring)
   for (const on of new Set(standbys?.values())) yield { code: 'no-backup-host', on }
   const deploy = { ...past.deploy, keepsDatabases: true }
-  return yield* planRelease(restoring, targetOf(site, past.name, deploy, { ...origin, trees }, volumes))
+  return yield* planRelease(
+    restoring,
+    buildTarget(site, past.name, deploy, { ...origin, trees }, volumes),
+  )
 }
 
 /**
@@ -71,12 +80,12 @@ function withRunningDatabases(
     const database = history.findDatabase(name)
     if (database === undefined) continue
     const { service, trees, secrets } = database
-    const own = usesOf([{ ...service.written, hosts: [''] }]).map(use => use.name)
+    const databaseVolumes = listVolumeUses([{ ...service.written, hosts: [''] }]).map(use => use.name)
     const isReplaced = ({ name: other, written }: Origin['services'][number]) =>
       other === name ||
       (!names.includes(other) &&
         isDatabase(written) &&
-        usesOf([{ ...written, hosts: [''] }]).some(use => own.includes(use.name)))
+        listVolumeUses([{ ...written, hosts: [''] }]).some(use => databaseVolumes.includes(use.name)))
     const index = origin.services.findIndex(isReplaced)
     const entry = { ...service, digest: saltedHash(origin.salt, service.written) }
     origin = {
@@ -115,11 +124,13 @@ function* findStandbys(
     const services = past.origin.services.filter(({ name }) =>
       users.some(user => user.service === name),
     )
-    const able = members.filter(member =>
+    const candidates = members.filter(member =>
       services.every(({ name }) => history.hasSettings(member, name)),
     )
-    const standby = able.find(({ label }) => label === backupHostOf(application, host)) ?? able[0]
-    if (standby === undefined) return void (yield { code: 'no-standby', lost: host, ...refOf(past) })
+    const standby =
+      candidates.find(({ label }) => label === chooseBackupHost(application, host)) ?? candidates[0]
+    if (standby === undefined)
+      return void (yield { code: 'no-standby', lost: host, ...toReleaseRef(past) })
     standbys.set(host, standby.label)
   }
   // If the swap has already happened, the data is on its new host, but the services without volumes
@@ -134,13 +145,13 @@ function* findStandbys(
  * Returns the origin with each database's image replaced by the image that wrote the snapshot's raw
  * files. This is how a restore undoes a database upgrade.
  */
-function withImagesOf(transfers: readonly Transfer[], origin: Origin): Origin {
+function withSnapshotImages(transfers: readonly Transfer[], origin: Origin): Origin {
   const services = origin.services.map(service => {
-    const volumes = usesOf([{ ...service.written, hosts: [''] }]).map(({ name }) => name)
+    const volumes = listVolumeUses([{ ...service.written, hosts: [''] }]).map(({ name }) => name)
     const [image] = transfers.flatMap(({ volume, source }) =>
       source.kind === 'snapshot' && volumes.includes(volume) ? (source.image ?? []) : [],
     )
-    if (image === undefined || !writableMountsOf(service.written).some(isServerMount)) return service
+    if (image === undefined || !listWritableMounts(service.written).some(isServerMount)) return service
     const written = { ...service.written, settings: { ...service.written.settings, image } }
     return { ...service, written, digest: saltedHash(origin.salt, written) }
   })
@@ -163,7 +174,7 @@ function* describeConsequences(
     const written = file.services.find(({ name }) => name === service)
     const [to = ''] = hosts
     if (hosts.length === 1 && written?.hosts.length === 1 && written.hosts[0] !== to)
-      yield { code: 'hosts-overridden', service, to: labelOf(to) }
+      yield { code: 'hosts-overridden', service, to: toHostLabel(to) }
     const { image, pre_deploy: command } = settings
     if (
       image !== undefined &&

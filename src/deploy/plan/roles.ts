@@ -1,24 +1,31 @@
 /** The rules for adding, keeping and removing an application's load balancers. */
 import type { ApplicationSpec } from '../../application/index.ts'
-import { hostNamesOf } from '../../balancer/haproxy/index.ts'
+import { listPublicDomains } from '../../balancer/haproxy/index.ts'
 import { DEFAULTS } from '../../init/index.ts'
-import { findFormerBalancers, isRunningBalancer, otherBalancersOf } from './balancers.ts'
-import { isAccepted, tokenFor } from './consent.ts'
+import { findFormerBalancers, isRunningBalancer, listOtherBalancers } from './balancers.ts'
+import { isAccepted, computeConsentToken } from './consent.ts'
 import type { HostFacts, Member } from './facts.ts'
-import { formerIpsOf, placedOf, type Site } from './site.ts'
+import { listActiveReleaseIps, listPlacedHosts, type Site } from './site.ts'
 import type { Findings } from './steps.ts'
 
 export function* checkRoles(
-  site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'witnesses' | 'named' | 'history'>,
+  site: Pick<
+    Site,
+    'intent' | 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named' | 'history'
+  >,
 ): Findings {
-  const { hosts, witnesses } = site
+  const { hosts, trustedMembers } = site
   yield* checkDefaultBalancers(site)
   yield* checkPorts(site)
   // Report a live load balancer that has this application's routes but isn't part of this deploy. It
   // would keep serving the old routes, for example without a newly added password.
-  const known = [...placedOf(site).map(({ ip }) => ip), ...formerIpsOf(site)]
-  for (const { name, status, ip } of otherBalancersOf(hosts))
-    if (status === 'alive' && !known.includes(ip) && witnesses[0]?.agent.withApplication.includes(name))
+  const known = [...listPlacedHosts(site).map(({ ip }) => ip), ...listActiveReleaseIps(site)]
+  for (const { name, status, ip } of listOtherBalancers(hosts))
+    if (
+      status === 'alive' &&
+      !known.includes(ip) &&
+      trustedMembers[0]?.agent.withApplication.includes(name)
+    )
       yield { code: 'balancer-left-out', node: name }
 }
 
@@ -33,7 +40,7 @@ function* checkDefaultBalancers(
   const running = members.filter(isRunningBalancer).map(({ destination }) => destination)
   const from = findFormerBalancers(history, members, application) ?? running
   if (application.balancers !== undefined || from.every(host => to.includes(host))) return
-  const token = tokenFor(site, 'balancers-change', to)
+  const token = computeConsentToken(site, 'balancers-change', to)
   if (!isAccepted(site, token)) yield { code: 'balancers-change', from, to, token }
 }
 
@@ -45,12 +52,12 @@ function* checkPorts({
   hosts,
   named,
 }: Pick<Site, 'application' | 'hosts' | 'named'>): Findings {
-  const port = Number(/(\d+)(?: |$)/.exec(listenOf(application))?.[1])
-  const holderOn = (host: HostFacts) =>
+  const port = Number(/(\d+)(?: |$)/.exec(resolveListenAddress(application))?.[1])
+  const findListener = (host: HostFacts) =>
     isRunningBalancer(host) ? undefined : host.system.listeners.find(each => each.port === port)
-  const free = hosts.filter(host => !holderOn(host)).map(({ destination }) => destination)
+  const free = hosts.filter(host => !findListener(host)).map(({ destination }) => destination)
   for (const host of hosts.filter(({ destination }) => named.includes(destination))) {
-    const holder = holderOn(host)
+    const holder = findListener(host)
     if (holder)
       yield { code: 'port-taken', host: host.label, ...holder, free: free.slice(0, named.length) }
   }
@@ -68,10 +75,10 @@ export function* planDemotions(
     .flatMap(({ agent }) => (agent.isBalancer ? agent.applications : []))
     .filter(({ name }) => name !== application.name)
   const hasNamed = hosts.some(({ destination }) => named.includes(destination))
-  for (const member of unnamedBalancersOf(site)) {
+  for (const member of listUnwantedBalancers(site)) {
     const { label: host, agent } = member
     const users = others.filter(({ balancers }) => balancers.includes(agent.ip)).map(({ name }) => name)
-    const domain = fixedDomainsOf(member).find(name => leadsTo(site, name, member))
+    const domain = listFixedDomains(member).find(name => resolvesTo(site, name, member))
     if (!hasNamed) yield { code: 'stays-last-balancer', host }
     else if (users.length > 0)
       yield { code: 'stays-balancer-for', host, applications: [...new Set(users)] }
@@ -80,20 +87,20 @@ export function* planDemotions(
   }
 }
 
-export function domainsToResolve(site: Pick<Site, 'members' | 'named'>): string[] {
-  return [...new Set(unnamedBalancersOf(site).flatMap(fixedDomainsOf))]
+export function listDomainsToResolve(site: Pick<Site, 'members' | 'named'>): string[] {
+  return [...new Set(listUnwantedBalancers(site).flatMap(listFixedDomains))]
 }
 
-export function publicNamesOf({ services }: ApplicationSpec): string[] {
-  return hostNamesOf(Object.fromEntries(services.map(({ name, domains }) => [name, { domains }])))
+export function listSiteDomains({ services }: ApplicationSpec): string[] {
+  return listPublicDomains(Object.fromEntries(services.map(({ name, domains }) => [name, { domains }])))
 }
 
 /** Returns the address on which a new load balancer listens for HTTP requests. */
-export function listenOf({ sections }: ApplicationSpec): string {
+export function resolveListenAddress({ sections }: ApplicationSpec): string {
   return [sections.balancer?.frontends?.http?.bind ?? []].flat().map(String)[0] ?? DEFAULTS.listen
 }
 
-function unnamedBalancersOf({ members, named }: Pick<Site, 'members' | 'named'>): Member[] {
+function listUnwantedBalancers({ members, named }: Pick<Site, 'members' | 'named'>): Member[] {
   return members.filter(({ agent, destination }) => agent.isBalancer && !named.includes(destination))
 }
 
@@ -101,10 +108,10 @@ function unnamedBalancersOf({ members, named }: Pick<Site, 'members' | 'named'>)
  * Returns the domains whose DNS records would keep pointing to a load balancer, because it has no
  * failover hook to update them.
  */
-function fixedDomainsOf({ agent }: Member): string[] {
+function listFixedDomains({ agent }: Member): string[] {
   return agent.hasFailoverHook ? [] : agent.applications.flatMap(({ domains }) => domains)
 }
 
-function leadsTo({ facts }: Pick<Site, 'facts'>, domain: string, { publicIps }: HostFacts): boolean {
+function resolvesTo({ facts }: Pick<Site, 'facts'>, domain: string, { publicIps }: HostFacts): boolean {
   return facts.dns[domain]?.some(ip => publicIps.includes(ip)) === true
 }

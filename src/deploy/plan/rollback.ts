@@ -1,14 +1,25 @@
 /** Rebuilds an earlier release's definition for the current hosts, so that they can roll back to it. */
-import { applicationFrom, type ApplicationSpec, withVolumes } from '../../application/index.ts'
-import { shortNameOf } from '../../cluster/tags/tags.ts'
+import {
+  recreateApplication,
+  type ApplicationSpec,
+  withCurrentVolumes,
+} from '../../application/index.ts'
+import { toShortName } from '../../cluster/tags/tags.ts'
 import { type Origin, type Release, releaseNameOf } from '../../replicas/applications/schema.ts'
-import { changedAccess, changedVariables } from './changes.ts'
+import { listAccessChanges, listChangedVariables } from './changes.ts'
 import { labelsOf } from './facts.ts'
-import { type PastRelease, refOf } from './history.ts'
-import { missingPackages, planInstall } from './hosts.ts'
+import { type PastRelease, toReleaseRef } from './history.ts'
+import { listMissingPackages, planInstall } from './hosts.ts'
 import type { Site } from './site.ts'
 import type { Findings } from './steps.ts'
-import { hasTree, keyOf, type Need, needsOf, type Target, targetOf } from './targets.ts'
+import {
+  hasTree,
+  toTreeKey,
+  type NeededPart,
+  listNeededParts,
+  type Target,
+  buildTarget,
+} from './targets.ts'
 import { planVolumes } from './volumes.ts'
 
 /**
@@ -23,24 +34,29 @@ export function* planRollback(site: Site, wanted: string | undefined): Findings<
   const past = yield* history.target(stored ? releaseNameOf(stored) : wanted)
   // Use only trusted volume records, so that an ordinary host can't choose what another host mounts.
   const today = site.volumes.filter(({ isCurrent, isTrusted }) => isCurrent && isTrusted)
-  const origin = past && (yield* history.originToday(past, today))
+  const origin = past && (yield* history.resolveCurrentOrigin(past, today))
   if (past === undefined || origin === undefined) return undefined
-  const written = applicationFrom(origin, site.application)
-  const application = withVolumes(written, today)
+  const written = recreateApplication(origin, site.application)
+  const application = withCurrentVolumes(written, today)
   const trees = yield* findTrees(site, past, origin, application)
   const volumes = yield* planVolumes(site, application)
-  const target = targetOf(
+  const target = buildTarget(
     site,
     past.name,
     { ...past.deploy, keepsDatabases: true },
     { ...origin, trees },
     volumes,
   )
-  yield { code: 'going-back', ...refOf(past) }
+  yield { code: 'going-back', ...toReleaseRef(past) }
   yield* checkEarlierValues(site, target)
   for (const host of members)
     if (host.agent.application.complete.every(({ release }) => !release.startsWith(past.name)))
-      yield* planInstall(site, host, missingPackages(host, host.agent.isBalancer, application), false)
+      yield* planInstall(
+        site,
+        host,
+        listMissingPackages(host, host.agent.isBalancer, application),
+        false,
+      )
   return target
 }
 
@@ -49,16 +65,16 @@ export function* planRollback(site: Site, wanted: string | undefined): Findings<
  * each tree that no host has.
  */
 export function* findTrees(
-  site: Pick<Site, 'application' | 'members' | 'witnesses' | 'named'>,
+  site: Pick<Site, 'application' | 'members' | 'trustedMembers' | 'named'>,
   past: PastRelease,
   origin: Origin,
   application: ApplicationSpec,
 ): Findings<Origin['trees']> {
   const trees = { ...origin.trees }
-  for (const need of needsOf(site, application)) {
-    const tree = (trees[keyOf(need)] ??= ownTreeOf(need, past.name) ?? '')
+  for (const need of listNeededParts(site, application)) {
+    const tree = (trees[toTreeKey(need)] ??= findPreviouslyUsedTree(need, past.name) ?? '')
     if (!hasTree(site, tree))
-      yield { code: 'release-lacks-files', ...refOf(past), hosts: labelsOf(need.hosts) }
+      yield { code: 'release-lacks-files', ...toReleaseRef(past), hosts: labelsOf(need.hosts) }
   }
   return trees
 }
@@ -76,16 +92,16 @@ function* checkEarlierValues(
       const [running] = host.agent.releases
       return running ? find(running, partOf(host).release) : []
     })
-  const access = changes(changedAccess)
+  const access = changes(listAccessChanges)
   const opened = access.find(({ isRemoved }) => isRemoved)
   if (opened !== undefined && !intent.isForced)
     yield {
       code: 'protection-removed',
       release: releaseNameOf(id),
       key: opened.key,
-      pool: shortNameOf(opened.pool),
+      pool: toShortName(opened.pool),
     }
-  const names = [...new Set([...changes(changedVariables), ...access.map(({ key }) => key)])]
+  const names = [...new Set([...changes(listChangedVariables), ...access.map(({ key }) => key)])]
   if (names.length > 0) yield { code: 'values-go-back', names }
 }
 
@@ -94,7 +110,7 @@ function* checkEarlierValues(
  * This is the fallback for a host whose system was upgraded since that release, so that the release has
  * no tree for its new kind.
  */
-function ownTreeOf({ part, hosts }: Need, release: string): string | undefined {
+function findPreviouslyUsedTree({ part, hosts }: NeededPart, release: string): string | undefined {
   const own = hosts.map(({ agent }) => {
     const index = agent.application.complete.findIndex(deploy => deploy.release.startsWith(release))
     return agent.releases[index]?.trees?.find(tree => tree.startsWith(`${part}.`))

@@ -6,15 +6,15 @@
 import {
   type ApplicationSpec,
   BALANCER_SECTIONS,
-  labelOf,
-  secretsPartOf,
+  toHostLabel,
+  chooseSecretsPart,
 } from '../../application/index.ts'
-import { shortNameOf } from '../../cluster/tags/tags.ts'
-import { isDatabase, usesOf } from '../../replicas/applications/index.ts'
+import { toShortName } from '../../cluster/tags/tags.ts'
+import { isDatabase, listVolumeUses } from '../../replicas/applications/index.ts'
 import { isBackedUp } from '../../replicas/backups/index.ts'
 import type { Release } from '../../replicas/applications/schema.ts'
 import type { Operation, RequestFor } from '../protocol/operations.ts'
-import { balancersOf } from './balancers.ts'
+import { listDesiredBalancers } from './balancers.ts'
 import type { Intent } from './facts.ts'
 
 type Service = ApplicationSpec['services'][number]
@@ -42,12 +42,15 @@ export function mayReceive(
   hasBalancerKey: boolean,
 ): boolean {
   if (secret === 'the load balancers')
-    return hasBalancerKey || (kind === 'deploy' && balancersOf(application).map(labelOf).includes(host))
+    return (
+      hasBalancerKey ||
+      (kind === 'deploy' && listDesiredBalancers(application).map(toHostLabel).includes(host))
+    )
   if (kind !== 'deploy') return secret.startsWith('the service ')
-  if (secret === 'the build') return buildHostsOf(application, skipped).includes(host)
-  if (secret === 'backup.repository') return offsiteHostsOf(application).includes(host)
+  if (secret === 'the build') return listBuildHosts(application, skipped).includes(host)
+  if (secret === 'backup.repository') return listOffsiteHosts(application).includes(host)
   return withStandbys(application).services.some(
-    ({ name, hosts }) => secret === `the service ${name}` && hosts.map(labelOf).includes(host),
+    ({ name, hosts }) => secret === `the service ${name}` && hosts.map(toHostLabel).includes(host),
   )
 }
 
@@ -56,7 +59,7 @@ export function findSecrets(...[name, request]: Request): Secret[] {
   const ifAny = (secret: Secret, value: unknown) => (value ? [secret] : [])
   switch (name) {
     case 'store':
-      return findSecretsIn(request.release)
+      return findReleaseSecrets(request.release)
     case 'build':
       return ifAny('the build', request.commands.length > 0)
     case 'setBackups':
@@ -69,18 +72,18 @@ export function findSecrets(...[name, request]: Request): Secret[] {
     case 'beginTree': {
       const [part = ''] = request.tree.split('.')
       if (part.startsWith('settings-')) return [`the service ${part.slice('settings-'.length)}`]
-      return ifAny('the load balancers', part === secretsPartOf('balancer'))
+      return ifAny('the load balancers', part === chooseSecretsPart('balancer'))
     }
     default:
       return []
   }
 }
 
-function findSecretsIn({ settings, origin }: Release): Secret[] {
+function findReleaseSecrets({ settings, origin }: Release): Secret[] {
   const described = (origin?.services ?? []).flatMap(({ name, written }) =>
     written.settings.env || written.secrets ? name : [],
   )
-  const services = new Set([...Object.keys(settings.services).map(shortNameOf), ...described])
+  const services = new Set([...Object.keys(settings.services).map(toShortName), ...described])
   const hasRoutes = BALANCER_SECTIONS.some(key => settings[key] ?? origin?.sections[key])
   return [
     ...[...services].map(name => `the service ${name}` as const),
@@ -92,25 +95,28 @@ function findSecretsIn({ settings, origin }: Release): Secret[] {
  * Returns the host that keeps a copy of `dataHost`'s backups: `backup.host`, or by default the first
  * other host. Returns undefined if there is no other host.
  */
-export function backupHostOf({ hosts, backup }: ApplicationSpec, dataHost: string): string | undefined {
+export function chooseBackupHost(
+  { hosts, backup }: ApplicationSpec,
+  dataHost: string,
+): string | undefined {
   const all = [backup.host ?? [], hosts.map(({ destination }) => destination)].flat()
-  return all.map(labelOf).find(host => host !== dataHost)
+  return all.map(toHostLabel).find(host => host !== dataHost)
 }
 
 /** Returns the labels of the hosts that have a volume that is backed up. */
-export function dataHostsOf({ services, backup }: ApplicationSpec): string[] {
-  const backedUp = usesOf(services).filter(({ name }) => isBackedUp(name, backup))
-  return [...new Set(backedUp.map(({ host }) => labelOf(host)))]
+export function listDataHosts({ services, backup }: ApplicationSpec): string[] {
+  const backedUp = listVolumeUses(services).filter(({ name }) => isBackedUp(name, backup))
+  return [...new Set(backedUp.map(({ host }) => toHostLabel(host)))]
 }
 
 /**
  * Returns the hosts that receive the credentials of `backup.repository`: first the hosts with data, and
  * then their backup hosts.
  */
-export function offsiteHostsOf(application: ApplicationSpec): string[] {
-  const dataHosts = dataHostsOf(application)
+export function listOffsiteHosts(application: ApplicationSpec): string[] {
+  const dataHosts = listDataHosts(application)
   return [
-    ...new Set([...dataHosts, ...dataHosts.flatMap(host => backupHostOf(application, host) ?? [])]),
+    ...new Set([...dataHosts, ...dataHosts.flatMap(host => chooseBackupHost(application, host) ?? [])]),
   ]
 }
 
@@ -120,12 +126,13 @@ export function offsiteHostsOf(application: ApplicationSpec): string[] {
  * host's backup host, so that the backup host can take over in a restore.
  */
 export function withStandbys(application: ApplicationSpec): ApplicationSpec {
-  const dataHosts = dataHostsOf(application)
+  const dataHosts = listDataHosts(application)
   const services = application.services.map(service => {
-    const [only = '', ...others] = service.hosts.map(labelOf)
-    const standby = others.length === 0 && dataHosts.includes(only) && backupHostOf(application, only)
+    const [only = '', ...others] = service.hosts.map(toHostLabel)
+    const standby =
+      others.length === 0 && dataHosts.includes(only) && chooseBackupHost(application, only)
     const added = application.hosts.flatMap(({ destination }) =>
-      labelOf(destination) === standby ? destination : [],
+      toHostLabel(destination) === standby ? destination : [],
     )
     return { ...service, hosts: [...service.hosts, ...added] }
   })
@@ -137,11 +144,11 @@ export function withStandbys(application: ApplicationSpec): ApplicationSpec {
  * the services that it builds, so these are the hosts that already have all of those variables. If
  * there is no such host, the one that lacks the fewest services is used.
  */
-export function buildHostsOf(application: ApplicationSpec, skipped: readonly string[]): string[] {
-  const runsOn = (host: string) => (service: Service) => service.hosts.map(labelOf).includes(host)
+export function listBuildHosts(application: ApplicationSpec, skipped: readonly string[]): string[] {
+  const runsOn = (host: string) => (service: Service) => service.hosts.map(toHostLabel).includes(host)
   const built = withStandbys(application).services.filter(({ build }) => typeof build === 'string')
   const hosts = application.hosts
-    .map(({ destination }) => labelOf(destination))
+    .map(({ destination }) => toHostLabel(destination))
     .filter(host => !skipped.includes(host))
     .map(host => ({
       host,

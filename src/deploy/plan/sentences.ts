@@ -5,11 +5,11 @@
 import { type Declaration, type Requirement, VARIABLES_FILE } from '../../application/index.ts'
 import { MusterError, shell } from '../../base/tools/index.ts'
 import { ifKnown, joinNames } from '../../base/tools/sentences.ts'
-import { IN_CLEAR } from '../../init/sentences.ts'
-import { yamlList } from '../../replicas/applications/index.ts'
+import { UNENCRYPTED_TRAFFIC_WARNING } from '../../init/sentences.ts'
+import { formatYamlList } from '../../replicas/applications/index.ts'
 import { releaseNameOf } from '../../replicas/applications/schema.ts'
 import type { System } from '../protocol/survey.ts'
-import { DATA_NOTES, DATA_REFUSALS, toRestore } from './data-sentences.ts'
+import { DATA_NOTES, DATA_REFUSALS, restoreHostHint } from './data-sentences.ts'
 
 /** The values that every message can use in addition to its own fields. */
 export interface Wording {
@@ -18,7 +18,7 @@ export interface Wording {
   readonly file: string
   /**
    * The option that is appended to each suggested command, to select the same `muster.yaml`. See
-   * `fileOptionOf`.
+   * `formatFileOption`.
    */
   readonly fileOption: string
   /** The directory that contains the manual on the user's machine. */
@@ -49,14 +49,14 @@ const REFUSALS = {
   ) =>
     [
       problem,
-      ...(hasData ? [`This host stores data. ${toRestore(host, wording)}`] : []),
-      ...(maySkip ? [toSkip(host)] : []),
+      ...(hasData ? [`This host stores data. ${restoreHostHint(host, wording)}`] : []),
+      ...(maySkip ? [skipHostHint(host)] : []),
     ].join('\n'),
   'invalid-response': ({
     host,
     problem,
   }: On<{ problem: string; maySkip: boolean; hasData: boolean }>) =>
-    `${problem}. This host may be compromised. ${toSkip(host)}`,
+    `${problem}. This host may be compromised. ${skipHostHint(host)}`,
   'newer-muster': ({ version, own }: On<{ version: string; own: string }>) =>
     `this host runs Muster ${version}, which is newer than ${own} on your machine. Upgrade Muster on your machine`,
   'foreign-muster': (_fields: On) =>
@@ -90,11 +90,11 @@ const REFUSALS = {
     recorded,
     isHearsay,
   }: On<{ ip: string; recorded?: string; isHearsay?: boolean }>) =>
-    `this host reports that its address is ${ip}, but the cluster has recorded ${recorded ?? 'none'}${isHearsay ? '. No load balancer confirms that record, so the false information may come from another host' : ''}. If ${ip} is correct, give the host this setting in "hosts": cluster: { bind: ${ip} }. If not, the host may be compromised. ${toSkip(host)}`,
+    `this host reports that its address is ${ip}, but the cluster has recorded ${recorded ?? 'none'}${isHearsay ? '. No load balancer confirms that record, so the false information may come from another host' : ''}. If ${ip} is correct, give the host this setting in "hosts": cluster: { bind: ${ip} }. If not, the host may be compromised. ${skipHostHint(host)}`,
   'address-taken': ({ host, holder }: On<{ holder: string }>) =>
-    `this host has the same address or WireGuard key as ${holder}. If it is not a clone of that host, it may be compromised. ${toSkip(host)}`,
+    `this host has the same address or WireGuard key as ${holder}. If it is not a clone of that host, it may be compromised. ${skipHostHint(host)}`,
   'network-changed': ({ host, recorded }: On<{ recorded: string }>) =>
-    `this host had the address ${recorded}, but the other hosts can no longer reach it over a private network. Open TCP port 7946 on this host. If the host has moved, set "wireguard: true". ${toSkip(host)}`,
+    `this host had the address ${recorded}, but the other hosts can no longer reach it over a private network. Open TCP port 7946 on this host. If the host has moved, set "wireguard: true". ${skipHostHint(host)}`,
   'tunnel-full': (_fields: On) => 'the WireGuard network has no free IP address left for this host',
   'no-service-address': ({ service }: { service: string }) =>
     `${service} has not been assigned an address yet, so its host cannot be skipped`,
@@ -103,17 +103,17 @@ const REFUSALS = {
   'balancers-change': ({ from, to, token }: { from: Names; to: Names; token: string }) =>
     [
       `the load balancers run on ${joinNames(from)}, but muster.yaml chooses ${joinNames(to)}, because the default is the first two hosts`,
-      `To keep them where they are, add this line: balancers: ${yamlList(from)}`,
+      `To keep them where they are, add this line: balancers: ${formatYamlList(from)}`,
       `To move them, ${shell`add --accept ${token}`}. Then point your DNS records to the new load balancers`,
     ].join('\n'),
   'false-balancer': ({ host }: On) =>
-    `this host claims to be a load balancer, but it isn't one in muster.yaml, and none of the load balancers in muster.yaml confirms the claim. A load balancer gets secrets that other hosts do not get. If you trust this host, add it to "balancers" alongside the others. If not, it may be compromised. ${toSkip(host)}`,
+    `this host claims to be a load balancer, but it isn't one in muster.yaml, and none of the load balancers in muster.yaml confirms the claim. A load balancer gets secrets that other hosts do not get. If you trust this host, add it to "balancers" alongside the others. If not, it may be compromised. ${skipHostHint(host)}`,
   'balancer-key-elsewhere': ({ node }: { node: string }) =>
     `a new load balancer needs the balancer key from ${node}. Add that host to "hosts"`,
   'balancer-left-out': ({ node }: { node: string }, { application }) =>
     `the load balancer ${node} routes requests to ${application}, but this deploy would not update its routes. Add that host to "hosts"`,
   'port-taken': ({ program = 'another program', port, free }: Listener & { free: Names }) =>
-    `${program} is already listening on port ${port}, so this host cannot be a load balancer. Stop and disable that program${free.length > 0 ? `, or add this line to muster.yaml and point your DNS records there: balancers: ${yamlList(free)}` : ''}`,
+    `${program} is already listening on port ${port}, so this host cannot be a load balancer. Stop and disable that program${free.length > 0 ? `, or add this line to muster.yaml and point your DNS records there: balancers: ${formatYamlList(free)}` : ''}`,
 
   // The code and the secrets
   'submodule-empty': ({ path }: { path: string }) =>
@@ -130,7 +130,7 @@ const REFUSALS = {
   'runtime-missing': ({ name, ranges }: { name: string; ranges: readonly Requirement[] }) =>
     `npm's registry has no version of ${name} for ${rangesText(ranges)}. Allow a wider range of versions, or use a Dockerfile`,
   'lfs-pointers': ({ paths }: { paths: Names }) =>
-    `the commit has only a Git LFS pointer for ${someOf(paths)}. To send the content, install Git LFS, and run: git lfs install && git lfs pull\nTo leave a file out, mark it as export-ignore in .gitattributes`,
+    `the commit has only a Git LFS pointer for ${joinFirstNames(paths)}. To send the content, install Git LFS, and run: git lfs install && git lfs pull\nTo leave a file out, mark it as export-ignore in .gitattributes`,
   'hook-not-executable': ({ setting, path }: NamedFile) =>
     `${setting}: ${path} is not executable. Run chmod +x on it, and commit the change`,
   'hook-ignores-action': ({ setting, path }: NamedFile, { manual }) =>
@@ -156,10 +156,10 @@ const REFUSALS = {
     return `${problem}. To see the value currently in use: ${shell`muster run ${running.service}`}${fileOption}${shell` -- printenv ${running.name}`}`
   },
   'secret-goes-back': ({ settings, user }: { settings: Names; user: string }) =>
-    `this deploy would revert ${someOf(settings)} to an earlier value. Your ${VARIABLES_FILE} or your environment may be out of date; the last deploy was by ${user}. If you want the earlier value, add --force`,
-  'name-in-use': (_fields: object, wording) => `${nameInUse(wording)}. Then run: muster deploy`,
+    `this deploy would revert ${joinFirstNames(settings)} to an earlier value. Your ${VARIABLES_FILE} or your environment may be out of date; the last deploy was by ${user}. If you want the earlier value, add --force`,
+  'name-in-use': (_fields: object, wording) => `${nameInUseText(wording)}. Then run: muster deploy`,
   'other-application': ({ commit, domain }: { commit: string; domain: string }, wording) =>
-    `${nameInUse(wording)}. If it is the same application, fetch its commit ${commit}, or keep ${domain} in "domains" for one deploy`,
+    `${nameInUseText(wording)}. If it is the same application, fetch its commit ${commit}, or keep ${domain} in "domains" for one deploy`,
   'commit-missing': ({ commit, user }: { commit: string; user: string }) =>
     `${user} deployed the commit ${commit}, which your code doesn't include. Get that commit first, for example with: git pull\nTo deploy without that commit, add --force`,
   'code-was-left': (left: ReleaseRef, { fileOption }) =>
@@ -184,21 +184,29 @@ const REFUSALS = {
     return `there is no ${wanted === undefined ? 'earlier release' : shell`release ${wanted}`}${list.length > 0 ? `. The hosts have ${list.join('; ')}` : ''}`
   },
   'release-unconfirmed': (past: On<ReleaseRef>, wording) =>
-    `this host has ${releaseText(past)}, but no load balancer confirms that release. If you trust this host, run: ${rollbackTo(past, wording)}`,
+    `this host has ${releaseText(past)}, but no load balancer confirms that release. If you trust this host, run: ${rollbackCommandText(past, wording)}`,
   'release-before-clean': (past: ReleaseRef, wording) =>
-    `${releaseText(past)} is from before the deploy with --clean, so it contains the old secrets and may still be vulnerable. To roll back anyway: ${rollbackTo(past, wording)}`,
+    `${releaseText(past)} is from before the deploy with --clean, so it contains the old secrets and may still be vulnerable. To roll back anyway: ${rollbackCommandText(past, wording)}`,
   'release-lacks-routes': (past: ReleaseRef, wording) =>
-    incomplete(past, 'no load balancer has its routes, with their passwords and protections', wording),
+    incompleteReleaseText(
+      past,
+      'no load balancer has its routes, with their passwords and protections',
+      wording,
+    ),
   'release-lacks-service': (past: ReleaseRef & { service: string; hosts: Names }, wording) =>
-    incomplete(
+    incompleteReleaseText(
       past,
       `${past.service} ran on ${joinNames(past.hosts) || 'other hosts'}, and none of the current hosts has that service`,
       wording,
     ),
   'release-lacks-files': (past: ReleaseRef & { hosts: Names }, wording) =>
-    incomplete(past, `no host has the release's files for ${joinNames(past.hosts)}`, wording),
+    incompleteReleaseText(
+      past,
+      `no host has the release's files for ${joinNames(past.hosts)}`,
+      wording,
+    ),
   'protection-removed': (past: ReleaseRef & { key: string; pool: string }, wording) =>
-    `anyone could access ${past.pool} after this rollback, because the earlier release has no ${past.key}. To keep that protection, undo your changes with git revert, and then run muster deploy\nTo roll back anyway: ${rollbackTo(past, wording)} --force`,
+    `anyone could access ${past.pool} after this rollback, because the earlier release has no ${past.key}. To keep that protection, undo your changes with git revert, and then run muster deploy\nTo roll back anyway: ${rollbackCommandText(past, wording)} --force`,
 } satisfies Table
 
 /** Notes and warnings. The command prints each of them once, and continues. */
@@ -207,7 +215,7 @@ const NOTES = {
   'values-go-back': ({ names }: { names: Names }) =>
     `warning: the rollback restores the earlier values of: ${names.join(', ')}`,
   uncommitted: ({ paths }: { paths: Names }) =>
-    `uncommitted changes are not deployed: ${someOf(paths)}. To include them, add --dirty`,
+    `uncommitted changes are not deployed: ${joinFirstNames(paths)}. To include them, add --dirty`,
   'node-chosen': ({ version }: { version: string }) =>
     `using Node ${version}. To stay on this major version, add: runtimes: { node: "${Number.parseInt(version, 10)}" }`,
   'language-downloaded': ({
@@ -228,7 +236,7 @@ const NOTES = {
   'protected-code-open': ({ service, keys, others }: { service: string; keys: Names; others: Names }) =>
     `warning: ${service} has ${joinNames(keys)}, but the same code runs without that protection as ${joinNames(others)}. The protected pages may therefore be reachable through another domain, or another spelling of the path. Protect them in the application as well`,
   'secrets-change': ({ settings }: { settings: Names }) =>
-    `note: this deploy changes ${someOf(settings)}`,
+    `note: this deploy changes ${joinFirstNames(settings)}`,
   'commit-diverged': ({ commit, user }: { commit: string; user: string }) =>
     `warning: ${user} deployed the commit ${commit}, which is not in your branch. This deploy replaces it`,
   'left-code-returns': (left: ReleaseRef & { user: string }) =>
@@ -242,7 +250,7 @@ const NOTES = {
     `this deploy removes ${services.join(', ')}`,
   ...DATA_NOTES,
   'in-clear': ({ hosts }: { hosts: Names }) =>
-    `note: the other hosts reach ${joinNames(hosts)} ${IN_CLEAR}`,
+    `note: the other hosts reach ${joinNames(hosts)} ${UNENCRYPTED_TRAFFIC_WARNING}`,
   'tunnel-incomplete': ({ peers }: On<{ peers: Names }>) =>
     `note: ${joinNames(peers)} has no tunnel to this host yet. The tunnel is set up by the next deploy that reaches both that host and a load balancer`,
   'hosts-skipped': (
@@ -322,7 +330,7 @@ export function isLater(remark: Remark): remark is Later {
  * Returns the key by which notes are deduplicated. A command plans several times, but prints only one
  * note for each key.
  */
-export function topicOf(note: Note): string {
+export function computeNoteKey(note: Note): string {
   const keys = ['code', 'host', 'application', 'volume', 'replica', 'service', 'language', 'release']
   return Object.entries(note)
     .filter(([key]) => keys.includes(key))
@@ -353,11 +361,11 @@ export function releaseText({ release, commit }: ReleaseRef): string {
   return shell`release ${releaseNameOf(release)}` + ifKnown` (commit ${commit})`
 }
 
-function toSkip(host: string): string {
+function skipHostHint(host: string): string {
   return shell`To continue without it, add --skip ${host}`
 }
 
-function someOf(names: Names): string {
+function joinFirstNames(names: Names): string {
   const count = names.length
   const shown = count > 5 ? names.slice(0, 4) : names
   return joinNames(count > shown.length ? [...shown, `${count - shown.length} more`] : shown)
@@ -382,14 +390,14 @@ function contradictionText({ from, language, range, wanted, found, written }: Co
   return `${from} asks for ${language} ${range}, but ${actual}. ${advice}`
 }
 
-function nameInUse({ application, file }: Wording): string {
+function nameInUseText({ application, file }: Wording): string {
   return `these hosts already have an application called ${application}. If this is a different application, change "name" in ${file}`
 }
 
-function rollbackTo({ release }: ReleaseRef, { fileOption }: Wording): string {
+function rollbackCommandText({ release }: ReleaseRef, { fileOption }: Wording): string {
   return shell`muster rollback ${release}` + fileOption
 }
 
-function incomplete(past: ReleaseRef, reason: string, { fileOption }: Wording): string {
+function incompleteReleaseText(past: ReleaseRef, reason: string, { fileOption }: Wording): string {
   return `${releaseText(past)} is not complete: ${reason}. To build it again, revert the later commits, and run: muster deploy${fileOption}`
 }

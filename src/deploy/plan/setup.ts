@@ -6,20 +6,20 @@ import { NO_VOLUMES } from '../../replicas/applications/index.ts'
 import { formatAddress } from '../../base/tools/index.ts'
 import { GOSSIP_PORT } from '../../init/index.ts'
 import type { Agent } from '../protocol/survey.ts'
-import { backupPackagesFor } from './backups.ts'
-import { siteBuilderOf } from './builds.ts'
-import { otherBalancersOf } from './balancers.ts'
+import { listMissingBackupPackages } from './backups.ts'
+import { chooseSiteBuilder } from './builds.ts'
+import { listOtherBalancers } from './balancers.ts'
 import { type HostFacts, ipsOf, isPublic, labelsOf, type Member } from './facts.ts'
-import { missingPackages, needsMuster, planInstall } from './hosts.ts'
+import { listMissingPackages, needsMuster, planInstall } from './hosts.ts'
 import { planNetwork } from './network.ts'
-import { listenOf } from './roles.ts'
+import { resolveListenAddress } from './roles.ts'
 import {
-  droppedIpsOf,
-  ipsWithStatus,
-  newHostsOf,
-  releasedIpsOf,
+  listDroppedIps,
+  listIpsWithStatus,
+  listNewHosts,
+  findReleaseIps,
   type Site,
-  willBalance,
+  willBeBalancer,
 } from './site.ts'
 import type { Findings } from './steps.ts'
 
@@ -40,13 +40,13 @@ export function* planSetup(site: Site): Findings<Member[]> {
       site,
       host,
       [
-        ...missingPackages(
+        ...listMissingPackages(
           host,
-          willBalance(site, host),
+          willBeBalancer(site, host),
           application,
-          host === siteBuilderOf(site, hosts),
+          host === chooseSiteBuilder(site, hosts),
         ),
-        ...backupPackagesFor(host, application),
+        ...listMissingBackupPackages(host, application),
       ],
       needsMuster(site, host),
     )
@@ -54,18 +54,18 @@ export function* planSetup(site: Site): Findings<Member[]> {
   yield* planJoinLists(site)
   const balancerKey = yield* planPromotions(site)
   const names = yield* planJoins(site, ips, balancerKey)
-  const open = hosts.filter(host => [ips.get(host) ?? ipsOf(host)].flat().every(isPublic))
-  if (hosts.length > 1 && open.length > 0 && (names.size > 0 || !site.history.running))
-    yield { code: 'in-clear', hosts: labelsOf(open) }
+  const publicHosts = hosts.filter(host => [ips.get(host) ?? ipsOf(host)].flat().every(isPublic))
+  if (hosts.length > 1 && publicHosts.length > 0 && (names.size > 0 || !site.history.running))
+    yield { code: 'in-clear', hosts: labelsOf(publicHosts) }
   return hosts.map(host => {
     const agent = host.muster?.agent ?? newAgent(application.name, names.get(host) ?? '', ips.get(host))
-    return { ...host, agent: { ...agent, isBalancer: willBalance(site, host) } }
+    return { ...host, agent: { ...agent, isBalancer: willBeBalancer(site, host) } }
   })
 }
 
 /** Guesses the state directory of a host whose agent can't report it. */
-export function usualStateDirOf({ witnesses }: Pick<Site, 'witnesses'>): string {
-  return witnesses[0]?.agent.stateDir ?? NEW_STATE_DIR
+export function guessStateDir({ trustedMembers }: Pick<Site, 'trustedMembers'>): string {
+  return trustedMembers[0]?.agent.stateDir ?? NEW_STATE_DIR
 }
 
 /** Returns the agent state that a host is expected to have right after it joins. */
@@ -100,12 +100,12 @@ export function newAgent(application: string, node: string, ip = '0.0.0.0'): Age
  * wait for those hosts after every start, and report that it is alone.
  */
 function* planJoinLists(
-  site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+  site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
 ): Findings {
-  const lost = droppedIpsOf(site).filter(ip => !ipsWithStatus(site, 'alive').includes(ip))
+  const lost = listDroppedIps(site).filter(ip => !listIpsWithStatus(site, 'alive').includes(ip))
   for (const { label: host, agent } of site.members)
     if (agent.joinList.length > 0 && agent.joinList.every(ip => lost.includes(ip)))
-      yield { kind: 'renew-join', host, input: { join: joinListFor(site, host) } }
+      yield { kind: 'renew-join', host, input: { join: buildJoinList(site, host) } }
 }
 
 /**
@@ -117,14 +117,17 @@ function* planPromotions(
   site: Pick<Site, 'facts' | 'application' | 'hosts' | 'members' | 'named'>,
 ): Findings<string | undefined> {
   const { members, facts, application } = site
-  const wanted = members.filter(host => willBalance(site, host))
+  const wanted = members.filter(host => willBeBalancer(site, host))
   const agree = wanted.every(
     ({ agent }) => agent.isBalancer && agent.balancerKey === wanted[0]?.agent.balancerKey,
   )
-  if (agree && !newHostsOf(site).some(host => willBalance(site, host))) return undefined
-  const known = yield* findBalancerKey(site)
-  if (agree) return known
-  const input = { balancerKey: known ?? facts.fresh.balancerKey, listen: listenOf(application) }
+  if (agree && !listNewHosts(site).some(host => willBeBalancer(site, host))) return undefined
+  const existingKey = yield* findBalancerKey(site)
+  if (agree) return existingKey
+  const input = {
+    balancerKey: existingKey ?? facts.fresh.balancerKey,
+    listen: resolveListenAddress(application),
+  }
   for (const { label: host, agent } of wanted)
     if (!agent.isBalancer || agent.balancerKey !== input.balancerKey)
       yield { kind: 'promote', host, wasBalancer: agent.isBalancer, input }
@@ -141,7 +144,7 @@ function* findBalancerKey({
 }: Pick<Site, 'hosts' | 'members' | 'named'>): Findings<string | undefined> {
   const holders = members.filter(({ agent }) => agent.isBalancer && agent.balancerKey)
   const holder = holders.find(({ destination }) => named.includes(destination)) ?? holders[0]
-  const other = otherBalancersOf(hosts).find(({ status }) => status === 'alive')
+  const other = listOtherBalancers(hosts).find(({ status }) => status === 'alive')
   if (holder === undefined && other !== undefined)
     yield { code: 'balancer-key-elsewhere', node: other.name }
   return holder?.agent.balancerKey
@@ -153,25 +156,25 @@ function* findBalancerKey({
  * @returns the node name of each new member
  */
 function* planJoins(
-  site: Pick<Site, 'application' | 'hosts' | 'members' | 'witnesses' | 'named'>,
+  site: Pick<Site, 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
   ips: ReadonlyMap<HostFacts, string | undefined>,
   balancerKey: string | undefined,
 ): Findings<Map<HostFacts, string>> {
   const { members, application } = site
-  const fresh = newHostsOf(site)
-  const balances = (host: HostFacts) => willBalance(site, host)
+  const fresh = listNewHosts(site)
+  const balances = (host: HostFacts) => willBeBalancer(site, host)
   const first = members.some(balances) ? undefined : fresh.find(balances)
   const names = new Map<HostFacts, string>()
   for (const host of new Set([first ?? [], fresh].flat())) {
     const [bind, isBalancer] = [ips.get(host), balances(host)]
-    const name = nameFor(site, host, bind, [...names.values()])
+    const name = chooseNodeName(site, host, bind, [...names.values()])
     names.set(host, name)
     const input = {
       name,
       bind,
       balancer: isBalancer,
-      listen: listenOf(application),
-      join: joinListFor(site, host.label),
+      listen: resolveListenAddress(application),
+      join: buildJoinList(site, host.label),
       key: members[0]?.agent.clusterKey,
       balancerKey: isBalancer ? balancerKey : undefined,
     }
@@ -190,7 +193,7 @@ function* planJoins(
  * Returns the addresses for a host's `cluster.join`. Load balancers come first, so that one of them
  * sees a new host immediately.
  */
-function joinListFor({ members }: Pick<Site, 'members'>, host: string): string[] {
+function buildJoinList({ members }: Pick<Site, 'members'>, host: string): string[] {
   return members
     .filter(({ label }) => label !== host)
     .sort((a, b) => Number(b.agent.isBalancer) - Number(a.agent.isBalancer))
@@ -200,24 +203,24 @@ function joinListFor({ members }: Pick<Site, 'members'>, host: string): string[]
 
 /**
  * Chooses a unique node name for a new host. A reinstalled host keeps its previous name.
- * @param given the names already assigned to the other new hosts
+ * @param assignedNames the names already assigned to the other new hosts
  */
-function nameFor(
-  site: Pick<Site, 'application' | 'members' | 'witnesses'>,
+function chooseNodeName(
+  site: Pick<Site, 'application' | 'members' | 'trustedMembers'>,
   host: HostFacts,
   bind: string | undefined,
-  given: readonly string[],
+  assignedNames: readonly string[],
 ): string {
-  const known = site.witnesses.flatMap(({ agent }) => agent.members)
-  const running = [...given, ...site.members.map(({ agent }) => agent.node)]
-  const ips = [bind, ...ipsOf(host), ...releasedIpsOf(site, host.label)]
+  const known = site.trustedMembers.flatMap(({ agent }) => agent.members)
+  const running = [...assignedNames, ...site.members.map(({ agent }) => agent.node)]
+  const ips = [bind, ...ipsOf(host), ...findReleaseIps(site, host.label)]
   const former = known.find(
     ({ name, ip, status }) =>
       ips.includes(ip) && !running.includes(name) && (status !== 'alive' || ip === bind),
   )
   const taken = [...running, ...known.map(({ name }) => name)]
-  const own = host.system.hostname.replace(/[^\w.-]/g, '-') || 'host'
-  let name = own
-  for (let number = 2; taken.includes(name); number++) name = `${own}-${number}`
+  const baseName = host.system.hostname.replace(/[^\w.-]/g, '-') || 'host'
+  let name = baseName
+  for (let number = 2; taken.includes(name); number++) name = `${baseName}-${number}`
   return host.name ?? former?.name ?? name
 }

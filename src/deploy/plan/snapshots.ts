@@ -2,21 +2,21 @@
 import { isSameVolume, type VolumeUse } from '../../replicas/applications/index.ts'
 import {
   byNewest,
-  idOf,
-  joinCopies,
-  latestOf,
+  originalIdOf,
+  mergeCopies,
+  findLatestBackup,
   type ListedSnapshot,
   SKEW_MS_MAX,
 } from '../../replicas/backups/index.ts'
 import type { Volume } from '../../replicas/applications/schema.ts'
-import { aboutVolume, isAccepted } from './consent.ts'
+import { buildVolumeConsent, isAccepted } from './consent.ts'
 import type { Member, Restore } from './facts.ts'
 import type { KnownVolume } from './known-volumes.ts'
-import { offsiteHostsOf } from './secrets.ts'
+import { listOffsiteHosts } from './secrets.ts'
 import type { Site } from './site.ts'
 import type { Findings } from './steps.ts'
 
-export interface Place {
+export interface VolumePlacement {
   /** The copy of the volume that currently holds the data. */
   readonly former: KnownVolume | undefined
   /** True if other hosts have separate volumes with the same name. */
@@ -33,12 +33,12 @@ const CANDIDATES_MAX = 500
  * Returns the snapshots selected with `--snapshot`. An ID prefix that matches no snapshot, or more than
  * one, is ignored.
  */
-export function namedSnapshotsOf(
+export function listRequestedSnapshots(
   site: Pick<Site, 'facts' | 'members'>,
   { snapshots }: Restore,
 ): ListedSnapshot[] {
   return snapshots
-    .map(prefix => matchesOf(site, prefix))
+    .map(prefix => findSnapshotsByPrefix(site, prefix))
     .flatMap(matches => (matches.length === 1 ? matches : []))
 }
 
@@ -52,9 +52,9 @@ export function* checkNamedSnapshots(
   restore: Restore,
   next: readonly VolumeUse[],
 ): Findings {
-  const named = namedSnapshotsOf(site, restore)
+  const named = listRequestedSnapshots(site, restore)
   for (const id of restore.snapshots) {
-    const matches = matchesOf(site, id)
+    const matches = findSnapshotsByPrefix(site, id)
     const { volume = '', ip } = matches[0] ?? {}
     const isShared = next.filter(({ name }) => name === volume).length > 1
     if (matches.length !== 1)
@@ -77,14 +77,18 @@ export function* checkNamedSnapshots(
  * Returns the token with which the operator agrees to replace a volume's contents.
  * @param source the ID of a snapshot, or the kind of any other source
  */
-export function replacementToken(
+export function computeReplacementToken(
   site: Pick<Site, 'intent' | 'history'>,
   use: VolumeUse,
   former: KnownVolume | undefined,
   source: string,
 ): string {
-  return aboutVolume(site, 'volume-replaced', { ...use, generation: former?.generation ?? 0 }, source)
-    .token
+  return buildVolumeConsent(
+    site,
+    'volume-replaced',
+    { ...use, generation: former?.generation ?? 0 },
+    source,
+  ).token
 }
 
 /**
@@ -95,14 +99,14 @@ export function replacementToken(
 export function* offerSnapshots(
   site: Pick<Site, 'intent' | 'facts' | 'members' | 'history' | 'volumes'>,
   use: VolumeUse,
-  place: Place,
+  place: VolumePlacement,
 ): Findings<ListedSnapshot | undefined> {
   const { former } = place
   if (former === undefined && site.volumes.some(({ name }) => name === use.name)) return undefined
-  const all = listOwn(site, use, place).all.filter(({ reason }) => reason === undefined)
+  const all = listVolumeSnapshots(site, use, place).all.filter(({ reason }) => reason === undefined)
   const choices = all.map(snapshot => ({
     snapshot,
-    token: replacementToken(site, use, former, snapshot.id),
+    token: computeReplacementToken(site, use, former, snapshot.id),
   }))
   const chosen = choices.find(({ token }) => isAccepted(site, token))
   if (chosen !== undefined || all.length === 0) return chosen?.snapshot
@@ -110,8 +114,8 @@ export function* offerSnapshots(
   // hosts are new, so the token includes the latest snapshot's ID, which is all that distinguishes this
   // deploy from the very first one.
   const { token } = former
-    ? aboutVolume(site, 'volume-left', former)
-    : aboutVolume(site, 'volume-has-backup', { ...use, generation: 0 }, all[0]?.id)
+    ? buildVolumeConsent(site, 'volume-left', former)
+    : buildVolumeConsent(site, 'volume-has-backup', { ...use, generation: 0 }, all[0]?.id)
   if (!isAccepted(site, token))
     yield {
       code: 'volume-has-backup',
@@ -131,36 +135,40 @@ export function chooseSnapshot(
   site: Pick<Site, 'intent' | 'facts' | 'members' | 'history' | 'volumes'>,
   restore: Restore,
   use: VolumeUse,
-  place: Place,
+  place: VolumePlacement,
 ): ListedSnapshot | undefined {
   const { former } = place
-  const { all, trusted } = listOwn(site, use, place)
-  const ids = namedSnapshotsOf(site, restore).map(({ id }) => id)
+  const { all, trusted } = listVolumeSnapshots(site, use, place)
+  const ids = listRequestedSnapshots(site, restore).map(({ id }) => id)
   // Prefer the snapshot that the operator accepted, because a newer one may have arrived since they
   // were asked.
   const named =
     all.find(({ id }) => ids.includes(id)) ??
-    all.find(({ id }) => isAccepted(site, replacementToken(site, use, former, id)))
+    all.find(({ id }) => isAccepted(site, computeReplacementToken(site, use, former, id)))
   if (named !== undefined) return named
   const known = former ? [former] : site.volumes.filter(({ name }) => name === use.name)
   const generationMax = Math.max(...known.map(({ generation }) => generation))
-  const countsAmong = (snapshots: readonly ListedSnapshot[]) =>
+  const filterEligible = (snapshots: readonly ListedSnapshot[]) =>
     withoutPlanted(snapshots, former).filter(
       ({ generation, reason }) => generation <= generationMax && reason !== 'replaced',
     )
-  const candidates = countsAmong(trusted)
-  return latestBefore(site, candidates.length > 0 ? candidates : countsAmong(all), restore.timeMs)
+  const candidates = filterEligible(trusted)
+  return findLatestBefore(
+    site,
+    candidates.length > 0 ? candidates : filterEligible(all),
+    restore.timeMs,
+  )
 }
 
 /**
  * Returns the IDs of the snapshots to pin: the latest snapshot of each volume whose current contents
  * were lost, or are about to be abandoned or replaced by a restore or an import.
  */
-export function snapshotsToPin(
+export function listSnapshotsToPin(
   site: Pick<Site, 'facts' | 'members' | 'volumes' | 'transfers'>,
   next: readonly Volume[],
 ): string[] {
-  const goesOn = (known: KnownVolume) => {
+  const keepsContents = (known: KnownVolume) => {
     const { source } =
       site.transfers.find(
         ({ volume, formerHost }) => volume === known.name && formerHost === known.host,
@@ -171,18 +179,18 @@ export function snapshotsToPin(
     )
     return !isLost && next.some(volume => isSameVolume(volume, known))
   }
-  const ending = site.volumes.filter(known => known.isCurrent && !goesOn(known))
+  const ending = site.volumes.filter(known => known.isCurrent && !keepsContents(known))
   const places = [
     ...site.members.map(({ agent }) => agent.backups.snapshots),
     site.facts.offsite?.snapshots ?? [],
   ]
   const latest = ending.flatMap(volume =>
-    places.flatMap(snapshots => latestOf(snapshots, volume) ?? []),
+    places.flatMap(snapshots => findLatestBackup(snapshots, volume) ?? []),
   )
-  return [...new Set(latest.map(idOf))]
+  return [...new Set(latest.map(originalIdOf))]
 }
 
-export function nowOf({ members }: Pick<Site, 'members'>): number {
+export function latestHostTimeMs({ members }: Pick<Site, 'members'>): number {
   return Math.max(...members.map(({ agent }) => agent.wallMs))
 }
 
@@ -190,14 +198,14 @@ export function nowOf({ members }: Pick<Site, 'members'>): number {
  * Lists a volume's snapshots, both the trusted ones and all of them. An untrusted host could invent a
  * snapshot or reuse a real snapshot's ID, so its entries only count for IDs that no trusted source has.
  */
-function listOwn(
+function listVolumeSnapshots(
   site: Pick<Site, 'intent' | 'facts' | 'members'>,
   use: VolumeUse,
-  { former, isShared }: Place,
+  { former, isShared }: VolumePlacement,
 ) {
-  const entitled = [use.host, former?.host, ...offsiteHostsOf(site.intent.application)]
+  const entitled = [use.host, former?.host, ...listOffsiteHosts(site.intent.application)]
   const listOn = (members: readonly Member[]) =>
-    listAll(site, members, use.host).filter(
+    listAllSnapshots(site, members, use.host).filter(
       ({ volume, ip }) => volume === use.name && (!isShared || ip === former?.ip),
     )
   const trusted = listOn(
@@ -207,8 +215,11 @@ function listOwn(
   return { trusted, all: [...trusted, ...others].sort(byNewest) }
 }
 
-function matchesOf(site: Pick<Site, 'facts' | 'members'>, prefix: string): ListedSnapshot[] {
-  return listAll(site, site.members, '').filter(({ id }) => id.startsWith(prefix))
+function findSnapshotsByPrefix(
+  site: Pick<Site, 'facts' | 'members'>,
+  prefix: string,
+): ListedSnapshot[] {
+  return listAllSnapshots(site, site.members, '').filter(({ id }) => id.startsWith(prefix))
 }
 
 /**
@@ -217,7 +228,7 @@ function matchesOf(site: Pick<Site, 'facts' | 'members'>, prefix: string): Liste
  * @param preferred the host that will receive the data. Its own copies come first because they need no
  *   transfer, and it is the host that reads from the bucket.
  */
-function listAll(
+function listAllSnapshots(
   { facts }: Pick<Site, 'facts'>,
   members: readonly Member[],
   preferred: string,
@@ -227,7 +238,7 @@ function listAll(
   const places = members
     .toSorted((a, b) => rankOf(b) - rankOf(a))
     .map(({ label: host, agent }) => ({ host, isOffsite: false, snapshots: agent.backups.snapshots }))
-  return joinCopies([
+  return mergeCopies([
     ...places,
     { host: preferred, isOffsite: true, snapshots: facts.offsite?.snapshots ?? [] },
   ])
@@ -255,13 +266,13 @@ function withoutPlanted(
  * Returns the latest snapshot taken at or before `timeMs`. A snapshot is skipped if an earlier one of
  * the same generation is dated after that time, so that a backdated snapshot can't be selected.
  */
-function latestBefore(
+function findLatestBefore(
   site: Pick<Site, 'members'>,
   all: readonly ListedSnapshot[],
   timeMs: number | undefined,
 ) {
   if (timeMs === undefined) return all[0]
-  const dated = all.filter(({ atMs }) => atMs <= nowOf(site) + SKEW_MS_MAX)
+  const dated = all.filter(({ atMs }) => atMs <= latestHostTimeMs(site) + SKEW_MS_MAX)
   return dated.find((snapshot, index) =>
     dated
       .slice(index)

@@ -1,15 +1,19 @@
 /** The rules about the code and secrets that a deploy sends. */
 import { posix } from 'node:path'
 import { groupBy, hostOf } from '../../base/tools/index.ts'
-import { leavesOf, programsIn } from '../../config/index.ts'
+import { flattenSettings, listSettingPrograms } from '../../config/index.ts'
 import { FileSchema } from '../../config/schema.ts'
-import { type DeclaredService, pathsOf, type Sections } from '../../replicas/applications/schema.ts'
+import {
+  type DeclaredService,
+  applicationPaths,
+  type Sections,
+} from '../../replicas/applications/schema.ts'
 import { isRunningBalancer } from './balancers.ts'
 import type { DeployIntent, Member } from './facts.ts'
 import type { Site } from './site.ts'
 import type { Findings } from './steps.ts'
-import { activeDeployOn } from './switch.ts'
-import { domainsIn } from './targets.ts'
+import { findActiveDeploy } from './switch.ts'
+import { listRequestableDomains } from './targets.ts'
 
 /**
  * Checks the source files, hooks and environment variables. These checks work even if no host is
@@ -27,7 +31,7 @@ export function* checkSource(
     if (setting === 'balancer.failover.hook' && !readsAction)
       yield { code: 'hook-ignores-action', setting, path }
   }
-  for (const { setting, program } of programsIn(application.sections, FileSchema)) {
+  for (const { setting, program } of listSettingPrograms(application.sections, FileSchema)) {
     // Match by base name only if the program has a file extension, so that `bin/node` isn't mistaken
     // for the host's `node`.
     const isMeant = (path: string) =>
@@ -41,7 +45,7 @@ export function* checkSource(
       code: 'variable-unset',
       variable,
       setting: setting.join('.'),
-      running: runningValueOf(members, setting),
+      running: locateRunningValue(members, setting),
     }
   }
 }
@@ -50,13 +54,16 @@ export function* checkSource(
  * Tells where the user can find a setting's value in the running release: either in a file on a host,
  * or in a service's environment variable. Returns undefined if the value isn't available.
  */
-function runningValueOf(members: readonly Member[], setting: readonly string[]) {
+function locateRunningValue(members: readonly Member[], setting: readonly string[]) {
   const [section, service = '', key, name = ''] = setting
   const { label: host = '', agent } = members.find(isRunningBalancer) ?? members[0] ?? {}
   const [origin, deploy] = [agent?.releases[0]?.origin, agent?.application.complete[0]]
   if (agent === undefined || origin === undefined || deploy === undefined) return undefined
   if (section !== 'services' || key === 'basic_auth')
-    return { host, path: pathsOf(agent.stateDir, agent.application.name).release(deploy.release) }
+    return {
+      host,
+      path: applicationPaths(agent.stateDir, agent.application.name).release(deploy.release),
+    }
   const isSet = origin.services.some(other => other.name === service && other.variables?.includes(name))
   return isSet ? { service, name } : undefined
 }
@@ -69,15 +76,17 @@ export function* checkRunningCode(
   { members, application, facts, history }: Pick<Site, 'facts' | 'application' | 'members' | 'history'>,
   intent: DeployIntent,
 ): Findings {
-  const { commit, user } = activeDeployOn(members) ?? {}
+  const { commit, user } = findActiveDeploy(members) ?? {}
   if (user === undefined) return
   // A generated name comes from the directory, and names such as `app` are common, so the running
   // application may be a different one.
   if (intent.isFirst) return yield { code: 'name-in-use' }
-  if (!intent.isForced) yield* history.checkCode(intent.source.digest, intent.source.commit)
+  if (!intent.isForced) yield* history.checkRolledBackCode(intent.source.digest, intent.source.commit)
   const { runningCommit } = facts
   if (commit === undefined || runningCommit === 'included') return
-  const [domain, ...others] = members.flatMap(({ agent }) => domainsIn(agent.releases[0])).map(hostOf)
+  const [domain, ...others] = members
+    .flatMap(({ agent }) => listRequestableDomains(agent.releases[0]))
+    .map(hostOf)
   const ours = application.services.flatMap(({ domains = [] }) => domains).map(hostOf)
   const isKnown = runningCommit === 'newer' || runningCommit === 'diverged'
   if (!isKnown && domain !== undefined && ![domain, ...others].some(name => ours.includes(name)))
@@ -88,7 +97,7 @@ export function* checkRunningCode(
   else if (runningCommit === 'diverged') yield { code: 'commit-diverged', commit, user }
   else if (
     !intent.isForced &&
-    (runningCommit !== 'cut-off' || history.hasReplaced(intent.source.commit))
+    (runningCommit !== 'cut-off' || history.wasReplaced(intent.source.commit))
   )
     yield { code: 'commit-missing', commit, user }
 }
@@ -104,27 +113,31 @@ export function* checkSecrets({
 }: Pick<Site, 'intent' | 'application' | 'history'>): Findings {
   const { running } = history
   if (running === undefined) return
-  const valuesOf = (sections: Sections, services: readonly (DeclaredService | undefined)[]) =>
-    leavesOf({
+  const flattenValues = (sections: Sections, services: readonly (DeclaredService | undefined)[]) =>
+    flattenSettings({
       ...sections,
       services: Object.fromEntries(
         services.map(each => [each?.name, { env: each?.settings.env, secrets: each?.secrets }]),
       ),
     })
-  const [now, ...earlier] = [running, ...history.replaced].map(past =>
-    valuesOf(
+  const [current, ...earlier] = [running, ...history.replaced].map(past =>
+    flattenValues(
       past.origin.sections,
-      past.origin.services.map(service => history.settingsOf(past, service)),
+      past.origin.services.map(service => history.findServiceSettings(past, service)),
     ),
   )
   const has = (value: unknown, secret: string) => typeof value === 'string' && value.includes(secret)
-  const changed = [...valuesOf(application.sections, application.services)].filter(
+  const changed = [...flattenValues(application.sections, application.services)].filter(
     ([path, value]) =>
-      (now?.get(path) ?? value) !== value &&
+      (current?.get(path) ?? value) !== value &&
       application.secrets.some(secret => secret !== '' && has(value, secret)),
   )
-  const back = changed.filter(([path, value]) => earlier.some(values => values.get(path) === value))
-  if (back.length > 0 && !intent.isForced)
-    yield { code: 'secret-goes-back', settings: back.map(([path]) => path), user: running.deploy.user }
+  const reverted = changed.filter(([path, value]) => earlier.some(values => values.get(path) === value))
+  if (reverted.length > 0 && !intent.isForced)
+    yield {
+      code: 'secret-goes-back',
+      settings: reverted.map(([path]) => path),
+      user: running.deploy.user,
+    }
   else if (changed.length > 0) yield { code: 'secrets-change', settings: changed.map(([path]) => path) }
 }

@@ -1,7 +1,7 @@
 /**
  * The messages that describe the steps of a plan, and the events during the switch to a new release.
  */
-import { runtimeOf } from '../../application/index.ts'
+import { parseRuntimePackageName } from '../../application/index.ts'
 import {
   formatCount,
   groupBy,
@@ -11,9 +11,9 @@ import {
   splitDomain,
 } from '../../base/tools/index.ts'
 import { joinNames } from '../../base/tools/sentences.ts'
-import { shortNameOf } from '../../cluster/tags/tags.ts'
+import { toShortName } from '../../cluster/tags/tags.ts'
 import { releaseNameOf } from '../../replicas/applications/schema.ts'
-import type { Judged, PreDeployEvent, RolloutOutcome } from '../../replicas/rollout/responses.ts'
+import type { CanarySummary, PreDeployEvent, RolloutOutcome } from '../../replicas/rollout/responses.ts'
 import type { Change } from './changes.ts'
 import type { Step } from './steps.ts'
 import { transferText } from './transfer.ts'
@@ -84,7 +84,7 @@ export function packagesText({
   packages: readonly string[]
 }): string {
   const names = packages.map(name => {
-    const runtime = runtimeOf(name)
+    const runtime = parseRuntimePackageName(name)
     return runtime === undefined ? name : `${runtime.name} ${runtime.version}`
   })
   return [...(muster ? [`Muster ${muster}`] : []), ...names].join(', ')
@@ -101,13 +101,13 @@ function changeText({ name, how, isRebuilt, keys = [], variables = [] }: Change)
 }
 
 export function rolloutText({ service, state, sentence, output }: RolloutOutcome): string {
-  if (state === 'done') return `${shortNameOf(service)}: ${sentence}`
-  return [`${shortNameOf(service)} failed: ${sentence}`, ...output].join('\n  ')
+  if (state === 'done') return `${toShortName(service)}: ${sentence}`
+  return [`${toShortName(service)} failed: ${sentence}`, ...output].join('\n  ')
 }
 
 /** Returns the lines to print for one event of a `pre_deploy` command. */
 export function preDeployLines(event: PreDeployEvent): string[] {
-  const name = 'service' in event ? `${shortNameOf(event.service)}: its pre_deploy command` : ''
+  const name = 'service' in event ? `${toShortName(event.service)}: its pre_deploy command` : ''
   switch (event.code) {
     case 'pre-deploy-begun':
       return [`${name} is running`]
@@ -133,8 +133,8 @@ export function preDeployLines(event: PreDeployEvent): string[] {
  * Returns the lines that report the canary check: which requests tested the release, and what couldn't
  * be tested.
  */
-export function judgedLines({ domains, traffic, requests, errors }: Judged): string[] {
-  const ofDomains = [
+export function canaryCheckLines({ domains, traffic, requests, errors }: CanarySummary): string[] {
+  const domainLines = [
     ...groupBy(domains, ({ name, status }) => `${status} ${splitDomain(name).path}`).values(),
   ].map(alike => {
     const { path } = splitDomain(alike[0]?.name ?? '')
@@ -147,7 +147,7 @@ export function judgedLines({ domains, traffic, requests, errors }: Judged): str
       : `warning: ${page} answers ${status}. There is no evidence that an earlier release worked better, so this release stays active`
   })
   const judged = `${formatCount(requests, 'request')} from users to the new servers`
-  const ofTraffic = {
+  const trafficLines = {
     unchanged: [],
     unread: [
       'warning: no load balancer provided an access log, so requests from users were not checked',
@@ -160,5 +160,5 @@ export function judgedLines({ domains, traffic, requests, errors }: Judged): str
           : 'no users sent requests to the new servers during the canary check',
     ],
   }
-  return [...ofDomains, ...ofTraffic[traffic]].map(printable)
+  return [...domainLines, ...trafficLines[traffic]].map(printable)
 }

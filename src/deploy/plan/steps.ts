@@ -190,11 +190,11 @@ export interface Goal {
   /** The latest deploy that was completed before this plan. */
   readonly former: Deploy | undefined
   /** Undefined if none of the application's load balancers responded. */
-  readonly entrance: Entrance | undefined
+  readonly access: SiteAccess | undefined
 }
 
 /** The addresses, ports and domains at which clients reach the application. */
-export interface Entrance {
+export interface SiteAccess {
   /** The label and public IP addresses of each load balancer. */
   readonly balancers: readonly { readonly host: string; readonly ips: readonly string[] }[]
   readonly ip: string

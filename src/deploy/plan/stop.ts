@@ -4,37 +4,37 @@
  * release can't reach the new one. Progress through these steps is read from the hosts.
  */
 import { BALANCER_SECTIONS, saltedHash } from '../../application/index.ts'
-import { isSameVolume, namedPathsOf, withoutServices } from '../../replicas/applications/index.ts'
+import { isSameVolume, listDeclaredPaths, withoutServices } from '../../replicas/applications/index.ts'
 import { type Deploy, EMPTY_RELEASE, type Volume } from '../../replicas/applications/schema.ts'
 import { assert } from '../../base/tools/index.ts'
 import { type Facts, labelsOf, type Member } from './facts.ts'
-import { usualStateDirOf } from './setup.ts'
+import { guessStateDir } from './setup.ts'
 import type { Site } from './site.ts'
 import type { Findings, Stop, Transfer } from './steps.ts'
-import { activeDeployOn, switchFor } from './switch.ts'
+import { findActiveDeploy, planSwitch } from './switch.ts'
 import type { Target } from './targets.ts'
-import { nextServerOf } from './transfers.ts'
-import { isBrought, transferOf } from './volumes.ts'
+import { findNextDatabaseServer } from './transfers.ts'
+import { isFromElsewhere, findTransfer } from './volumes.ts'
 
 export function* planStop(
   site: Pick<
     Site,
-    'intent' | 'facts' | 'application' | 'members' | 'witnesses' | 'volumes' | 'transfers'
+    'intent' | 'facts' | 'application' | 'members' | 'trustedMembers' | 'volumes' | 'transfers'
   >,
   next: Target,
   isClean: boolean,
 ): Findings {
   const { transfers, members, application, facts } = site
-  const active = activeDeployOn(members)
+  const active = findActiveDeploy(members)
   const isStopped = members.every(({ agent }) => isOwnStop(facts, agent.application.complete[0]))
-  const fences = findFences(site)
+  const fences = findHostsToFence(site)
   const early = transfers.filter(transfer => !needsStop(transfer, fences))
   const late = transfers.filter(transfer => !early.includes(transfer))
   const release = next.id
 
-  const earlyId = stagingIdOf(transfers, 'early')
+  const earlyId = computeStagingId(transfers, 'early')
   if (!isStaged(members, transfers, earlyId)) {
-    const input = { id: earlyId, early, release, stateDir: usualStateDirOf(site) }
+    const input = { id: earlyId, early, release, stateDir: guessStateDir(site) }
     yield { kind: 'stage', transfers, fences, input }
   }
   if (!isStopped)
@@ -44,7 +44,7 @@ export function* planStop(
       isClean,
       moving: transfers.flatMap(({ to, source }) => (source.kind === 'written' ? to : [])),
       startsAgain: isClean || active?.release.startsWith(EMPTY_RELEASE) ? undefined : active,
-      input: { ...stopOf(site, undefined, isClean), named: namedPathsOf(application.services) },
+      input: { ...buildStop(site, undefined, isClean), named: listDeclaredPaths(application.services) },
     }
   if (isClean) yield { code: 'clean-keeps-data' }
   if (transfers.length === 0) return
@@ -52,10 +52,10 @@ export function* planStop(
   // The staging ID includes the deploy number of the stop. A copy from an earlier stop is therefore not
   // reused, since it would lack the writes made after the application restarted.
   const stop = (isStopped && active?.number) || 0
-  const lateId = stagingIdOf(late, stop)
+  const lateId = computeStagingId(late, stop)
   if (!isStaged(members, late, lateId))
     yield { kind: 'stage-stopped', transfers: late, input: { id: lateId, release } }
-  const swap = stopOf(site, volumesAfterSwap(site, next), false)
+  const swap = buildStop(site, listVolumesAfterSwap(site, next), false)
   const databases = transfers.some(each => needsNextImage(site, next, each)) ? release : undefined
   yield {
     kind: 'swap',
@@ -74,7 +74,7 @@ export function* checkTransfersUnchanged({
 }: Pick<Site, 'done' | 'transfers'>): Findings {
   const begun = done.find(step => step.kind === 'stage')?.transfers
   const expected = done.some(({ kind }) => kind === 'swap') ? [] : begun
-  if (expected && stagingIdOf(expected, 'early') !== stagingIdOf(transfers, 'early'))
+  if (expected && computeStagingId(expected, 'early') !== computeStagingId(transfers, 'early'))
     yield { code: 'data-changed' }
 }
 
@@ -83,7 +83,7 @@ export function* checkTransfersUnchanged({
  * volumes. Both leave the application stopped.
  */
 export function isOwnStop(facts: Pick<Facts, 'fresh'>, deploy: Deploy | undefined): boolean {
-  return deploy?.release.startsWith(stopIdOf(facts, undefined)) === true
+  return deploy?.release.startsWith(computeStopId(facts, undefined)) === true
 }
 
 function isStaged(members: readonly Member[], transfers: readonly Transfer[], id: string): boolean {
@@ -96,27 +96,27 @@ function isStaged(members: readonly Member[], transfers: readonly Transfer[], id
  * Computes an ID for a set of staged transfers. A snapshot or archive is identified by its token,
  * because its other fields can change while the command runs.
  */
-function stagingIdOf(transfers: readonly Transfer[], when: 'early' | number): string {
-  const ways = transfers.map(each => [
+function computeStagingId(transfers: readonly Transfer[], when: 'early' | number): string {
+  const keys = transfers.map(each => [
     each.volume,
     each.to,
     each.formerHost,
     each.source.kind,
     each.token,
   ])
-  return saltedHash('staging', [when, ways]).slice(0, 16)
+  return saltedHash('staging', [when, keys]).slice(0, 16)
 }
 
 /**
  * Returns the hosts to fence: skipped hosts that are still reachable over SSH, and whose data is about
  * to be replaced on another host.
  */
-function findFences({
+function findHostsToFence({
   transfers,
   members,
   facts,
 }: Pick<Site, 'facts' | 'members' | 'transfers'>): string[] {
-  const formerHosts = transfers.filter(isBrought).flatMap(({ formerHost }) => formerHost ?? [])
+  const formerHosts = transfers.filter(isFromElsewhere).flatMap(({ formerHost }) => formerHost ?? [])
   return [...new Set(formerHosts)].filter(
     host => !labelsOf(members).includes(host) && facts.skipped?.[host],
   )
@@ -128,13 +128,13 @@ function needsStop({ source }: Transfer, fences: readonly string[]): boolean {
   return !('from' in source && fences.includes(source.from))
 }
 
-function volumesAfterSwap(site: Pick<Site, 'volumes' | 'transfers'>, next: Target): Volume[] {
+function listVolumesAfterSwap(site: Pick<Site, 'volumes' | 'transfers'>, next: Target): Volume[] {
   const isMoved = (old: Volume) =>
     site.transfers.some(({ volume, formerHost }) => volume === old.name && formerHost === old.host)
   return [
-    ...currentVolumesOf(site, next).filter(old => !transferOf(site, old) && !isMoved(old)),
+    ...listCurrentVolumes(site, next).filter(old => !findTransfer(site, old) && !isMoved(old)),
     ...next.volumes.flatMap(volume => {
-      const transfer = transferOf(site, volume)
+      const transfer = findTransfer(site, volume)
       return transfer ? { ...volume, filledBy: transfer.token } : []
     }),
   ]
@@ -144,7 +144,7 @@ function volumesAfterSwap(site: Pick<Site, 'volumes' | 'transfers'>, next: Targe
  * Returns the volumes that hold the newest data. A volume that no load balancer has a record of is only
  * included if the next release uses it too.
  */
-function currentVolumesOf({ volumes }: Pick<Site, 'volumes'>, next: Target): Volume[] {
+function listCurrentVolumes({ volumes }: Pick<Site, 'volumes'>, next: Target): Volume[] {
   return volumes
     .filter(({ isCurrent }) => isCurrent)
     .flatMap(known =>
@@ -163,9 +163,9 @@ function needsNextImage(
   transfer: Transfer,
 ): boolean {
   const { volume: name, to: host, source } = transfer
-  const hasServer = nextServerOf(site, { name, host }) !== undefined
+  const hasServer = findNextDatabaseServer(site, { name, host }) !== undefined
   const users = next.volumes.flatMap(volume =>
-    transferOf(site, volume) === transfer ? volume.users : [],
+    findTransfer(site, volume) === transfer ? volume.users : [],
   )
   switch (source.kind) {
     case 'files':
@@ -190,13 +190,13 @@ function needsNextImage(
  * the current routes.
  * @param volumes the volumes to record if this stop is part of a swap
  */
-function stopOf(
+function buildStop(
   { members, facts, intent }: Pick<Site, 'intent' | 'facts' | 'members'>,
   volumes: Volume[] | undefined,
   isClean: boolean,
 ): Stop {
-  const id = stopIdOf(facts, volumes)
-  const partOf = ({ agent }: Member) => {
+  const id = computeStopId(facts, volumes)
+  const buildStoppedRelease = ({ agent }: Member) => {
     const { hosts, settings: before } = agent.releases[0] ?? {}
     // Drop the routes on a host that is no longer a load balancer, because its last release still
     // contains them.
@@ -208,12 +208,12 @@ function stopOf(
   }
   const subject = volumes ? 'Volume contents replaced' : `Stopped for a ${intent.kind}`
   const offer = { release: id, subject, user: intent.user, keepsDatabases: true }
-  const stop = switchFor(members, offer, partOf)
+  const stop = planSwitch(members, offer, buildStoppedRelease)
   assert(stop !== undefined, 'the hosts have not applied this stop yet')
   const deliveries = members.map(host => ({
     host: host.label,
     id,
-    release: partOf(host),
+    release: buildStoppedRelease(host),
     assets: [],
     keepsDatabases: true,
     isClean,
@@ -225,7 +225,10 @@ function stopOf(
  * Computes the release ID of a stop, or of a swap if `volumes` is given. A swap's ID begins with the ID
  * of the same command's stop.
  */
-function stopIdOf({ fresh: { salt } }: Pick<Facts, 'fresh'>, volumes: Volume[] | undefined): string {
+function computeStopId(
+  { fresh: { salt } }: Pick<Facts, 'fresh'>,
+  volumes: Volume[] | undefined,
+): string {
   const digitsOf = (value: unknown) => saltedHash(salt, value).slice(0, 8)
   return EMPTY_RELEASE + digitsOf('stop') + (volumes ? digitsOf(volumes) : '')
 }

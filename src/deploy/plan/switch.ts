@@ -1,6 +1,6 @@
 /** Decides which hosts still need to switch to a release, and chooses the number of its deploy. */
-import { touchedDatabases } from '../../replicas/applications/index.ts'
-import { type Deploy, isPartial, type Release } from '../../replicas/applications/schema.ts'
+import { listAffectedDatabases } from '../../replicas/applications/index.ts'
+import { type Deploy, isPartialRelease, type Release } from '../../replicas/applications/schema.ts'
 import type { Agent } from '../protocol/survey.ts'
 import { labelsOf } from './facts.ts'
 import type { Switch } from './steps.ts'
@@ -12,18 +12,20 @@ export interface SwitchMember {
 }
 
 /** Plans the switch to a release. Returns undefined if all hosts are already running it. */
-export function switchFor<Host extends SwitchMember>(
+export function planSwitch<Host extends SwitchMember>(
   members: readonly Host[],
   offer: Omit<Switch['offer'], 'number'>,
-  releaseOf: (host: Host) => Release,
+  getRelease: (host: Host) => Release,
 ): Switch | undefined {
-  const active = activeDeployOn(members)
+  const active = findActiveDeploy(members)
   // After a rollback or a failed deploy, a running database may differ from the one in the active
   // release.
   const hasOtherDatabase = (host: Host) => {
     const { running, application } = host.agent
     const isCurrent = !offer.keepsDatabases && application.complete[0]?.number === active?.number
-    return isCurrent && running !== undefined && touchedDatabases(running, releaseOf(host)).length > 0
+    return (
+      isCurrent && running !== undefined && listAffectedDatabases(running, getRelease(host)).length > 0
+    )
   }
   // The release doesn't count as active if the shared state records another deploy that is at least as
   // new. Only a new deploy can bring the hosts up to date in that case.
@@ -45,17 +47,17 @@ export function switchFor<Host extends SwitchMember>(
     ({ agent }) => !isActive || agent.application.complete[0]?.number !== active.number,
   )
   const lacking = members.filter(
-    host => behind.includes(host) || isPartial(host.agent.releases[0], host.agent.isBalancer),
+    host => behind.includes(host) || isPartialRelease(host.agent.releases[0], host.agent.isBalancer),
   )
   if (lacking.length === 0) return undefined
   return {
-    offer: { ...offer, number: isActive ? active.number : nextNumber(members) },
+    offer: { ...offer, number: isActive ? active.number : computeNextDeployNumber(members) },
     behind: labelsOf(behind),
     job: isActive ? undefined : (members.find(({ agent }) => agent.isBalancer) ?? members[0])?.label,
     hosts: lacking.map(host => ({
       label: host.label,
       node: host.agent.node,
-      services: Object.keys(releaseOf(host).settings.services),
+      services: Object.keys(getRelease(host).settings.services),
     })),
   }
 }
@@ -64,7 +66,7 @@ export function switchFor<Host extends SwitchMember>(
  * Returns the newest completed deploy on any host. It ignores the shared state, because that could be
  * forged.
  */
-export function activeDeployOn(members: readonly SwitchMember[]): Deploy | undefined {
+export function findActiveDeploy(members: readonly SwitchMember[]): Deploy | undefined {
   const deploys = members.flatMap(({ agent }) => agent.application.complete[0] ?? [])
   return deploys.sort((a, b) => b.number - a.number)[0]
 }
@@ -74,7 +76,7 @@ export function activeDeployOn(members: readonly SwitchMember[]): Deploy | undef
  * seconds, so that it also exceeds the numbers on hosts that weren't queried. It uses the lower median
  * of the hosts' clocks, so that a single clock that is far ahead has no effect.
  */
-export function nextNumber(members: readonly SwitchMember[]): number {
+export function computeNextDeployNumber(members: readonly SwitchMember[]): number {
   const clocks = members.flatMap(({ agent }) => agent.wallMs || []).sort((a, b) => a - b)
   const nowMs = clocks[Math.floor((clocks.length - 1) / 2)] ?? 0
   const known = members.flatMap(({ agent: { application } }) =>

@@ -3,17 +3,17 @@
  * share.
  */
 import {
-  applicationFrom,
+  recreateApplication,
   type ApplicationSpec,
-  assetsOf,
+  listAssetDirectories,
   type AssetsPlan,
-  dockerBuildOf,
-  originFor,
+  findDockerBuild,
+  restrictOriginToHost,
   type PlacedHost,
-  releaseFor,
+  buildHostRelease,
   saltedHash,
   withAddresses,
-  withVolumes,
+  withCurrentVolumes,
 } from '../../application/index.ts'
 import { memoize } from '../../base/tools/index.ts'
 import {
@@ -24,8 +24,8 @@ import {
   type Volume,
 } from '../../replicas/applications/schema.ts'
 import type { Member } from './facts.ts'
-import { offsiteHostsOf, withStandbys } from './secrets.ts'
-import { placedOf, type Site } from './site.ts'
+import { listOffsiteHosts, withStandbys } from './secrets.ts'
+import { listPlacedHosts, type Site } from './site.ts'
 
 /** The release that all hosts should run. */
 export interface Target {
@@ -43,13 +43,13 @@ export interface Target {
 }
 
 /** A part of a release that is needed by one kind of host, and the hosts that need it. */
-export interface Need {
+export interface NeededPart {
   /**
    * The name of the part: `code`, `app`, `site`, an image, a service's settings files, or secret files.
    */
   readonly part: string
   /**
-   * The kind of host that the part is built for (see `kindOf`). Empty if the part works on every host.
+   * The kind of host that the part is built for (see `describeHostKind`). Empty if the part works on every host.
    */
   readonly kind: string
   readonly hosts: readonly Member[]
@@ -63,40 +63,41 @@ const OTHER_PART: Readonly<Record<string, string>> = { app: 'site', site: 'app' 
 
 /**
  * Builds the target release from its origin.
- * @param lacks the names of the services to leave out
+ * @param omittedServices the names of the services to leave out
  */
-export function targetOf(
-  site: Pick<Site, 'application' | 'members' | 'witnesses' | 'named' | 'history'>,
+export function buildTarget(
+  site: Pick<Site, 'application' | 'members' | 'trustedMembers' | 'named' | 'history'>,
   name: string,
   { commit, subject, keepsDatabases }: Pick<Deploy, 'commit' | 'subject' | 'keepsDatabases'>,
   origin: Origin,
   volumes: Volume[],
-  lacks: string[] = [],
+  omittedServices: string[] = [],
 ): Target {
-  const written = applicationFrom(origin, site.application)
+  const written = recreateApplication(origin, site.application)
   const application = withSiteAddresses(
     site,
-    keepsDatabases ? withVolumes(written, volumes) : written,
+    keepsDatabases ? withCurrentVolumes(written, volumes) : written,
     origin.ports,
   )
-  const placed = placedOf(site)
+  const placed = listPlacedHosts(site)
   const partOf = (host: Member) => {
-    const place = placeOf(host, placed)
+    const place = findPlacedHost(host, placed)
     const treeIn = ({ trees }: Origin, part: string) =>
-      trees[keyOf({ part, kind: kindOf(application, part, host) })]
+      trees[toTreeKey({ part, kind: describeHostKind(application, part, host) })]
     const treeOf = (part: string) => treeIn(origin, part) ?? ''
     const services = application.services.map(service =>
-      lacks.includes(service.name) ? { ...service, hosts: [] } : service,
+      omittedServices.includes(service.name) ? { ...service, hosts: [] } : service,
     )
-    const own = releaseFor({ ...application, services }, place, placed, treeOf)
-    const { balancer } = (lacks.length > 0 ? releaseFor(application, place, placed, treeOf) : own)
-      .settings
-    const known = withStandbys({ ...application, services })
-    const standbyTrees = (releaseFor(known, place, placed, treeOf).trees ?? []).filter(
+    const hostRelease = buildHostRelease({ ...application, services }, place, placed, treeOf)
+    const { balancer } = (
+      omittedServices.length > 0 ? buildHostRelease(application, place, placed, treeOf) : hostRelease
+    ).settings
+    const withStandbyHosts = withStandbys({ ...application, services })
+    const standbyTrees = (buildHostRelease(withStandbyHosts, place, placed, treeOf).trees ?? []).filter(
       // In a rollback or restore, only include the trees that the host already has, because the earlier
       // release may have been built for other hosts.
       tree =>
-        !own.trees?.includes(tree) &&
+        !hostRelease.trees?.includes(tree) &&
         tree !== '' &&
         (!keepsDatabases || host.agent.trees.includes(tree)),
     )
@@ -108,18 +109,18 @@ export function targetOf(
         (!keepsDatabases || site.history.hasSettings(host, service.name)),
     )
     const release = {
-      ...own,
+      ...hostRelease,
       ...(standbyTrees.length > 0 && { standbyTrees }),
-      settings: { ...own.settings, ...(balancer && { balancer }) },
-      origin: originFor(
+      settings: { ...hostRelease.settings, ...(balancer && { balancer }) },
+      origin: restrictOriginToHost(
         origin,
         place,
         entrusted.map(({ name: service }) => service),
       ),
       ...(volumes.length > 0 && { volumes }),
-      ...(lacks.length > 0 && { lacks }),
+      ...(omittedServices.length > 0 && { lacks: omittedServices }),
     }
-    const assets = assetsOf({ ...application, services }, host.destination).map(
+    const assets = listAssetDirectories({ ...application, services }, host.destination).map(
       ({ part, ...folder }) => {
         // Take earlier assets only from releases with the same salt. A clean deploy changes the salt,
         // and must not reuse anything from before.
@@ -135,7 +136,7 @@ export function targetOf(
     return { release, assets }
   }
   return {
-    id: name + placementDigestOf(origin, placed, volumes, offsiteHostsOf(application)),
+    id: name + computePlacementDigest(origin, placed, volumes, listOffsiteHosts(application)),
     commit,
     subject,
     origin,
@@ -153,22 +154,25 @@ export function emptyTarget(): Target {
   }
 }
 
-export function needsOf(
-  site: Pick<Site, 'application' | 'members' | 'witnesses' | 'named'>,
+export function listNeededParts(
+  site: Pick<Site, 'application' | 'members' | 'trustedMembers' | 'named'>,
   application: ApplicationSpec,
-): Need[] {
-  const placed = placedOf(site)
-  const needs = new Map<string, Need>()
+): NeededPart[] {
+  const placed = listPlacedHosts(site)
+  const needs = new Map<string, NeededPart>()
   for (const host of site.members)
-    for (const part of releaseFor(application, placeOf(host, placed), placed, name => name).trees ??
-      []) {
-      const need = { part, kind: kindOf(application, part, host) }
-      needs.set(keyOf(need), { ...need, hosts: [...(needs.get(keyOf(need))?.hosts ?? []), host] })
+    for (const part of buildHostRelease(application, findPlacedHost(host, placed), placed, name => name)
+      .trees ?? []) {
+      const need = { part, kind: describeHostKind(application, part, host) }
+      needs.set(toTreeKey(need), {
+        ...need,
+        hosts: [...(needs.get(toTreeKey(need))?.hosts ?? []), host],
+      })
     }
   return [...needs.values()]
 }
 
-export function keyOf({ part, kind }: Pick<Need, 'part' | 'kind'>): string {
+export function toTreeKey({ part, kind }: Pick<NeededPart, 'part' | 'kind'>): string {
   return `${part} ${kind}`.trim()
 }
 
@@ -181,11 +185,11 @@ export function hasTree({ members }: Pick<Site, 'members'>, tree: string | undef
  * string, and `planRelease` refuses that case.
  */
 export function withSiteAddresses(
-  site: Pick<Site, 'application' | 'members' | 'witnesses' | 'named'>,
+  site: Pick<Site, 'application' | 'members' | 'trustedMembers' | 'named'>,
   application: ApplicationSpec,
   ports: Origin['ports'] = {},
 ): ApplicationSpec {
-  const placed = placedOf(site)
+  const placed = listPlacedHosts(site)
   return withAddresses(
     application,
     ports,
@@ -197,7 +201,7 @@ export function withSiteAddresses(
  * Returns the domains of a release to which a request can be sent, which excludes wildcards such as
  * `*.example.com`.
  */
-export function domainsIn(release: Release | null | undefined): string[] {
+export function listRequestableDomains(release: Release | null | undefined): string[] {
   const pools = Object.values(release?.settings.balancer?.pools ?? {})
   return pools.flatMap(({ domains = [] }) => domains).filter(name => !name.includes('*.'))
 }
@@ -207,8 +211,12 @@ export function domainsIn(release: Release | null | undefined): string[] {
  * build can depend on the CPU, the system's libraries and the path at which it ran. The result is empty
  * if the part works on any host.
  */
-export function kindOf(application: ApplicationSpec, part: string, { system, agent }: Member): string {
-  if (dockerBuildOf(application, part) !== undefined) return system.cpu
+export function describeHostKind(
+  application: ApplicationSpec,
+  part: string,
+  { system, agent }: Member,
+): string {
+  if (findDockerBuild(application, part) !== undefined) return system.cpu
   const isBuilt =
     part === 'app' &&
     (application.downloads || application.services.some(({ build }) => typeof build === 'string'))
@@ -219,7 +227,7 @@ export function kindOf(application: ApplicationSpec, part: string, { system, age
  * Returns the suffix of a release's ID, which is a hash of where its services, volumes and load
  * balancers are placed.
  */
-function placementDigestOf(
+function computePlacementDigest(
   origin: Origin,
   placed: readonly PlacedHost[],
   volumes: readonly Volume[],
@@ -239,6 +247,6 @@ function placementDigestOf(
   return saltedHash(origin.salt, placement).slice(0, 8)
 }
 
-function placeOf({ destination }: Member, placed: readonly PlacedHost[]): PlacedHost {
+function findPlacedHost({ destination }: Member, placed: readonly PlacedHost[]): PlacedHost {
   return placed.find(host => host.destination === destination) as PlacedHost
 }

@@ -143,7 +143,7 @@ test('after a move is interrupted at any step, repeating it or rolling back keep
   for (let count = 0; count < steps.length; count++)
     for (const next of [move, { ...move, kind: 'rollback', to: 'c1' }] as const) {
       const site = Object.assign(start.clone(), { stepsLeft: count })
-      await expect(site.run(move)).rejects.toThrow('the laptop has died')
+      await expect(site.run(move)).rejects.toThrow('the client has died')
       await Object.assign(site, { stepsLeft: Infinity }).run(next)
       expect(hostsOfDatabase(site).map(host => site.host(host).volumes.get('shop_data'))).toEqual([[1]])
     }
@@ -611,7 +611,7 @@ test('a move copies the volume again if the application has run since the first 
   site.others = { ...site.others, fresh: { salt: 'f'.repeat(64), balancerKey: '', backupSeed: '' } }
   const moveUntilStopped = async () => {
     site.beforeStep = ({ kind }) => void (kind === 'stop' && (site.stepsLeft = 0))
-    await expect(site.run(move)).rejects.toThrow('the laptop has died')
+    await expect(site.run(move)).rejects.toThrow('the client has died')
     site.stepsLeft = Number.POSITIVE_INFINITY
   }
   const plannedCopies = () =>

@@ -3,38 +3,38 @@
  * import, a move and a change of image all work the same way, and differ only in where the new contents
  * come from.
  */
-import { labelOf } from '../../application/index.ts'
+import { toHostLabel } from '../../application/index.ts'
 import { isBindMount, isServerMount } from '../../host/volumes/index.ts'
-import { isSameVolume, type VolumeUse, writableMountsOf } from '../../replicas/applications/index.ts'
+import { isSameVolume, type VolumeUse, listWritableMounts } from '../../replicas/applications/index.ts'
 import { isBackedUp, type ListedSnapshot } from '../../replicas/backups/index.ts'
-import { aboutVolume, isAccepted } from './consent.ts'
+import { buildVolumeConsent, isAccepted } from './consent.ts'
 import { labelsOf, type Restore } from './facts.ts'
 import type { KnownVolume } from './known-volumes.ts'
 import type { Site } from './site.ts'
 import {
   checkNamedSnapshots,
   chooseSnapshot,
-  namedSnapshotsOf,
-  nowOf,
+  listRequestedSnapshots,
+  latestHostTimeMs,
   offerSnapshots,
-  type Place,
-  replacementToken,
+  type VolumePlacement,
+  computeReplacementToken,
 } from './snapshots.ts'
 import type { Findings, Transfer, TransferSource } from './steps.ts'
-import { usesIn } from './volumes.ts'
+import { listUsedVolumes } from './volumes.ts'
 import { findWrittenSource } from './written-files.ts'
 
-type Foreign = Pick<Transfer, 'source' | 'token'>
+type ForeignSource = Pick<Transfer, 'source' | 'token'>
 
 export function* findTransfers(
   site: Pick<Site, 'intent' | 'facts' | 'application' | 'members' | 'history' | 'volumes'>,
 ): Findings<Transfer[]> {
   const { application, members, volumes, intent } = site
-  const next = usesIn(application.services)
+  const next = listUsedVolumes(application.services)
   const uses = next.filter(({ host }) => labelsOf(members).includes(host))
   const transfers: Transfer[] = []
   for (const use of uses) {
-    const former = formerOf(use, next, volumes)
+    const former = findFormerVolume(use, next, volumes)
     const { source: foreign, token } = (yield* findForeignSource(site, use, former, next)) ?? {}
     const written = yield* findWrittenSource(site, use)
     if (foreign && written) yield { code: 'two-changes', volume: use.name }
@@ -44,7 +44,7 @@ export function* findTransfers(
       written ??
       (intent.kind === 'deploy' ? yield* findImageSource(site, use, replaced) : undefined)
     if (source === undefined) continue
-    const { obstacle } = foundOf(site, use) ?? {}
+    const { obstacle } = findObservedVolume(site, use) ?? {}
     if (obstacle && source.kind !== 'in-place')
       yield {
         code: 'volume-not-replaceable',
@@ -70,12 +70,14 @@ export function* findTransfers(
  * Finds the database server that uses a volume in the next release, and returns the service and its
  * database engine.
  */
-export function nextServerOf(
+export function findNextDatabaseServer(
   { application }: Pick<Site, 'application'>,
   { name, host }: Pick<VolumeUse, 'name' | 'host'>,
 ) {
-  for (const service of application.services.filter(({ hosts }) => hosts.map(labelOf).includes(host)))
-    for (const mount of writableMountsOf(service))
+  for (const service of application.services.filter(({ hosts }) =>
+    hosts.map(toHostLabel).includes(host),
+  ))
+    for (const mount of listWritableMounts(service))
       if (mount.volume === name && isServerMount(mount)) return { service, engine: mount.engine }
   return undefined
 }
@@ -89,7 +91,7 @@ function* findForeignSource(
   use: VolumeUse,
   former: KnownVolume | undefined,
   next: readonly VolumeUse[],
-): Findings<Foreign | undefined> {
+): Findings<ForeignSource | undefined> {
   const { intent, members, application } = site
   // There is nothing to transfer if an earlier round of this command or an interrupted command already
   // did it, or if the operator agreed to abandon the data.
@@ -98,19 +100,19 @@ function* findForeignSource(
   const path = intent.kind === 'deploy' ? intent.imports?.[use.name] : undefined
   let source: TransferSource | undefined
   if (path !== undefined)
-    source = { kind: 'archive', path, engine: nextServerOf(site, use)?.engine ?? 'files' }
+    source = { kind: 'archive', path, engine: findNextDatabaseServer(site, use)?.engine ?? 'files' }
   else if (intent.kind === 'restore') {
-    if (isChosen(site, intent, use.name, former))
+    if (isSelectedForRestore(site, intent, use.name, former))
       source = findRestoreSource(site, intent, use, { former, isShared })
   } else if (
     former === undefined ||
-    !application.hosts.some(({ destination }) => labelOf(destination) === former.host)
+    !application.hosts.some(({ destination }) => toHostLabel(destination) === former.host)
   ) {
     const snapshot = yield* offerSnapshots(site, use, { former, isShared })
-    source = snapshot && sourceFor(snapshot, use)
+    source = snapshot && toSnapshotSource(snapshot, use)
   } else return yield* findMove(site, use, former)
   if (source === undefined) return undefined
-  const token = replacementToken(
+  const token = computeReplacementToken(
     site,
     use,
     former,
@@ -123,7 +125,7 @@ function* findForeignSource(
     yield {
       code: 'volume-replaced',
       transfer: { volume: use.name, to: use.host, source },
-      nowMs: nowOf(site),
+      nowMs: latestHostTimeMs(site),
       silent,
       token,
     }
@@ -132,7 +134,7 @@ function* findForeignSource(
 
 function isAbandoned(site: Pick<Site, 'intent' | 'history'>, former: KnownVolume): boolean {
   return ['volume-left', 'volume-lost'].some(code =>
-    isAccepted(site, aboutVolume(site, code, former).token),
+    isAccepted(site, buildVolumeConsent(site, code, former).token),
   )
 }
 
@@ -144,10 +146,10 @@ function* findMove(
   site: Pick<Site, 'intent' | 'application' | 'members' | 'history'>,
   use: VolumeUse,
   former: KnownVolume,
-): Findings<Foreign | undefined> {
-  const source = moveSourceOf(site, use, former)
+): Findings<ForeignSource | undefined> {
+  const source = chooseMoveSource(site, use, former)
   if (source === undefined || former.host === use.host) return source && { source }
-  const about = aboutVolume(site, 'volume-moves', former, use.host)
+  const about = buildVolumeConsent(site, 'volume-moves', former, use.host)
   if (!isAccepted(site, about.token))
     yield { ...about, to: use.host, services: use.users.map(({ service }) => service) }
   return { source }
@@ -170,26 +172,28 @@ function* checkRestore(
   const names = [...new Set(next.map(({ name }) => name))]
   for (const volume of restore.volumes)
     if (!names.includes(volume)) return yield { code: 'volume-unknown', volume, names }
-  const without = next.filter(use => {
-    const former = formerOf(use, next, volumes)
-    const isBrought = transfers.some(({ volume, to }) => volume === use.name && to === use.host)
+  const unrestored = next.filter(use => {
+    const former = findFormerVolume(use, next, volumes)
+    const isTransferred = transfers.some(({ volume, to }) => volume === use.name && to === use.host)
     return (
-      isChosen(site, restore, use.name, former) && !isBrought && !isAccepted(site, former?.filledBy)
+      isSelectedForRestore(site, restore, use.name, former) &&
+      !isTransferred &&
+      !isAccepted(site, former?.filledBy)
     )
   })
   // True if an earlier attempt already restored the data, so that all that remains is to start the
   // application.
   const isDone =
     volumes.some(({ filledBy }) => isAccepted(site, filledBy)) ||
-    (without.length === 0 && volumes.some(({ host, isCurrent }) => host === from && !isCurrent))
+    (unrestored.length === 0 && volumes.some(({ host, isCurrent }) => host === from && !isCurrent))
   const { problem } = facts.offsite ?? {}
   if (transfers.length === 0 && !isDone && restore.snapshots.length === 0)
     yield { code: 'nothing-to-restore', problem }
   else if (problem !== undefined) yield { code: 'offsite-unread', problem }
-  for (const { name: volume } of without) yield { code: 'volume-not-restored', volume }
+  for (const { name: volume } of unrestored) yield { code: 'volume-not-restored', volume }
 }
 
-function isChosen(
+function isSelectedForRestore(
   site: Pick<Site, 'facts' | 'members' | 'volumes'>,
   restore: Restore,
   name: string,
@@ -197,14 +201,17 @@ function isChosen(
 ): boolean {
   const { volumes, snapshots, from } = restore
   const isShared = site.volumes.filter(known => known.isCurrent && known.name === name).length > 1
-  const hasSnapshot = namedSnapshotsOf(site, restore).some(
+  const hasSnapshot = listRequestedSnapshots(site, restore).some(
     ({ volume, ip }) => volume === name && (!isShared || ip === former?.ip),
   )
   const isNamed = volumes.length + snapshots.length === 0 || volumes.includes(name) || hasSnapshot
   return isNamed && (from === undefined || (former?.host ?? from) === from)
 }
 
-function foundOf({ members }: Pick<Site, 'members'>, { name, host }: Pick<VolumeUse, 'name' | 'host'>) {
+function findObservedVolume(
+  { members }: Pick<Site, 'members'>,
+  { name, host }: Pick<VolumeUse, 'name' | 'host'>,
+) {
   return members.find(({ label }) => label === host)?.agent.found[name]
 }
 
@@ -213,13 +220,13 @@ function* findImageSource(
   use: VolumeUse,
   known: KnownVolume | undefined,
 ): Findings<TransferSource | undefined> {
-  const { newImage, obstacle, lacksBytes = 0 } = foundOf(site, use) ?? {}
-  const server = nextServerOf(site, use)?.service
+  const { newImage, obstacle, lacksBytes = 0 } = findObservedVolume(site, use) ?? {}
+  const server = findNextDatabaseServer(site, use)?.service
   const service = server?.name ?? use.users.find(({ isDatabase }) => isDatabase)?.service ?? ''
   const about = { volume: use.name, on: use.host, service }
   const subject = known ?? { ...use, generation: 0 }
   // A newer image with the same tag is only used on request, because trying it stops the application.
-  const { token } = aboutVolume(site, 'image-waits', subject)
+  const { token } = buildVolumeConsent(site, 'image-waits', subject)
   if (newImage === 'tag' && !isAccepted(site, token))
     return void (yield { code: 'image-waits', ...about, image: server?.settings.image ?? '', token })
   if (newImage === undefined) return undefined
@@ -227,7 +234,7 @@ function* findImageSource(
   // whole disk of videos.
   if (server === undefined && isBindMount(use.name)) return undefined
   if (obstacle === undefined && lacksBytes === 0) return { kind: 'copy' }
-  const inPlace = aboutVolume(site, 'no-copy-for-image', subject)
+  const inPlace = buildVolumeConsent(site, 'no-copy-for-image', subject)
   const hasBackup = isBackedUp(use.name, site.application.backup)
   if (!isAccepted(site, inPlace.token))
     yield { ...inPlace, service, obstacle, bytes: lacksBytes, hasBackup }
@@ -238,23 +245,23 @@ function* findImageSource(
  * Finds the existing volume that holds the data for a volume of the next release. Returns undefined if
  * that is ambiguous, or if the existing volume stays in use on its own host.
  */
-function formerOf(
+function findFormerVolume(
   use: VolumeUse,
   next: readonly VolumeUse[],
   volumes: readonly KnownVolume[],
 ): KnownVolume | undefined {
   const current = volumes.filter(({ name, isCurrent }) => isCurrent && name === use.name)
-  const left = current.filter(old => !next.some(each => isSameVolume(each, old)))
-  const come = next.filter(
+  const removed = current.filter(old => !next.some(each => isSameVolume(each, old)))
+  const added = next.filter(
     each => each.name === use.name && !current.some(old => isSameVolume(old, each)),
   )
   return (
     current.find(old => isSameVolume(old, use)) ??
-    (left.length === 1 && come.length === 1 ? left[0] : undefined)
+    (removed.length === 1 && added.length === 1 ? removed[0] : undefined)
   )
 }
 
-function moveSourceOf(
+function chooseMoveSource(
   site: Pick<Site, 'application' | 'members'>,
   use: VolumeUse,
   former: KnownVolume | undefined,
@@ -268,7 +275,7 @@ function moveSourceOf(
     !agent?.volumes.volumes.some(({ name, ip }) => name === use.name && ip === former.ip)
   )
     return undefined
-  const { image = '' } = nextServerOf(site, use)?.service.settings ?? {}
+  const { image = '' } = findNextDatabaseServer(site, use)?.service.settings ?? {}
   // PostgreSQL and PostGIS image tags begin with the major version. The tags of other extensions'
   // images have it after `pg`.
   const major = Number((/:[^/]*pg(\d\d)\b/.exec(image) ?? /:(\d\d)\b[^/]*$/.exec(image))?.[1])
@@ -282,7 +289,7 @@ function findRestoreSource(
   site: Pick<Site, 'intent' | 'facts' | 'members' | 'history' | 'volumes'>,
   restore: Restore,
   use: VolumeUse,
-  place: Place,
+  place: VolumePlacement,
 ): TransferSource | undefined {
   const { former } = place
   const isThere =
@@ -290,13 +297,13 @@ function findRestoreSource(
     site.facts.skipped?.[former.host]?.some(
       ({ name, generation }) => name === use.name && generation === former.generation,
     )
-  const isNamed = namedSnapshotsOf(site, restore).some(({ volume }) => volume === use.name)
+  const isNamed = listRequestedSnapshots(site, restore).some(({ volume }) => volume === use.name)
   if (isThere && restore.timeMs === undefined && !isNamed) return { kind: 'files', from: former.host }
   const snapshot = chooseSnapshot(site, restore, use, place)
-  return snapshot && sourceFor(snapshot, use)
+  return snapshot && toSnapshotSource(snapshot, use)
 }
 
-function sourceFor(
+function toSnapshotSource(
   { id, untilMs: atMs, method, bytes, image, copies }: ListedSnapshot,
   { host }: VolumeUse,
 ): TransferSource {

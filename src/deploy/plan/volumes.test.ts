@@ -5,7 +5,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { type ModelCommand, ModelSite, sourceOf } from '../../../test/support/model-site.ts'
-import { envOf, writable } from '../../host/volumes/index.ts'
+import { envOf, filterWritableMounts } from '../../host/volumes/index.ts'
 
 const CHOICES = {
   name: ['shop', 'store'],
@@ -73,7 +73,7 @@ function storesOf(site: ModelSite, { name, hosts }: File) {
   return hosts.split('').flatMap(label => {
     const host = site.host(label)
     return Object.values(host.running(name)?.settings.services ?? {}).map(service => {
-      const [mount] = writable(service.mounts)
+      const [mount] = filterWritableMounts(service.mounts)
       const source = mount && sourceOf(name, mount.volume)
       const place = service.image ? mount?.target : envOf(service)['FOLDER']
       const rows = host.volumes.get(`${source} ${place}`) ?? []

@@ -3,39 +3,39 @@
  * volume without the operator's consent.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { type ApplicationSpec, labelOf, secretFilesOf } from '../../application/index.ts'
+import { type ApplicationSpec, toHostLabel, mapSecretsToPaths } from '../../application/index.ts'
 import {
-  credentialsOf,
+  hashCredentials,
   DATA_DIR,
   isBindMount,
-  isDumped,
+  supportsSqlDump,
   isServerMount,
   isWithin,
 } from '../../host/volumes/index.ts'
 import {
-  domainNamesOf,
+  listDomainNames,
   isDatabase,
   isSameVolume,
-  joinUses,
+  mergeVolumeUses,
   serviceOfReplica,
-  usesOf,
+  listVolumeUses,
   type VolumeUse,
-  writableMountsOf,
+  listWritableMounts,
 } from '../../replicas/applications/index.ts'
 import { EMPTY_RELEASE, type Volume } from '../../replicas/applications/schema.ts'
 import { type CarryOver, pairVolumes } from './carry-over.ts'
-import { aboutVolume, isAccepted } from './consent.ts'
+import { buildVolumeConsent, isAccepted } from './consent.ts'
 import { labelsOf, type Member } from './facts.ts'
 import type { KnownVolume } from './known-volumes.ts'
 import type { Refusal } from './sentences.ts'
-import { placedOf, type Site } from './site.ts'
+import { listPlacedHosts, type Site } from './site.ts'
 import type { Findings, Transfer } from './steps.ts'
-import { activeDeployOn } from './switch.ts'
-import { keepsPath } from './written-files.ts'
+import { findActiveDeploy } from './switch.ts'
+import { coversWrittenPath } from './written-files.ts'
 
 type Service = ApplicationSpec['services'][number]
 /** A refusal about a volume, which the operator can override by accepting its token. */
-type Doubt = Extract<Refusal, { token: string; volume: string; on: string }>
+type VolumeRefusal = Extract<Refusal, { token: string; volume: string; on: string }>
 
 /**
  * Snapshots with a generation this high are ignored, so that a planted snapshot can't exhaust the
@@ -52,25 +52,31 @@ export function* planVolumes(site: Site, { services }: ApplicationSpec): Finding
   // A rollback keeps the running databases. After a removal there are none, so it starts the databases
   // of the release that it restores.
   const keepsDatabases =
-    intent.kind === 'rollback' && activeDeployOn(site.members)?.release !== EMPTY_RELEASE
-  const next = keepsDatabases ? withRunningDatabases(site, services) : usesIn(services)
-  const left = [...checkLeft({ ...site, volumes: afterTransfers(site, next) }, next, services)]
-  const doubts = [
+    intent.kind === 'rollback' && findActiveDeploy(site.members)?.release !== EMPTY_RELEASE
+  const next = keepsDatabases ? withRunningDatabases(site, services) : listUsedVolumes(services)
+  const left = [
+    ...checkExistingVolumes(
+      { ...site, volumes: listVolumesAfterTransfers(site, next) },
+      next,
+      services,
+    ),
+  ]
+  const refusals = [
     ...left,
     ...next.flatMap(use =>
-      isBrought(transferOf(site, use)) ? [] : [...checkTaken(site, use, next, left)],
+      isFromElsewhere(findTransfer(site, use)) ? [] : [...checkNextVolume(site, use, next, left)],
     ),
-    ...next.flatMap(use => [...checkShared(site, use)]),
+    ...next.flatMap(use => [...checkSharedBindMount(site, use)]),
     ...checkFenced(site),
-    ...checkOtherName(site, next),
+    ...checkRenamedApplication(site, next),
     ...(intent.kind === 'deploy'
-      ? services.filter(isDatabase).flatMap(each => [...checkDatabase(site, each)])
+      ? services.filter(isDatabase).flatMap(each => [...checkDatabaseCredentials(site, each)])
       : []),
   ]
-  for (const doubt of withCarryOver(site, next, doubts))
-    if (!isAccepted(site, doubt.token)) yield doubt
-    else if (doubt.code === 'volume-left')
-      yield { code: 'volume-abandoned', volume: doubt.volume, on: doubt.on }
+  for (const refusal of withCarryOver(site, next, refusals))
+    if (!isAccepted(site, refusal.token)) yield refusal
+    else if (refusal.code === 'volume-left')
+      yield { code: 'volume-abandoned', volume: refusal.volume, on: refusal.on }
   for (const use of next)
     if (intent.skipped.includes(use.host) && !volumes.some(old => isSameVolume(old, use)))
       yield { code: 'volume-host-skipped', volume: use.name, on: use.host }
@@ -80,15 +86,15 @@ export function* planVolumes(site: Site, { services }: ApplicationSpec): Finding
       site.members.some(({ label, agent }) => label === on && agent.application.isFenced)
     )
       yield { code: 'older-copy-kept', volume, on }
-  const placed = placedOf(site)
+  const placed = listPlacedHosts(site)
   // Once this deploy has recreated a lost volume, the accepted token is the only remaining sign that
   // the volume needs a new generation.
   const startsOver = (each: KnownVolume) =>
-    each.hasDiverged || isAccepted(site, aboutVolume(site, 'volume-lost', each).token)
+    each.hasDiverged || isAccepted(site, buildVolumeConsent(site, 'volume-lost', each).token)
   return next.map(use => {
     const same = volumes.filter(({ name }) => name === use.name)
     const kept =
-      transferOf(site, use) || doubts.some(({ volume }) => volume === use.name)
+      findTransfer(site, use) || refusals.some(({ volume }) => volume === use.name)
         ? undefined
         : same.find(each => each.isCurrent && each.host === use.host && !startsOver(each))
     const saved = (facts.offsite?.snapshots ?? []).filter(
@@ -98,13 +104,13 @@ export function* planVolumes(site: Site, { services }: ApplicationSpec): Finding
       kept?.generation ?? Math.max(0, ...[...same, ...saved].map(each => each.generation)) + 1
     return {
       ...use,
-      ip: placed.find(({ destination }) => labelOf(destination) === use.host)?.ip,
+      ip: placed.find(({ destination }) => toHostLabel(destination) === use.host)?.ip,
       generation,
     }
   })
 }
 
-export function transferOf(
+export function findTransfer(
   { transfers }: Pick<Site, 'transfers'>,
   { name, host }: VolumeUse,
 ): Transfer | undefined {
@@ -115,16 +121,16 @@ export function transferOf(
  * Returns true if a transfer replaces a volume's contents with data from elsewhere, rather than
  * starting from the existing contents.
  */
-export function isBrought(transfer: Transfer | undefined): boolean {
+export function isFromElsewhere(transfer: Transfer | undefined): boolean {
   return transfer !== undefined && !['copy', 'in-place', 'written'].includes(transfer.source.kind)
 }
 
 /** Returns true if a transfer loads a dump, so that the next image writes the volume's files itself. */
-function isLoaded({ source }: Transfer): boolean {
+function isLoadedFromDump({ source }: Transfer): boolean {
   return (
     source.kind === 'dump' ||
     source.kind === 'archive' ||
-    (source.kind === 'snapshot' && isDumped(source.method))
+    (source.kind === 'snapshot' && supportsSqlDump(source.method))
   )
 }
 
@@ -132,7 +138,7 @@ function isLoaded({ source }: Transfer): boolean {
  * Returns the known volumes as they will be after the transfers. A volume that is loaded from a dump
  * takes the next release's mount paths, because a dump can be loaded at any path.
  */
-function afterTransfers(
+function listVolumesAfterTransfers(
   site: Pick<Site, 'volumes' | 'transfers'>,
   next: readonly VolumeUse[],
 ): KnownVolume[] {
@@ -140,9 +146,9 @@ function afterTransfers(
     const transfer = site.transfers.find(
       ({ volume, formerHost }) => volume === known.name && formerHost === known.host,
     )
-    if (transfer === undefined) return isBrought(transferOf(site, known)) ? [] : known
+    if (transfer === undefined) return isFromElsewhere(findTransfer(site, known)) ? [] : known
     const { users } =
-      (isLoaded(transfer) && next.find(use => transferOf(site, use) === transfer)) || known
+      (isLoadedFromDump(transfer) && next.find(use => findTransfer(site, use) === transfer)) || known
     return { ...known, host: transfer.to, users }
   })
 }
@@ -153,28 +159,28 @@ function afterTransfers(
  */
 function* checkFenced(
   site: Pick<Site, 'intent' | 'members' | 'history' | 'volumes'>,
-): Generator<Doubt> {
+): Generator<VolumeRefusal> {
   const { members, volumes, intent } = site
   for (const { label, agent } of members.filter(member => member.agent.application.isFenced))
     if (
       intent.skipped.length > 0 ||
-      (agent.application.inCluster?.number ?? 0) > (activeDeployOn(members)?.number ?? 0)
+      (agent.application.inCluster?.number ?? 0) > (findActiveDeploy(members)?.number ?? 0)
     )
       for (const volume of volumes.filter(({ host, isCurrent }) => host === label && isCurrent))
-        yield { ...aboutVolume(site, 'volume-older', volume) }
+        yield { ...buildVolumeConsent(site, 'volume-older', volume) }
 }
 
 /**
  * Checks that each service will find its data where it wrote it. If a service is removed, another
  * service may take over its volume.
  */
-function* checkLeft(
+function* checkExistingVolumes(
   site: Pick<Site, 'intent' | 'members' | 'history' | 'volumes'>,
   next: readonly VolumeUse[],
   services: readonly Service[],
-): Generator<Doubt> {
+): Generator<VolumeRefusal> {
   const { volumes, members } = site
-  const newUsersOf = (use: VolumeUse) => {
+  const listNewUsers = (use: VolumeUse) => {
     const before = volumes.find(old => old.isCurrent && isSameVolume(old, use))?.users ?? []
     return use.users.filter(user => !before.some(({ service }) => service === user.service))
   }
@@ -187,23 +193,25 @@ function* checkLeft(
       ].includes(service)
       const instead = next
         .filter(
-          other => other !== use && newUsersOf(other).some(user => isGone || user.service === service),
+          other =>
+            other !== use && listNewUsers(other).some(user => isGone || user.service === service),
         )
         .map(other => ({
           volume: other.name,
           on: other.host,
           isOlder: volumes.some(old => !old.isCurrent && isSameVolume(old, other)),
         }))
-      const own = use.users.filter(user => user.service === service)
+      const sameServiceUsers = use.users.filter(user => user.service === service)
       // No data is lost if services merely exchange volumes, for example when two services swap names.
       const isTraded =
-        own.length === 0 &&
+        sameServiceUsers.length === 0 &&
         instead.length > 0 &&
         instead.every(({ volume: name, on }) =>
           volumes.some(old => old.isCurrent && old.name === name && old.host === on),
         )
-      const heirs = isGone || isTraded ? newUsersOf(use) : own
-      const isLeft = heirs.length === 0 && (!isGone || use.users.length === 0 || instead.length > 0)
+      const nextUsers = isGone || isTraded ? listNewUsers(use) : sameServiceUsers
+      const isAbandoned =
+        nextUsers.length === 0 && (!isGone || use.users.length === 0 || instead.length > 0)
       const linked = use.users.flatMap(user => user.paths)
       const dropped =
         volume.name === DATA_DIR && use.users.length > 0
@@ -211,10 +219,10 @@ function* checkLeft(
               path => !linked.some(kept => isWithin(kept, path)),
             )
           : []
-      const isFound = heirs.some(
-        heir => heir.pgData === pgData && paths.every(path => heir.paths.includes(path)),
+      const isFound = nextUsers.some(
+        nextUser => nextUser.pgData === pgData && paths.every(path => nextUser.paths.includes(path)),
       )
-      const [heir] = heirs
+      const [nextUser] = nextUsers
       const { found, written = [] } = members.find(({ label }) => label === volume.host)?.agent ?? {}
       const { isLost, hasFiles } = found?.[volume.name] ?? {}
       // True if the volume was mounted at the wrong path, and this deploy moves the files from the
@@ -224,30 +232,30 @@ function* checkLeft(
         written.some(
           each =>
             serviceOfReplica(each.replica) === service &&
-            each.paths.some(path => heir?.paths.some(target => keepsPath(target, path))),
+            each.paths.some(path => nextUser?.paths.some(target => coversWrittenPath(target, path))),
         )
-      if (isLeft && isLost)
+      if (isAbandoned && isLost)
         yield {
-          ...aboutVolume(site, 'volume-lost', volume),
-          allLost: lostVolumesOf(site),
+          ...buildVolumeConsent(site, 'volume-lost', volume),
+          allLost: listLostVolumes(site),
           hasFiles: false,
         }
-      else if (isLeft || dropped.length > 0)
+      else if (isAbandoned || dropped.length > 0)
         yield {
           // Dropping a path is less drastic than abandoning the whole volume, so it gets a different
           // token.
-          ...aboutVolume(site, 'volume-left', volume, ...(isLeft ? [] : dropped)),
+          ...buildVolumeConsent(site, 'volume-left', volume, ...(isAbandoned ? [] : dropped)),
           service,
           paths: [...new Set([...paths, ...dropped])],
           dropped,
           instead,
         }
-      else if (heir && !isFound && !isCorrected && volume.name !== DATA_DIR)
+      else if (nextUser && !isFound && !isCorrected && volume.name !== DATA_DIR)
         yield {
-          ...aboutVolume(site, 'volume-remounted', volume),
-          service: heir.service,
+          ...buildVolumeConsent(site, 'volume-remounted', volume),
+          service: nextUser.service,
           from: pgData ?? paths.join(),
-          to: heir.pgData ?? heir.paths.join(),
+          to: nextUser.pgData ?? nextUser.paths.join(),
         }
       if (use.users.length === 0 || dropped.length > 0) break
     }
@@ -256,24 +264,24 @@ function* checkLeft(
 
 /**
  * Checks that a volume of the next release holds the newest data.
- * @param left the refusals from `checkLeft`. A volume that they already mention as a replacement isn't
+ * @param left the refusals from `checkExistingVolumes`. A volume that they already mention as a replacement isn't
  *   reported again.
  */
-function* checkTaken(
+function* checkNextVolume(
   site: Pick<Site, 'intent' | 'members' | 'history' | 'volumes' | 'done'>,
   use: VolumeUse,
   next: readonly VolumeUse[],
-  left: readonly Doubt[],
-): Generator<Doubt> {
+  left: readonly VolumeRefusal[],
+): Generator<VolumeRefusal> {
   const { members, volumes, intent } = site
   const { name, host, users } = use
   const agent = members.find(({ label }) => label === host)?.agent
   const same = volumes.filter(old => old.name === name)
   const known = same.find(old => old.host === host)
   const isSubstitute = left.some(
-    doubt =>
-      doubt.code === 'volume-left' &&
-      doubt.instead.some(({ volume, on }) => volume === name && on === host),
+    refusal =>
+      refusal.code === 'volume-left' &&
+      refusal.instead.some(({ volume, on }) => volume === name && on === host),
   )
   if (known?.isCurrent) {
     const paths = known.users.flatMap(user => user.paths)
@@ -282,20 +290,21 @@ function* checkTaken(
       users.some(user => user.paths.some(path => !paths.some(kept => isWithin(kept, path))))
     if (isLostOn(agent, known))
       yield {
-        ...aboutVolume(site, 'volume-lost', known),
-        allLost: lostVolumesOf(site),
+        ...buildVolumeConsent(site, 'volume-lost', known),
+        allLost: listLostVolumes(site),
         hasFiles: agent?.found[name]?.hasFiles === true,
       }
     else if (returns && intent.kind === 'rollback' && !isSubstitute)
-      yield { ...aboutVolume(site, 'volume-older', known) }
+      yield { ...buildVolumeConsent(site, 'volume-older', known) }
     return
   }
   if (isSubstitute) return
   const [only, ...others] = same.filter(({ isCurrent }) => isCurrent)
   const holders = labelsOf(members.filter(member => member.agent.found[name]?.hasFiles))
   if (known && (agent?.found[name]?.hasFiles ?? true) && !isFilledByBuild(site, use))
-    yield { ...aboutVolume(site, 'volume-older', known) }
-  else if (only && others.length === 0) yield { ...aboutVolume(site, 'volume-split', only), to: host }
+    yield { ...buildVolumeConsent(site, 'volume-older', known) }
+  else if (only && others.length === 0)
+    yield { ...buildVolumeConsent(site, 'volume-split', only), to: host }
   else if (
     same.length === 0 &&
     !name.startsWith('/') &&
@@ -303,7 +312,7 @@ function* checkTaken(
     !next.some(each => each.name === name && holders.includes(each.host))
   )
     yield {
-      ...aboutVolume(site, 'volume-split', { name, host: holders[0], generation: 0 }),
+      ...buildVolumeConsent(site, 'volume-split', { name, host: holders[0], generation: 0 }),
       to: host,
     }
 }
@@ -322,24 +331,28 @@ function isFilledByBuild({ done }: Pick<Site, 'done'>, { name, host }: VolumeUse
  * Detects a renamed application that would start without its data. An application that takes over
  * another application's domain is assumed to be the same one under a new name.
  */
-function* checkOtherName(
+function* checkRenamedApplication(
   site: Pick<Site, 'intent' | 'application' | 'members' | 'history'>,
   next: readonly VolumeUse[],
-): Generator<Doubt> {
+): Generator<VolumeRefusal> {
   const { application, members } = site
-  const domains = domainNamesOf(application.services)
-  const own = Math.max(...members.map(({ agent }) => agent.volumes.deploy))
+  const domains = listDomainNames(application.services)
+  const lastDeploy = Math.max(...members.map(({ agent }) => agent.volumes.deploy))
   if (next.length === 0) return
-  const marksOf = ({ name, users }: VolumeUse) => [name, ...users.flatMap(({ paths }) => paths)]
-  const isAlike = (old: VolumeUse) => next.flatMap(marksOf).some(mark => marksOf(old).includes(mark))
+  const listNameAndPaths = ({ name, users }: VolumeUse) => [
+    name,
+    ...users.flatMap(({ paths }) => paths),
+  ]
+  const isAlike = (old: VolumeUse) =>
+    next.flatMap(listNameAndPaths).some(mark => listNameAndPaths(old).includes(mark))
   const other = members
     .flatMap(({ agent }) => agent.otherVolumes)
-    .filter(({ deploy }) => deploy > own)
+    .filter(({ deploy }) => deploy > lastDeploy)
     .sort((a, b) => b.deploy - a.deploy)
     .find(
       each =>
         each.domains.some(domain => domains.includes(domain)) ||
-        (own === 0 &&
+        (lastDeploy === 0 &&
           each.isRemoved &&
           each.domains.length + domains.length === 0 &&
           each.volumes.some(isAlike)),
@@ -349,7 +362,7 @@ function* checkOtherName(
   // that application's last deploy number instead.
   for (const volume of other.volumes)
     yield {
-      ...aboutVolume(site, 'volume-of-other-name', {
+      ...buildVolumeConsent(site, 'volume-of-other-name', {
         ...volume,
         name: `${other.application}/${volume.name}`,
         generation: other.deploy,
@@ -362,17 +375,17 @@ function* checkOtherName(
  * Refuses a new bind mount that another application also writes to. They would overwrite each other's
  * files, so a staging environment could change production data.
  */
-function* checkShared(
+function* checkSharedBindMount(
   site: Pick<Site, 'intent' | 'members' | 'history' | 'volumes'>,
   use: VolumeUse,
-): Generator<Doubt> {
+): Generator<VolumeRefusal> {
   const { members, volumes } = site
   const known = volumes.find(old => isSameVolume(old, use))
   const { sharedWith = [] } =
     members.find(({ label }) => label === use.host)?.agent.found[use.name] ?? {}
   if (sharedWith.length > 0 && !known?.isCurrent)
     yield {
-      ...aboutVolume(site, 'bind-mount-shared', known ?? { ...use, generation: 0 }),
+      ...buildVolumeConsent(site, 'bind-mount-shared', known ?? { ...use, generation: 0 }),
       others: sharedWith,
     }
 }
@@ -384,27 +397,28 @@ function* checkShared(
 function withCarryOver(
   site: Pick<Site, 'application' | 'members' | 'volumes'>,
   next: readonly VolumeUse[],
-  doubts: readonly Doubt[],
-): Doubt[] {
+  refusals: readonly VolumeRefusal[],
+): VolumeRefusal[] {
   const { application, volumes, members } = site
   const others = members.flatMap(({ agent }) => agent.otherVolumes)
-  const leaving = doubts.filter(
-    doubt => doubt.code === 'volume-left' || doubt.code === 'volume-of-other-name',
+  const leaving = refusals.filter(
+    refusal => refusal.code === 'volume-left' || refusal.code === 'volume-of-other-name',
   )
-  const left = leaving.flatMap(doubt => {
-    const other = 'other' in doubt ? others.find(each => each.application === doubt.other) : undefined
+  const left = leaving.flatMap(refusal => {
+    const other =
+      'other' in refusal ? others.find(each => each.application === refusal.other) : undefined
     const volume = other
-      ? other.volumes.find(({ name }) => `${other.application}/${name}` === doubt.volume)
-      : volumes.find(({ name, host }) => name === doubt.volume && host === doubt.on)
+      ? other.volumes.find(({ name }) => `${other.application}/${name}` === refusal.volume)
+      : volumes.find(({ name, host }) => name === refusal.volume && host === refusal.on)
     // A volume that only changes hosts needs no export, because the deploy moves it or it has to be
     // restored.
-    const staysInUse = !other && next.some(({ name }) => name === doubt.volume)
-    return volume && !staysInUse ? { ...volume, label: doubt.volume, other } : []
+    const staysInUse = !other && next.some(({ name }) => name === refusal.volume)
+    return volume && !staysInUse ? { ...volume, label: refusal.volume, other } : []
   })
   const fresh = next.filter(use => !volumes.some(old => old.isCurrent && isSameVolume(old, use)))
   const pairs = pairVolumes(`../${application.name}-export`, left, fresh)
   const last = leaving.at(-1)
-  if (last === undefined || pairs.imports.length === 0) return [...doubts]
+  if (last === undefined || pairs.imports.length === 0) return [...refusals]
   const other = left.find(volume => volume.other)?.other
   const carryOver: CarryOver = {
     ...pairs,
@@ -412,17 +426,17 @@ function withCarryOver(
     mustRemove: other ? !other.isRemoved : members.some(({ agent }) => agent.running?.origin),
     tokens: [...new Set(leaving.map(({ token }) => token))],
   }
-  return doubts.map(doubt => (doubt === last ? { ...last, carryOver } : doubt))
+  return refusals.map(refusal => (refusal === last ? { ...last, carryOver } : refusal))
 }
 
-function* checkDatabase(
+function* checkDatabaseCredentials(
   site: Pick<Site, 'intent' | 'application' | 'members' | 'history' | 'volumes' | 'transfers'>,
   service: Service,
-): Generator<Doubt> {
+): Generator<VolumeRefusal> {
   const { members, volumes } = site
   const { name, settings } = service
-  for (const use of usesIn([service])) {
-    const transfer = transferOf(site, use)
+  for (const use of listUsedVolumes([service])) {
+    const transfer = findTransfer(site, use)
     if (transfer?.source.kind === 'snapshot' || transfer?.source.kind === 'archive') continue
     const host = transfer?.formerHost ?? use.host
     const known = volumes.find(old => isSameVolume(old, { ...use, host }))
@@ -431,20 +445,20 @@ function* checkDatabase(
     if (
       !hasFiles ||
       !credentials ||
-      !writableMountsOf(service).some(mount => mount.volume === use.name && isServerMount(mount))
+      !listWritableMounts(service).some(mount => mount.volume === use.name && isServerMount(mount))
     )
       continue
-    const variables = Object.entries(credentialsOf(settings, secretFilesOf(service))).flatMap(
+    const variables = Object.entries(hashCredentials(settings, mapSecretsToPaths(service))).flatMap(
       ([key, digest]) => (credentials[key] === digest ? [] : key),
     )
     const running =
       known?.users.find(user => user.service === name) ?? known?.users.find(user => user.isDatabase)
     const leftovers = members.flatMap(member =>
-      member.label === host ? findLeftovers(site, member) : [],
+      member.label === host ? findLeftoverVolumes(site, member) : [],
     )
     if (variables.length > 0 && !leftovers.includes(use.name))
       yield {
-        ...aboutVolume(site, 'credentials-change', known ?? { ...use, generation: 0 }),
+        ...buildVolumeConsent(site, 'credentials-change', known ?? { ...use, generation: 0 }),
         service: running?.service ?? name,
         variables,
       }
@@ -455,7 +469,7 @@ function* checkDatabase(
  * Returns the database volumes on a host that are left over from a first deploy that never completed,
  * and that were created with different credentials.
  */
-export function findLeftovers(
+export function findLeftoverVolumes(
   {
     intent,
     application,
@@ -465,15 +479,15 @@ export function findLeftovers(
   { label, agent }: Member,
 ): string[] {
   return (intent.kind === 'deploy' ? application.services : []).flatMap(service =>
-    usesIn([service]).flatMap(({ name, host }) => {
+    listUsedVolumes([service]).flatMap(({ name, host }) => {
       const { hasFiles, credentials } = agent.found[name] ?? {}
       const isFree =
         volumes.every(known => known.name !== name) && transfers.every(({ volume }) => volume !== name)
       const isOwn =
         host === label &&
         !isBindMount(name) &&
-        writableMountsOf(service).some(mount => mount.volume === name && isServerMount(mount))
-      const next = credentialsOf(service.settings, secretFilesOf(service))
+        listWritableMounts(service).some(mount => mount.volume === name && isServerMount(mount))
+      const next = hashCredentials(service.settings, mapSecretsToPaths(service))
       return isFree && isOwn && hasFiles && credentials && !isDeepStrictEqual(credentials, next)
         ? name
         : []
@@ -496,16 +510,19 @@ function withRunningDatabases(
     running.some(
       volume =>
         volume.users.some(user => user.service === service.name) ||
-        (isDatabase(service) && usesIn([service]).some(use => isSameVolume(use, volume))),
+        (isDatabase(service) && listUsedVolumes([service]).some(use => isSameVolume(use, volume))),
     )
-  return joinUses([...running, ...usesIn(services.filter(service => !isReplaced(service)))])
+  return mergeVolumeUses([
+    ...running,
+    ...listUsedVolumes(services.filter(service => !isReplaced(service))),
+  ])
 }
 
 /**
  * Returns the names of all lost volumes. A restore has to include all of them, because the application
  * can't start while any volume is lost.
  */
-function lostVolumesOf({ volumes, members }: Pick<Site, 'members' | 'volumes'>): string[] {
+function listLostVolumes({ volumes, members }: Pick<Site, 'members' | 'volumes'>): string[] {
   const lost = volumes.filter(
     volume =>
       volume.isCurrent && isLostOn(members.find(({ label }) => label === volume.host)?.agent, volume),
@@ -523,6 +540,8 @@ function isLostOn(agent: Member['agent'] | undefined, { name, ip }: KnownVolume)
 }
 
 /** Lists the volumes that the given services use, with hosts identified by label. */
-export function usesIn(services: readonly Service[]): VolumeUse[] {
-  return usesOf(services.map(service => ({ ...service, hosts: service.hosts.map(labelOf) })))
+export function listUsedVolumes(services: readonly Service[]): VolumeUse[] {
+  return listVolumeUses(
+    services.map(service => ({ ...service, hosts: service.hosts.map(toHostLabel) })),
+  )
 }

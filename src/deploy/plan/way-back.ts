@@ -1,9 +1,9 @@
 /** Decides whether a command that failed should restart the release that it stopped. */
 import { type Deploy, releaseNameOf } from '../../replicas/applications/schema.ts'
-import { type Facts, type Intent, membersOf } from './facts.ts'
+import { type Facts, type Intent, filterMembers } from './facts.ts'
 import type { Journal } from './steps.ts'
 import { isOwnStop } from './stop.ts'
-import { activeDeployOn } from './switch.ts'
+import { findActiveDeploy } from './switch.ts'
 
 /**
  * Returns the deploy that this command stopped. Returns undefined if there is none, or if restarting it
@@ -26,9 +26,9 @@ export function findStoppedRelease({ done, unfinished }: Journal): Deploy | unde
  * @returns undefined if the application wasn't stopped, if it can't be restarted safely, or if another
  *   deploy has happened since
  */
-export function planWayBack(intent: Intent, facts: Facts, journal: Journal): Intent | undefined {
+export function planRecovery(intent: Intent, facts: Facts, journal: Journal): Intent | undefined {
   const stopped = findStoppedRelease(journal)
-  const active = activeDeployOn(membersOf(facts.hosts))
+  const active = findActiveDeploy(filterMembers(facts.hosts))
   if (stopped === undefined || !isOwnStop(facts, active)) return undefined
   const skipped = [...intent.skipped, ...facts.failures.map(({ host }) => host)]
   return { ...intent, kind: 'rollback', isRecovery: true, to: releaseNameOf(stopped.release), skipped }

@@ -3,30 +3,30 @@
  * into a volume if the operator asks for that. Otherwise the deploy is refused until the operator
  * agrees to continue without it.
  */
-import { labelOf } from '../../application/index.ts'
-import { fullNameOf, shortNameOf } from '../../cluster/tags/tags.ts'
+import { toHostLabel } from '../../application/index.ts'
+import { toFullName, toShortName } from '../../cluster/tags/tags.ts'
 import {
   DATA_DIR,
   detectDataMounts,
   isServerMount,
   isWithin,
-  plainPath,
+  normalizePath,
   type WrittenPath,
 } from '../../host/volumes/index.ts'
 import {
-  adviceFor,
+  suggestDataSettings,
   isSameService,
   isSameVolume,
   PROCESSES,
   serviceOfReplica,
-  usesOf,
+  listVolumeUses,
   type VolumeUse,
 } from '../../replicas/applications/index.ts'
 import type { WrittenFiles } from '../../replicas/applications/schema.ts'
-import { aboutVolume, isAccepted, tokenFor } from './consent.ts'
+import { buildVolumeConsent, isAccepted, computeConsentToken } from './consent.ts'
 import type { Facts, Intent, Member } from './facts.ts'
 import type { Note } from './sentences.ts'
-import { type Site, siteOf } from './site.ts'
+import { type Site, buildSite } from './site.ts'
 import type { Findings, TransferSource } from './steps.ts'
 import type { Target } from './targets.ts'
 
@@ -42,21 +42,21 @@ export function* findWrittenSource(
   const { name: volume, host } = use
   const agent = members.find(({ label }) => label === host)?.agent
   const candidates = (agent?.written ?? [])
-    .map(written => ({ replica: written.replica, paths: requestedPathsOf(site, use, written) }))
+    .map(written => ({ replica: written.replica, paths: listPathsToMove(site, use, written) }))
     .filter(({ paths }) => paths.length > 0)
     .sort((a, b) => a.replica.localeCompare(b.replica))
   const [first] = candidates
   if (first === undefined) return undefined
   const choices = candidates.map(({ replica }) => ({
     replica,
-    token: tokenFor(site, 'written-files-differ', host, volume, replica),
+    token: computeConsentToken(site, 'written-files-differ', host, volume, replica),
   }))
   const chosen =
     candidates.length > 1
       ? candidates.find((_, index) => isAccepted(site, choices[index]?.token))
       : first
   if (chosen === undefined) yield { code: 'written-files-differ', host, volume, choices }
-  const mixing = aboutVolume(
+  const mixing = buildVolumeConsent(
     site,
     'volume-not-empty',
     volumes.find(old => isSameVolume(old, use)) ?? { ...use, generation: 0 },
@@ -87,26 +87,26 @@ export function* checkWrittenFiles(
     for (const { replica, paths, problem } of member.agent.written) {
       if (!stopsAll && !isReplaced(site, target, member, replica)) continue
       const host = member.label
-      const token = tokenFor(site, 'written-files', host, replica)
+      const token = computeConsentToken(site, 'written-files', host, replica)
       // A restore must never be blocked by this check, and the files are saved in a snapshot anyway.
       const setsAside =
         isAccepted(site, token) ||
         intent.kind === 'restore' ||
         (intent.kind === 'rollback' && intent.isRecovery)
-      const movesOf = ({ path }: WrittenPath) =>
+      const findMoves = ({ path }: WrittenPath) =>
         moves.filter(
           move =>
             serviceOfReplica(move.replica) === serviceOfReplica(replica) && isWithin(move.path, path),
         )
       const left = paths.filter(
-        path => !movesOf(path).some(move => move.host === host && move.replica === replica),
+        path => !findMoves(path).some(move => move.host === host && move.replica === replica),
       )
       const isServer = ({ path }: WrittenPath) =>
         detectDataMounts({ volumes: [`any:${path}`] }).some(isServerMount)
-      const open = setsAside
+      const blocking = setsAside
         ? []
         : left.filter(
-            path => movesOf(path).every(move => move.host !== host) && (!isClean || isServer(path)),
+            path => findMoves(path).every(move => move.host !== host) && (!isClean || isServer(path)),
           )
       // Unless the application is stopped, the replica's next container inherits the volumes that the
       // image declares, so those aren't set aside.
@@ -115,13 +115,14 @@ export function* checkWrittenFiles(
         yield setsAside || isClean
           ? { code: 'written-files-unknown', host, replica, problem }
           : { code: 'written-files-unread', host, replica, problem, token }
-      const unlinked = replica === PROCESSES ? open.filter(({ path }) => isKept(site, path)) : []
-      const others = open.filter(path => !unlinked.includes(path))
+      const unlinked =
+        replica === PROCESSES ? blocking.filter(({ path }) => isLinkedIntoDataDir(site, path)) : []
+      const others = blocking.filter(path => !unlinked.includes(path))
       if (unlinked.length > 0) yield { code: 'link-replaced', host, replica, paths: unlinked, token }
       if (others.length > 0) {
         const advice =
           intent.kind === 'deploy'
-            ? adviceFor(application.services, runningOn(member), replica, others)
+            ? suggestDataSettings(application.services, listRunningServices(member), replica, others)
             : undefined
         yield { code: 'written-files', host, replica, paths: others, advice, token }
       }
@@ -134,15 +135,21 @@ export function* checkWrittenFiles(
  * end of a deploy. Each note's `token` lets the next deploy continue without those files.
  */
 export function findDataWithoutBackup(intent: Intent, facts: Facts): Note[] {
-  const site = siteOf(intent, facts)
+  const site = buildSite(intent, facts)
   return site.members.flatMap(member =>
     member.agent.written.flatMap(({ replica, paths, problem }): Note[] => {
       const host = member.label
       if (problem !== undefined) return [{ code: 'written-files-unchecked', host, replica, problem }]
-      const token = tokenFor(site, 'written-files', host, replica)
-      const unlinked = replica === PROCESSES ? paths.filter(({ path }) => isKept(site, path)) : []
+      const token = computeConsentToken(site, 'written-files', host, replica)
+      const unlinked =
+        replica === PROCESSES ? paths.filter(({ path }) => isLinkedIntoDataDir(site, path)) : []
       const others = paths.filter(path => !unlinked.includes(path))
-      const advice = adviceFor(site.application.services, runningOn(member), replica, others)
+      const advice = suggestDataSettings(
+        site.application.services,
+        listRunningServices(member),
+        replica,
+        others,
+      )
       const notes = [
         { code: 'link-replaced-found', host, replica, paths: unlinked },
         { code: 'written-files-found', host, replica, paths: others, advice, token },
@@ -152,8 +159,8 @@ export function findDataWithoutBackup(intent: Intent, facts: Facts): Note[] {
   )
 }
 
-function runningOn({ agent }: Member): string[] {
-  return Object.keys(agent.running?.settings.services ?? {}).map(shortNameOf)
+function listRunningServices({ agent }: Member): string[] {
+  return Object.keys(agent.running?.settings.services ?? {}).map(toShortName)
 }
 
 /**
@@ -161,7 +168,7 @@ function runningOn({ agent }: Member): string[] {
  * declares only matches exactly, because a volume mounted at a parent directory wouldn't receive its
  * files.
  */
-export function keepsPath(target: string, { path, kind }: WrittenPath): boolean {
+export function coversWrittenPath(target: string, { path, kind }: WrittenPath): boolean {
   return kind === 'volume' ? path === target : isWithin(target, path)
 }
 
@@ -169,32 +176,34 @@ export function keepsPath(target: string, { path, kind }: WrittenPath): boolean 
  * Returns the paths that were newly added to a volume and already contain written files. Only these are
  * moved, because Muster moves nothing that the operator didn't ask for.
  */
-function requestedPathsOf(
+function listPathsToMove(
   site: Pick<Site, 'application' | 'volumes'>,
   use: VolumeUse,
   { replica, paths }: WrittenFiles,
 ): string[] {
-  const isOfProcesses = replica === PROCESSES
-  if (isOfProcesses !== (use.name === DATA_DIR)) return []
+  const isProcess = replica === PROCESSES
+  if (isProcess !== (use.name === DATA_DIR)) return []
   const service = serviceOfReplica(replica)
   const isGone = site.application.services.every(({ name }) => name !== service)
-  const targets = usesOf(
-    site.application.services.map(each => ({ ...each, hosts: each.hosts.map(labelOf) })),
+  const targets = listVolumeUses(
+    site.application.services.map(each => ({ ...each, hosts: each.hosts.map(toHostLabel) })),
   )
-    .filter(({ name, host }) => host === use.host && (name === DATA_DIR) === isOfProcesses)
+    .filter(({ name, host }) => host === use.host && (name === DATA_DIR) === isProcess)
     .flatMap(({ name: volume, users }) =>
       users.flatMap(user =>
         isGone || user.service === service
-          ? user.paths.map(path => ({ volume, path: plainPath(path) }))
+          ? user.paths.map(path => ({ volume, path: normalizePath(path) }))
           : [],
       ),
     )
     // If paths are nested, use the outermost symlink for a process and the innermost mount for a
     // container.
-    .sort((a, b) => (a.path.length - b.path.length) * (isOfProcesses ? 1 : -1))
-  const chosen = paths.flatMap(written => targets.find(({ path }) => keepsPath(path, written)) ?? [])
+    .sort((a, b) => (a.path.length - b.path.length) * (isProcess ? 1 : -1))
+  const chosen = paths.flatMap(
+    written => targets.find(({ path }) => coversWrittenPath(path, written)) ?? [],
+  )
   const own = chosen.flatMap(({ volume, path }) =>
-    volume === use.name && !(isOfProcesses && isKept(site, path)) ? path : [],
+    volume === use.name && !(isProcess && isLinkedIntoDataDir(site, path)) ? path : [],
   )
   return [...new Set(own)]
 }
@@ -203,7 +212,7 @@ function requestedPathsOf(
  * Returns true if a path that the processes use is already symlinked into `DATA_DIR`. Written files at
  * such a path mean that the application replaced the symlink.
  */
-function isKept({ volumes }: Pick<Site, 'volumes'>, path: string): boolean {
+function isLinkedIntoDataDir({ volumes }: Pick<Site, 'volumes'>, path: string): boolean {
   const users = volumes.flatMap(({ name, isCurrent, users: own }) =>
     name === DATA_DIR && isCurrent ? own : [],
   )
@@ -220,7 +229,7 @@ function isReplaced(
   const next = target.partOf(host).release
   if (replica === PROCESSES)
     return running?.writableLayer === undefined || running.writableLayer !== next.writableLayer
-  const name = fullNameOf(application.name, serviceOfReplica(replica))
+  const name = toFullName(application.name, serviceOfReplica(replica))
   if (intent.kind === 'rollback' && running?.databases.includes(name)) return false
   return !isSameService(running?.settings.services[name], next.settings.services[name])
 }

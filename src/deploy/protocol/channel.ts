@@ -7,7 +7,7 @@ import type { Readable, Writable } from 'node:stream'
 import * as z from 'zod'
 import { DeployReport } from '../../replicas/rollout/responses.ts'
 
-const RECORD = 0x1e
+const RECORD_SEPARATOR = 0x1e
 const MESSAGE_BYTES_MAX = 128 * 2 ** 20
 
 const Head = z.object({
@@ -37,7 +37,7 @@ export type Message = z.output<typeof Head>
 export function writeMessage(stream: Writable, message: Message): void {
   const { payload, ...rest } = (message.value ?? {}) as { payload?: Buffer }
   const head = payload === undefined ? message : { ...message, value: rest, bytes: payload.length }
-  stream.write(`${String.fromCharCode(RECORD)}${JSON.stringify(head)}\n`)
+  stream.write(`${String.fromCharCode(RECORD_SEPARATOR)}${JSON.stringify(head)}\n`)
   if (payload !== undefined) stream.write(payload)
 }
 
@@ -64,8 +64,10 @@ export async function* readMessages(stream: Readable): AsyncGenerator<Message> {
       if (head !== undefined) {
         yield { ...head, value: { ...head.value, payload: data } }
         head = undefined
-      } else if (data.includes(RECORD)) {
-        const message = Head.parse(JSON.parse(String(data.subarray(data.indexOf(RECORD) + 1))))
+      } else if (data.includes(RECORD_SEPARATOR)) {
+        const message = Head.parse(
+          JSON.parse(String(data.subarray(data.indexOf(RECORD_SEPARATOR) + 1))),
+        )
         if (message.bytes !== undefined) head = message
         else yield message
       }

@@ -14,7 +14,7 @@ export const LAST_PIECE: Piece = { size: 0 }
 export async function* toPieces(chunks: AsyncIterable<Buffer>): AsyncGenerator<Piece> {
   let pending: Buffer[] = []
   let size = 0
-  const take = async () => {
+  const flush = async () => {
     const piece = { payload: await promisify(deflateRaw)(Buffer.concat(pending), { level: 1 }), size }
     pending = []
     size = 0
@@ -22,9 +22,9 @@ export async function* toPieces(chunks: AsyncIterable<Buffer>): AsyncGenerator<P
   }
   for await (const chunk of chunks) {
     pending.push(chunk)
-    if ((size += chunk.length) >= PIECE_BYTES_MAX / 2) yield await take()
+    if ((size += chunk.length) >= PIECE_BYTES_MAX / 2) yield await flush()
   }
-  if (size > 0) yield await take()
+  if (size > 0) yield await flush()
 }
 
 /**

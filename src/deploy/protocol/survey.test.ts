@@ -1,6 +1,6 @@
 /** Tests the parsing of a host's survey, which is untrusted input. */
 import { expect, test } from 'vitest'
-import { run, scriptCommand } from '../../base/tools/index.ts'
+import { run, buildScriptCommand } from '../../base/tools/index.ts'
 import { newAgent } from '../plan/setup.ts'
 import { InvalidResponseError, parseResponse, parseSystem, Survey } from './survey.ts'
 
@@ -26,7 +26,7 @@ test.for([
 })
 
 test("this machine's survey is valid, even if a login script prints something first", async () => {
-  const output = await run(scriptCommand('survey.sh'))
+  const output = await run(buildScriptCommand('survey.sh'))
   const { freeKib } = parseSystem(`Welcome!\n${output}`, [])
   expect(freeKib).toBeGreaterThan(0)
 })
@@ -35,6 +35,6 @@ test("the survey reports apt's version of each language, whether or not it is in
   tags: 'system',
 }, async () => {
   const names = ['python', 'ruby', 'php', 'go', 'java', 'node']
-  const { languages } = parseSystem(await run(scriptCommand('survey.sh', ...names)), names)
+  const { languages } = parseSystem(await run(buildScriptCommand('survey.sh', ...names)), names)
   for (const name of names) expect(languages[name]).toMatch(/^\d+\.\d+\.\d+$/)
 })

@@ -5,7 +5,7 @@
 import coerce from 'semver/functions/coerce.js'
 import * as z from 'zod'
 import { APPLICATION_KEYS } from '../../application/index.ts'
-import { hostNamesOf } from '../../balancer/haproxy/index.ts'
+import { listPublicDomains } from '../../balancer/haproxy/index.ts'
 import { groupBy, MusterError } from '../../base/tools/index.ts'
 import { poolName } from '../../base/tools/schema.ts'
 import { ApplicationReport } from '../../cluster/api/responses/applications.ts'
@@ -81,7 +81,7 @@ const FoundVolume = z.object({
    * new image.
    */
   postgresMajor: z.int().optional(),
-  /** The result of `credentialsOf` for the database server that last ran on this volume. */
+  /** The result of `hashCredentials` for the database server that last ran on this volume. */
   credentials: z.record(z.string(), z.string()).optional(),
 })
 
@@ -129,10 +129,10 @@ const Summary = z.object({
 })
 export type ApplicationSummary = z.output<typeof Summary>
 
-export function summaryOf(name: string, release: Release): ApplicationSummary {
+export function summarizeApplication(name: string, release: Release): ApplicationSummary {
   const { hosts = {}, balancers = [], lacks = [], origin, settings } = release
   const [domains, ports] = [
-    hostNamesOf(settings.balancer?.pools ?? {}),
+    listPublicDomains(settings.balancer?.pools ?? {}),
     Object.values(origin?.ports ?? {}),
   ]
   return { name, hosts, balancers, domains, ports, lacks, hasRoutes: hasRoutes(release) }

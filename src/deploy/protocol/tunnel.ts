@@ -3,10 +3,10 @@
  * does no I/O.
  */
 import * as z from 'zod'
-import { networkTest } from '../../base/tools/index.ts'
+import { createNetworkMatcher } from '../../base/tools/index.ts'
 
 /** The name of the tunnel's network interface. */
-export const TUNNEL = 'muster'
+export const TUNNEL_INTERFACE = 'muster'
 
 const PEERS_MAX = 254
 /**
@@ -43,7 +43,7 @@ export type Tunnel = z.output<typeof Tunnel>
  * Returns an unused IP address in the tunnel, or undefined if there is none.
  * @param routes the networks that the hosts already use, which a new tunnel must avoid
  */
-export function freeTunnelIp(
+export function findFreeTunnelIp(
   peers: readonly Pick<Peer, 'ip' | 'isInside'>[],
   routes: readonly string[],
 ): string | undefined {
@@ -63,12 +63,12 @@ export function isTunnelRange(ip: string, routes: readonly string[]): boolean {
   const prefix = ip.replace(/\.\d+$/, '')
   return (
     PREFIXES.includes(prefix) &&
-    !networkTest(routes)(ip) &&
+    !createNetworkMatcher(routes)(ip) &&
     !routes.some(route => route.startsWith(`${prefix}.`))
   )
 }
 
-export function subnetOf(ip: string): string {
+export function toSubnet(ip: string): string {
   return ip.replace(/\d+$/, '0/24')
 }
 
@@ -77,7 +77,7 @@ export function subnetOf(ip: string): string {
  * as peers.
  * @param all the candidate peers. If several have the same address or key, the first one is used.
  */
-export function tunnelOf(self: Peer, all: readonly Peer[]): Tunnel {
+export function buildTunnel(self: Peer, all: readonly Peer[]): Tunnel {
   const peers: Peer[] = []
   for (const peer of all) {
     const isKnown = [self, ...peers].some(
@@ -92,6 +92,6 @@ export function tunnelOf(self: Peer, all: readonly Peer[]): Tunnel {
  * Returns the public address at which `self` can reach `peer`, or undefined if they have no IP version
  * in common.
  */
-export function endpointOf(peer: Peer, self: Peer): string | undefined {
+export function choosePeerEndpoint(peer: Peer, self: Peer): string | undefined {
   return peer.publicIps.find(ip => self.publicIps.some(own => own.includes(':') === ip.includes(':')))
 }

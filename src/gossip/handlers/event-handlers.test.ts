@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import {
   type Clock,
-  identify,
+  identifyProcess,
   isAlive,
   type Log,
   type RunningScript,
@@ -242,7 +242,7 @@ test('stopping kills a running script and all of its processes, and later events
   handlers.handle(user('a'))
   handlers.handle(user('b'))
   const words = await vi.waitUntil(() => linesOf(out)[0]?.split(' '), 60_000)
-  const started = words.slice(1).map(pid => identify(Number(pid)))
+  const started = words.slice(1).map(pid => identifyProcess(Number(pid)))
   // Both processes are running.
   expect(started).toMatchObject(words.slice(1).map(pid => ({ pid: Number(pid) })))
   await handlers.stop()

@@ -47,7 +47,7 @@ export class EventHandlers {
 
   constructor(options: EventHandlersOptions) {
     this.#options = options
-    this.#queues = queuesFor(options.specs, options, [])
+    this.#queues = buildScriptQueues(options.specs, options, [])
   }
 
   get isEmpty(): boolean {
@@ -64,7 +64,7 @@ export class EventHandlers {
    */
   replace(specs: readonly HandlerSpec[]): void {
     const oldQueues = this.#queues
-    this.#queues = queuesFor(specs, this.#options, this.#allQueues())
+    this.#queues = buildScriptQueues(specs, this.#options, this.#allQueues())
     for (const queue of oldQueues) {
       if (this.#queues.includes(queue)) continue
       this.#closedQueues.add(queue)
@@ -118,7 +118,7 @@ class ScriptQueue {
   readonly #options: EventHandlersOptions
   #events: HandledEvent[] = []
   #runningScript: RunningScript | undefined
-  #emptying: Promise<void> | undefined
+  #processing: Promise<void> | undefined
   #droppedCount = 0
 
   constructor(script: string, options: EventHandlersOptions) {
@@ -132,7 +132,7 @@ class ScriptQueue {
   }
 
   async idle(): Promise<void> {
-    while (this.#emptying !== undefined) await this.#emptying // new events can arrive while we wait
+    while (this.#processing !== undefined) await this.#processing // new events can arrive while we wait
   }
 
   kill(signal: 'SIGTERM' | 'SIGKILL'): void {
@@ -146,11 +146,11 @@ class ScriptQueue {
       const fields = { script: this.script, waiting: QUEUED_EVENTS_MAX }
       this.#options.log.error(fields, 'an event handler is too slow; dropping its events')
     }
-    this.#emptying ??= this.#emptyQueue()
+    this.#processing ??= this.#processQueue()
   }
 
   /** Runs the script for each event in the queue. Never rejects. */
-  async #emptyQueue(): Promise<void> {
+  async #processQueue(): Promise<void> {
     for (let event = this.#events.shift(); event !== undefined; event = this.#events.shift()) {
       try {
         await this.#run(event)
@@ -161,7 +161,7 @@ class ScriptQueue {
         )
       }
     }
-    this.#emptying = undefined
+    this.#processing = undefined
     if (this.#droppedCount > 0) {
       const fields = { script: this.script, dropped: this.#droppedCount }
       this.#options.log.warn(fields, 'an event handler has caught up, but some events were dropped')
@@ -177,14 +177,14 @@ class ScriptQueue {
       log.warn({ script: this.script }, 'an event handler is still running after 1s'),
     )
     try {
-      await this.#report(event, await this.#runningScript.ended)
+      await this.#handleScriptResult(event, await this.#runningScript.ended)
     } finally {
       slowTimer.cancel()
       this.#runningScript = undefined
     }
   }
 
-  async #report(event: HandledEvent, result: ScriptResult): Promise<void> {
+  async #handleScriptResult(event: HandledEvent, result: ScriptResult): Promise<void> {
     const { log } = this.#options
     const output = Buffer.from(result.output).toString()
     log.debug({ event: event.kind, script: this.script, output }, 'event script output')
@@ -203,7 +203,7 @@ class ScriptQueue {
   }
 }
 
-function queuesFor(
+function buildScriptQueues(
   specs: readonly HandlerSpec[],
   options: EventHandlersOptions,
   existing: readonly ScriptQueue[],
@@ -263,7 +263,7 @@ export function startHandlers(
   const coalescer = coalesceEvents(event => handlers.handle(event), clock, { keepsAll: true })
   scope.defer(() => coalescer.flush())
   const listener = (event: SerfEvent) => {
-    if (!handlers.isEmpty && !deps.isHidden(event) && !isLeaveOf(config.node.name, event))
+    if (!handlers.isEmpty && !deps.isHidden(event) && !isLeaveEventForNode(config.node.name, event))
       coalescer(event)
   }
   for (const event of early) listener(event)
@@ -271,6 +271,6 @@ export function startHandlers(
   return handlers
 }
 
-function isLeaveOf(name: string, event: SerfEvent): boolean {
+function isLeaveEventForNode(name: string, event: SerfEvent): boolean {
   return event.kind === 'member-leave' && event.members.every(member => member.name === name)
 }

@@ -12,7 +12,7 @@ export function scriptEnvironment(
 ): Record<string, string> {
   const environment: Record<string, string> = {}
   for (const [key, value] of Object.entries(self.tags))
-    environment[`SERF_TAG_${variableName(key)}`] = value
+    environment[`SERF_TAG_${toEnvVariableName(key)}`] = value
   environment['SERF_EVENT'] = event.kind
   environment['SERF_SELF_NAME'] = self.name
   environment['SERF_SELF_ROLE'] = self.tags['role'] ?? ''
@@ -32,7 +32,7 @@ export function scriptEnvironment(
  * or the payload of a user event or query.
  */
 export function scriptInput(event: HandledEvent): Uint8Array {
-  if (event.kind === 'user' || event.kind === 'query') return withNewline(event.payload)
+  if (event.kind === 'user' || event.kind === 'query') return withTrailingNewline(event.payload)
   return Buffer.from(event.members.map(memberLine).join(''))
 }
 
@@ -48,7 +48,7 @@ function escapeText(text: string): string {
 }
 
 /** Adds a newline to a payload that does not end with one, as Serf does. */
-function withNewline(payload: Uint8Array): Uint8Array {
+function withTrailingNewline(payload: Uint8Array): Uint8Array {
   if (payload.length === 0 || payload.at(-1) === 0x0a) return payload
   return Buffer.concat([payload, Buffer.from('\n')])
 }
@@ -57,7 +57,7 @@ function withNewline(payload: Uint8Array): Uint8Array {
  * Converts a tag's name for use in an environment variable's name. Letters become upper case, and every
  * character other than A to Z, 0 to 9 and `_` becomes `_`.
  */
-function variableName(key: string): string {
+function toEnvVariableName(key: string): string {
   // Convert each character separately, so that `ß` becomes a single `_`, as in Serf. JavaScript would
   // otherwise turn it into `SS`.
   const characters = Array.from(key, character => character.toUpperCase())

@@ -45,12 +45,12 @@ export function isPeerJoined(
 ): boolean {
   const ipAddress = parseIpAddress(address, cluster.self.port)
   const members =
-    ipAddress === undefined ? [] : membersAt([ipAddress], [cluster.self, ...cluster.others])
+    ipAddress === undefined ? [] : findMembersByAddress([ipAddress], [cluster.self, ...cluster.others])
   if (members.includes(cluster.self)) return true // the join list may contain this node itself
   // Even a peer that is already a known member must respond once, because `keepJoined` only calls
   // `onJoined` after a response.
   if (response === undefined) return false
-  const peers = members.length > 0 ? members : membersAt(response.addresses, cluster.others)
+  const peers = members.length > 0 ? members : findMembersByAddress(response.addresses, cluster.others)
   if (peers.length > 0) return areAddressesAlive(peers)
   // We can't tell which member responded, so require that every member that was alive at the time of
   // the response is still alive.
@@ -63,7 +63,7 @@ export function isPeerJoined(
  * @param self this node's name and address. The address is only used if `members` doesn't contain this
  *   node yet.
  */
-export function clusterView(
+export function buildClusterView(
   members: readonly SerfMember[],
   self: Address & { readonly name: string },
 ): ClusterView {
@@ -84,13 +84,16 @@ function toJoinMember({ name, ip, port, status }: SerfMember): JoinMember {
  * name.
  */
 function areAddressesAlive(members: readonly JoinMember[]): boolean {
-  const alive = new Set(members.filter(member => member.isAlive).map(normalAddress))
-  return members.every(member => alive.has(normalAddress(member)))
+  const alive = new Set(members.filter(member => member.isAlive).map(normalizeAddress))
+  return members.every(member => alive.has(normalizeAddress(member)))
 }
 
-function membersAt(addresses: readonly Address[], members: readonly JoinMember[]): JoinMember[] {
-  const normalAddresses = new Set(addresses.map(normalAddress))
-  return members.filter(member => normalAddresses.has(normalAddress(member)))
+function findMembersByAddress(
+  addresses: readonly Address[],
+  members: readonly JoinMember[],
+): JoinMember[] {
+  const normalAddresses = new Set(addresses.map(normalizeAddress))
+  return members.filter(member => normalAddresses.has(normalizeAddress(member)))
 }
 
 /**
@@ -104,14 +107,14 @@ function parseIpAddress(address: string, defaultPort: number): Address | undefin
     : { ip: parsed.host, port: parsed.port }
 }
 
-function normalAddress({ ip, port }: Address): string {
-  return formatAddress({ ip: normalIp(ip), port })
+function normalizeAddress({ ip, port }: Address): string {
+  return formatAddress({ ip: normalizeIp(ip), port })
 }
 
 /**
  * Returns the same string for every spelling of an IPv6 address. IPv4 addresses are returned unchanged.
  */
-function normalIp(ip: string): string {
+function normalizeIp(ip: string): string {
   const bytes = isIP(ip) === 6 ? ipToBytes(ip) : undefined
   return (bytes && ipFromBytes(bytes)) ?? ip
 }

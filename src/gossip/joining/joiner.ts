@@ -47,7 +47,7 @@ const FAST_RETRY_MS_MAX = 1_000
  */
 const FAST_RETRY_PERIOD_MS = 10 * 60_000
 /** How often to check whether each peer in the join list is still in the cluster. */
-const CHECK_MS = 1_000
+const CHECK_INTERVAL_MS = 1_000
 /**
  * How long a peer must be missing before that is logged. The delay allows for a peer that is still
  * starting.
@@ -111,9 +111,13 @@ class Joiner {
     while (!signal.aborted) {
       const isMissing = this.#serf.canJoin() && !this.#updatePeer(peer)
       if (isMissing && clock.nowMs() >= peer.nextTryMs) await this.#tryToJoin(peer, signal)
-      const waitMs = isMissing ? Math.max(0, peer.nextTryMs - clock.nowMs()) : CHECK_MS
+      const waitMs = isMissing ? Math.max(0, peer.nextTryMs - clock.nowMs()) : CHECK_INTERVAL_MS
       // `sleep` throws if `signal` is aborted.
-      await sleep(clock, Math.min(CHECK_MS * this.#jitter(), waitMs), signal).catch(() => undefined)
+      await sleep(
+        clock,
+        Math.min(CHECK_INTERVAL_MS * this.#randomJitterFactor(), waitMs),
+        signal,
+      ).catch(() => undefined)
     }
   }
 
@@ -142,14 +146,17 @@ class Joiner {
     const result = await unlessAborted(joining, signal)
     if (result === undefined) return
     const nowMs = clock.nowMs()
-    const hasAnswered = result.contacted > 0
+    const hasResponded = result.contacted > 0
     // If the address responded, there is no need to retry quickly: either the peer is still joining, or
     // the address belongs to this node.
-    const isUrgent = !hasAnswered && nowMs < (peer.missingSinceMs ?? nowMs) + FAST_RETRY_PERIOD_MS
-    const retryMsMax = isUrgent ? Math.min(FAST_RETRY_MS_MAX, this.#retryMsMax) : this.#retryMsMax
-    peer.nextTryMs = nowMs + peer.retryMs * this.#jitter()
+    const shouldRetryFast =
+      !hasResponded && nowMs < (peer.missingSinceMs ?? nowMs) + FAST_RETRY_PERIOD_MS
+    const retryMsMax = shouldRetryFast
+      ? Math.min(FAST_RETRY_MS_MAX, this.#retryMsMax)
+      : this.#retryMsMax
+    peer.nextTryMs = nowMs + peer.retryMs * this.#randomJitterFactor()
     peer.retryMs = Math.min(peer.retryMs * 2, retryMsMax)
-    if (hasAnswered) this.#handleResponse(peer, result.answered)
+    if (hasResponded) this.#handleResponse(peer, result.answered)
     else this.#handleFailure(peer, result.errors)
   }
 
@@ -158,7 +165,7 @@ class Joiner {
     peer.lastResponse = { addresses, aliveMembers: alive.map(member => member.name) }
     delete peer.errors
     // Wait before the next attempt, because the peer may take a moment to appear as a member.
-    peer.nextTryMs = Math.max(peer.nextTryMs, this.#deps.clock.nowMs() + CHECK_MS)
+    peer.nextTryMs = Math.max(peer.nextTryMs, this.#deps.clock.nowMs() + CHECK_INTERVAL_MS)
     // If this node was alone until now, `#updatePeer` logs "joined the cluster" instead.
     if (peer.isLoggedAsMissing && this.#isInCluster)
       this.#deps.log.info({ address: peer.address }, 'a peer from the join list is now reachable')
@@ -236,7 +243,7 @@ class Joiner {
    * Returns a random factor from 0.75 to 1.25, so that agents that lose the same peer retry at
    * different times.
    */
-  #jitter(): number {
+  #randomJitterFactor(): number {
     return 0.75 + this.#deps.random.float() / 2
   }
 }

@@ -49,7 +49,7 @@ export class BroadcastQueue {
     const replaced = key === undefined ? undefined : this.#byKey.get(key)
     if (key !== undefined) this.#byKey.set(key, added)
     if (replaced !== undefined) {
-      this.#queue.splice(this.#indexFor(replaced), 1)
+      this.#queue.splice(this.#findSortedIndex(replaced), 1)
       replaced.done?.()
     }
     // Only messages without a key need limits, because any member can make us queue any number of them.
@@ -65,7 +65,7 @@ export class BroadcastQueue {
    * @param budget the number of free bytes in the packet
    * @param limit how many times each message is sent in total (see `retransmitLimit`)
    */
-  fill(overhead: number, budget: number, limit: number): Uint8Array[] {
+  takeForPacket(overhead: number, budget: number, limit: number): Uint8Array[] {
     const taken: Queued[] = []
     let free = budget
     this.#queue = this.#queue.filter(item => {
@@ -97,7 +97,7 @@ export class BroadcastQueue {
   }
 
   #insert(item: Queued): void {
-    this.#queue.splice(this.#indexFor(item), 0, item)
+    this.#queue.splice(this.#findSortedIndex(item), 0, item)
   }
 
   #finish(item: Queued): void {
@@ -109,7 +109,7 @@ export class BroadcastQueue {
    * Returns the item's index in the sorted queue, or the index at which to insert the item if it isn't
    * queued.
    */
-  #indexFor(item: Queued): number {
+  #findSortedIndex(item: Queued): number {
     let [low, high] = [0, this.#queue.length]
     while (low < high) {
       const middle = (low + high) >> 1

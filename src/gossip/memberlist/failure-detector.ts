@@ -2,7 +2,7 @@ import type { Address } from '../../base/tools/index.ts'
 import type { QueuedTimer } from './timer-queue.ts'
 import {
   addressOf,
-  answersStreamPings,
+  supportsStreamPings,
   type SwimEntry,
   isUp,
   type Member,
@@ -74,7 +74,7 @@ export class FailureDetector {
   readonly #ackHandlers = new Map<number, AckHandler>()
   #seqNo = 0
   #probe: Probe | undefined
-  #isNextDue = false
+  #isNextProbeDue = false
 
   constructor(context: SwimContext, membership: Membership, sender: Sender) {
     this.#context = context
@@ -84,7 +84,7 @@ export class FailureDetector {
 
   /** Starts the next probe. If a probe is still running, the next one starts when it ends. */
   startProbe(nowMs: number): void {
-    if (this.#probe !== undefined) this.#isNextDue = true
+    if (this.#probe !== undefined) this.#isNextProbeDue = true
     else this.#probeNext(nowMs)
   }
 
@@ -137,7 +137,7 @@ export class FailureDetector {
   sendUntilAcked(member: Member, createMessage: () => PacketMessage, nowMs: number): void {
     if (this.#ackHandlers.size >= DIRECT_MESSAGES_MAX) return
     const { timers, config } = this.#context
-    const ping = this.#newPing(member.name)
+    const ping = this.#createPing(member.name)
     const send = () => this.#sender.sendWithoutGossip(member, [ping, createMessage()])
     const giveUp = () => void this.#ackHandlers.delete(ping.seqNo)
     const repeatTimers = REPEAT_AFTER_MS.map(afterMs => timers.set(nowMs + afterMs, send))
@@ -155,7 +155,7 @@ export class FailureDetector {
     { onAck, onTimeout }: { onAck?: () => void; onTimeout?: () => void } = {},
   ): void {
     if (this.#ackHandlers.size >= ACK_HANDLERS_MAX) return
-    const ping = this.#newPing(node)
+    const ping = this.#createPing(node)
     const { timers, config, table } = this.#context
     const timeout = timers.set(nowMs + config.probeTimeoutMs, () => {
       this.#ackHandlers.delete(ping.seqNo)
@@ -170,10 +170,10 @@ export class FailureDetector {
   }
 
   #probeNext(nowMs: number): void {
-    const target = this.#nextTarget(nowMs)
+    const target = this.#chooseNextTarget(nowMs)
     if (target === undefined) return
     const { config, awareness, timers } = this.#context
-    const ping = this.#newPing(target.name)
+    const ping = this.#createPing(target.name)
     const probe: Probe = {
       target,
       incarnation: target.incarnation,
@@ -200,7 +200,7 @@ export class FailureDetector {
    * Returns the member to probe next. A member is probed out of turn if a node at another address
    * claims the same name.
    */
-  #nextTarget(nowMs: number): SwimEntry | undefined {
+  #chooseNextTarget(nowMs: number): SwimEntry | undefined {
     const { table, conflictingNames } = this.#context
     const isTarget = (member: SwimEntry) => isUp(member) && !this.#membership.isLocal(member)
     for (const name of conflictingNames) {
@@ -239,7 +239,7 @@ export class FailureDetector {
       this.#sender.sendWithGossip(addressOf(helper), helper, { ...request, type: 'indirectPing' })
     }
     probe.timer = timers.set(probe.deadlineMs, atMs => this.#handleDeadline(probe, atMs))
-    if (!answersStreamPings(target)) return
+    if (!supportsStreamPings(target)) return
     const timeoutMs = Math.max(1, probe.deadlineMs - nowMs)
     this.#context.emit({ kind: 'stream-ping', to: addressOf(target), ping, timeoutMs })
   }
@@ -274,12 +274,12 @@ export class FailureDetector {
 
   #endProbe(nowMs: number): void {
     this.#probe = undefined
-    if (!this.#isNextDue) return
-    this.#isNextDue = false
+    if (!this.#isNextProbeDue) return
+    this.#isNextProbeDue = false
     this.#probeNext(nowMs)
   }
 
-  #newPing(node: string): Ping {
+  #createPing(node: string): Ping {
     this.#seqNo = (this.#seqNo + 1) >>> 0
     const { addr: sourceAddr, port: sourcePort, name: sourceNode } = this.#membership.local
     return { type: 'ping', seqNo: this.#seqNo, node, sourceAddr, sourcePort, sourceNode }

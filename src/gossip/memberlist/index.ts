@@ -10,7 +10,7 @@ export { askForMembers } from './drivers/exchange.ts'
 export { Memberlist, startMemberlist } from './drivers/memberlist.ts'
 export type { JoinResult, MemberlistDelegate } from './drivers/memberlist-config.ts'
 export type { MemberChange, SwimEffect, Delegate, SwimConfig } from './swim-types.ts'
-export { advertisedAddress } from './drivers/addresses.ts'
+export { chooseAdvertisedAddress } from './drivers/addresses.ts'
 export { Keyring } from './wire/keyring.ts'
 export {
   type MemberInfo,

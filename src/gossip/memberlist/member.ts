@@ -93,7 +93,7 @@ export const NAME_LENGTH_MAX = 512
  * Returns true if the member responds to pings over TCP. Like the next two functions, this looks at
  * `vsn[1]`, the highest protocol version that the member understands.
  */
-export const answersStreamPings = (member: Member): boolean => member.vsn[1] >= 3
+export const supportsStreamPings = (member: Member): boolean => member.vsn[1] >= 3
 export const sendsNacks = (member: Member): boolean => member.vsn[1] >= 4
 export const understandsCrc = (member: Member): boolean => member.vsn[1] >= 5
 

@@ -22,7 +22,7 @@ import {
   type PushPullNode,
   type Suspect,
 } from './wire/messages.ts'
-import { Suspicion, suspicionTimes } from './suspicion.ts'
+import { Suspicion, computeSuspicionTimes } from './suspicion.ts'
 import { areValidVersions } from './version-check.ts'
 
 /** The state and helper functions that the components of a `Swim` instance share. */
@@ -91,7 +91,7 @@ export class Membership {
     }
   }
 
-  ownAliveMessage(): Alive {
+  createOwnAliveMessage(): Alive {
     const { name: node, addr, port, meta, vsn, incarnation } = this.local
     return { type: 'alive', incarnation, node, addr, port, meta, vsn }
   }
@@ -117,7 +117,7 @@ export class Membership {
   leave(nowMs: number): void {
     if (this.isLeaving) return
     this.isLeaving = true
-    this.handleDead(leaveMessage(this.local), nowMs)
+    this.handleDead(createLeaveMessage(this.local), nowMs)
   }
 
   handleAlive(alive: Alive, nowMs: number): void {
@@ -129,14 +129,14 @@ export class Membership {
     const { node, from, incarnation } = suspect
     const member = table.get(node)
     if (member === undefined || incarnation < member.incarnation) return
-    if (!this.#leavesRoom(incarnation, member)) return
+    if (!this.#isRefutableIncarnation(incarnation, member)) return
     if (member.state === 'suspect') return this.#confirmSuspicion(member, suspect, nowMs)
     if (member.state !== 'alive') return
     if (this.isLocal(member)) return this.#refute(incarnation, nowMs)
     this.#broadcast(node, suspect)
     member.incarnation = incarnation
     member.setState('suspect', nowMs)
-    member.suspicion = new Suspicion(from, suspicionTimes(table.size, config), nowMs)
+    member.suspicion = new Suspicion(from, computeSuspicionTimes(table.size, config), nowMs)
     this.#setSuspicionTimer(member, member.suspicion, nowMs)
     log('info', { member: node, from, incarnation }, 'member is suspect')
   }
@@ -145,14 +145,14 @@ export class Membership {
     const { table, emit } = this.#context
     const member = table.get(dead.node)
     if (member === undefined || dead.incarnation < member.incarnation) return
-    if (!this.#leavesRoom(dead.incarnation, member)) return
+    if (!this.#isRefutableIncarnation(dead.incarnation, member)) return
     this.#endSuspicion(member)
     if (!isUp(member)) return
     const isSelf = this.isLocal(member)
     if (isSelf && !this.isLeaving) return this.#refute(dead.incarnation, nowMs)
     this.#broadcast(member.name, dead, isSelf ? () => emit({ kind: 'left' }) : undefined)
     member.incarnation = dead.incarnation
-    const hasLeft = dead.node === dead.from // see `leaveMessage`
+    const hasLeft = dead.node === dead.from // see `createLeaveMessage`
     member.setState(hasLeft ? 'left' : 'dead', nowMs)
     emit({ kind: 'changed', change: 'leave', member })
   }
@@ -171,17 +171,20 @@ export class Membership {
     } else if (state === 'suspect' || state === 'dead') {
       // As in Go's memberlist, name this node as the accuser rather than the peer.
       this.handleSuspect({ type: 'suspect', incarnation, node, from: this.local.name }, nowMs)
-    } else if (state === 'left') this.handleDead(leaveMessage(entry), nowMs)
+    } else if (state === 'left') this.handleDead(createLeaveMessage(entry), nowMs)
   }
 
   #canChangeMember(node: string, alive: AliveFields): boolean {
     const member = this.#context.table.get(node)
-    if (!this.#leavesRoom(alive.incarnation, member)) return false
-    if (member === undefined) return isValid(node, alive)
+    if (!this.#isRefutableIncarnation(alive.incarnation, member)) return false
+    if (member === undefined) return isValidAlive(node, alive)
     if (this.isLeaving && this.isLocal(member)) return false
     // Don't reject an old incarnation from a different address, because a node that restarted there
     // counts its incarnations from 1 again.
-    return (!this.#isOld(member, alive) || this.#hasOtherAddress(member, alive)) && isValid(node, alive)
+    return (
+      (!this.#isStaleAlive(member, alive) || this.#hasOtherAddress(member, alive)) &&
+      isValidAlive(node, alive)
+    )
   }
 
   /**
@@ -189,12 +192,12 @@ export class Membership {
    * number. The limit rises by one every second, so any accepted incarnation can soon be refuted
    * (docs/decisions/0051).
    */
-  #leavesRoom(incarnation: number, member: Member | undefined): boolean {
+  #isRefutableIncarnation(incarnation: number, member: Member | undefined): boolean {
     if (incarnation <= Math.max(INCARNATION_BASE, member?.incarnation ?? 0)) return true
     return incarnation < Math.min(INCARNATION_BASE + this.#context.wallMs() / 1_000, U32_MAX)
   }
 
-  #isOld(member: Member, { incarnation }: AliveFields): boolean {
+  #isStaleAlive(member: Member, { incarnation }: AliveFields): boolean {
     const mayNeedRefutation = incarnation === member.incarnation && this.isLocal(member)
     return incarnation <= member.incarnation && !mayNeedRefutation
   }
@@ -210,11 +213,11 @@ export class Membership {
   #applyAlive(alive: Alive, nowMs: number): void {
     const { table } = this.#context
     const existing = table.get(alive.node)
-    if (existing === undefined && !this.#makeRoom(alive.node, nowMs)) return
+    if (existing === undefined && !this.#makeRoomForMember(alive.node, nowMs)) return
     const member = existing ?? table.add(this.#toInfo(alive), nowMs)
     const hasOtherAddress = this.#hasOtherAddress(member, alive)
     if (hasOtherAddress && !this.#mayChangeAddress(member)) return this.#reportConflict(member, alive)
-    if (!hasOtherAddress && this.#isOld(member, alive)) return
+    if (!hasOtherAddress && this.#isStaleAlive(member, alive)) return
     this.#endSuspicion(member)
     if (this.isLocal(member)) this.#refuteWrongAlive(alive, nowMs)
     else this.#updateMember(member, alive, nowMs)
@@ -225,7 +228,7 @@ export class Membership {
    * receive gossip.
    * @returns false if the table is still full
    */
-  #makeRoom(name: string, nowMs: number): boolean {
+  #makeRoomForMember(name: string, nowMs: number): boolean {
     const { table, config, log } = this.#context
     const isFull = () => table.size >= config.membersMax
     if (!isFull() || nowMs < this.#nextReapMs) return !isFull()
@@ -323,7 +326,7 @@ export class Membership {
   #gossipOwnAlive(highestIncarnation: number, nowMs: number, done?: () => void): void {
     this.local.incarnation = Math.min(highestIncarnation + 1, U32_MAX)
     if (this.local.state !== 'alive') this.local.setState('alive', nowMs)
-    this.#broadcast(this.local.name, this.ownAliveMessage(), done)
+    this.#broadcast(this.local.name, this.createOwnAliveMessage(), done)
   }
 
   #confirmSuspicion(member: SwimEntry, suspect: Suspect, nowMs: number): void {
@@ -368,11 +371,11 @@ export class Membership {
  * Creates the message which announces that a member has left. On the wire, that is a `dead` message in
  * which `from` equals `node`.
  */
-export function leaveMessage({ name, incarnation }: Pick<Member, 'name' | 'incarnation'>): Dead {
+export function createLeaveMessage({ name, incarnation }: Pick<Member, 'name' | 'incarnation'>): Dead {
   return { type: 'dead', incarnation, node: name, from: name }
 }
 
-function isValid(node: string, { vsn, meta, addr }: AliveFields): boolean {
+function isValidAlive(node: string, { vsn, meta, addr }: AliveFields): boolean {
   if (vsn === undefined || !areValidVersions(vsn)) return false
   if (node.length === 0 || node.length > NAME_LENGTH_MAX) return false
   return meta.length <= META_BYTES_MAX && ipFromBytes(addr) !== undefined

@@ -54,7 +54,7 @@ export class Sender {
     const budget = bytesMax - COMPOUND_HEADER_BYTES - config.packetOverheadBytes
     if (budget <= 0) return []
     const limit = retransmitLimit(config.retransmitMult, table.size)
-    const parts = queue.fill(COMPOUND_PART_BYTES, budget, limit)
+    const parts = queue.takeForPacket(COMPOUND_PART_BYTES, budget, limit)
     const used = parts.reduce((sum, part) => sum + part.length + COMPOUND_PART_BYTES, 0)
     const free = budget - used
     const overhead = COMPOUND_PART_BYTES + 1 // one byte for the type of the message

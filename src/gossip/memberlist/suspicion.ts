@@ -12,7 +12,7 @@ export interface SuspicionTimes {
  * Calculates the minimum and maximum duration of a suspicion.
  * @param members the size of the table, including this node and the members that are dead or have left
  */
-export function suspicionTimes(
+export function computeSuspicionTimes(
   members: number,
   config: { suspicionMult: number; suspicionMaxTimeoutMult: number; probeIntervalMs: number },
 ): SuspicionTimes {

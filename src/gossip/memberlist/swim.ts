@@ -5,7 +5,7 @@ import { BroadcastQueue } from './broadcast-queue.ts'
 import type { SwimEffect, Delegate, SwimConfig } from './swim-types.ts'
 import { addressOf, type MemberInfo, isUp, type Member } from './member.ts'
 import { type SwimTable, PlainTable } from './swim-table.ts'
-import { leaveMessage, Membership, type SwimContext } from './membership.ts'
+import { createLeaveMessage, Membership, type SwimContext } from './membership.ts'
 import {
   type Ack,
   decodeMessage,
@@ -20,7 +20,7 @@ import {
 } from './wire/messages.ts'
 import { FailureDetector } from './failure-detector.ts'
 import { Sender } from './sender.ts'
-import { incompatibilityError } from './version-check.ts'
+import { findVersionIncompatibility } from './version-check.ts'
 
 /**
  * Encodes and decodes messages. The simulator substitutes a codec that passes message objects through
@@ -55,7 +55,7 @@ export interface SwimDeps {
  */
 const SUSPENDED_MS_MIN = 1000
 /** The minimum interval between push/pulls that are triggered by pings from unknown nodes. */
-const ASK_INTERVAL_MS_MIN = 1000
+const MEMBER_REQUEST_INTERVAL_MS_MIN = 1000
 
 /**
  * The protocol of Go's memberlist (SWIM with Lifeguard) as a state machine without I/O. It is
@@ -113,7 +113,7 @@ export class Swim {
     this.#sender = new Sender(this.#context, deps.delegate)
     this.#failureDetector = new FailureDetector(this.#context, this.#membership, this.#sender)
     this.#atMs = nowMs
-    this.#nextGossipAtMs = this.#firstDueMs(config.gossipIntervalMs)
+    this.#nextGossipAtMs = this.#chooseFirstDueMs(config.gossipIntervalMs)
     this.#startTimers()
     this.#setGossipTimer()
   }
@@ -145,12 +145,12 @@ export class Swim {
    * with a complete cluster.
    */
   addAlive(others: Iterable<Member>, nowMs: number): void {
-    this.#membership.addAlive(others, this.#advance(nowMs))
+    this.#membership.addAlive(others, this.#advanceClock(nowMs))
   }
 
   /** Handles the messages of one packet, and drops any that are invalid. */
   receive(parts: readonly Uint8Array[], from: Address, nowMs: number): SwimEffect[] {
-    const atMs = this.#advance(nowMs)
+    const atMs = this.#advanceClock(nowMs)
     for (const part of parts) {
       const message = this.#decode(part)
       if (message !== undefined) this.#handleMessage(message, from, atMs)
@@ -160,8 +160,8 @@ export class Swim {
 
   /** Runs all timers that are due. Safe to call early, late or twice. */
   tick(nowMs: number): SwimEffect[] {
-    const atMs = this.#advance(nowMs)
-    const dueMs = this.#timers.nextMs()
+    const atMs = this.#advanceClock(nowMs)
+    const dueMs = this.#timers.nextDueMs()
     // A floating-point error can make `atMs` slightly less than `dueMs`, although the timer is
     // due.
     const isDue = dueMs !== undefined && nowMs >= dueMs + this.#suspendedMs
@@ -170,12 +170,12 @@ export class Swim {
   }
 
   scheduleGossip(nowMs: number): void {
-    this.#advance(nowMs)
+    this.#advanceClock(nowMs)
     this.#setGossipTimer()
   }
 
   nextTickMs(): number | undefined {
-    const dueMs = this.#timers.nextMs()
+    const dueMs = this.#timers.nextDueMs()
     return dueMs === undefined ? undefined : dueMs + this.#suspendedMs
   }
 
@@ -183,8 +183,8 @@ export class Swim {
    * Returns the ack for a ping that arrived over TCP, or undefined if the ping is addressed to another
    * node.
    */
-  answerStreamPing(ping: Ping): Ack | undefined {
-    if (!this.#mustAnswer(ping)) return undefined
+  respondToStreamPing(ping: Ping): Ack | undefined {
+    if (!this.#isPingForThisNode(ping)) return undefined
     return { type: 'ack', seqNo: ping.seqNo, payload: undefined }
   }
 
@@ -193,7 +193,7 @@ export class Swim {
   }
 
   handleSendError(node: string, nowMs: number): SwimEffect[] {
-    this.#failureDetector.handleSendError(node, this.#advance(nowMs))
+    this.#failureDetector.handleSendError(node, this.#advanceClock(nowMs))
     return this.#takeEffects()
   }
 
@@ -210,9 +210,11 @@ export class Swim {
    *   applied.
    */
   merge(list: PushPull, nowMs: number, part = list.nodes): { effects: SwimEffect[]; refused?: string } {
-    const atMs = this.#advance(nowMs)
+    const atMs = this.#advanceClock(nowMs)
     const isFirst = part[0] === list.nodes[0]
-    const refused = isFirst ? incompatibilityError(list.nodes, () => this.#table.all()) : undefined
+    const refused = isFirst
+      ? findVersionIncompatibility(list.nodes, () => this.#table.all())
+      : undefined
     if (refused !== undefined) return { effects: this.#takeEffects(), refused }
     for (const entry of part) this.#membership.mergeNode(entry, atMs)
     return { effects: this.#takeEffects() }
@@ -230,7 +232,7 @@ export class Swim {
     updateNumber: number,
     nowMs: number,
   ): SwimEffect[] {
-    const atMs = this.#advance(nowMs)
+    const atMs = this.#advanceClock(nowMs)
     // Don't announce metadata while leaving, because the alive message that carries it would undo the
     // leave.
     if (this.#membership.isLeaving) return [{ kind: 'announced', updateNumber }]
@@ -239,12 +241,12 @@ export class Swim {
     const done = () => void this.#effects.push({ kind: 'announced', updateNumber })
     this.#membership.announceSelf(atMs, isAlone ? undefined : done)
     if (isAlone) done() // there is nobody to gossip to
-    this.#sendUntilAcked(directTo, () => this.#membership.ownAliveMessage(), atMs)
+    this.#sendUntilAcked(directTo, () => this.#membership.createOwnAliveMessage(), atMs)
     return this.#takeEffects()
   }
 
   sendUserUntilAcked(names: readonly string[], body: Uint8Array, nowMs: number): SwimEffect[] {
-    this.#sendUntilAcked(names, () => ({ type: 'user', body }), this.#advance(nowMs))
+    this.#sendUntilAcked(names, () => ({ type: 'user', body }), this.#advanceClock(nowMs))
     return this.#takeEffects()
   }
 
@@ -253,14 +255,14 @@ export class Swim {
    * it is cheaper than a push/pull.
    */
   pingFailedMember(node: string, to: Address, nowMs: number): SwimEffect[] {
-    const atMs = this.#advance(nowMs)
+    const atMs = this.#advanceClock(nowMs)
     const onAck = () => void this.#effects.push({ kind: 'push-pull', peer: to, join: true, node })
     if (!this.#membership.isLeaving) this.#failureDetector.pingOnce(node, to, atMs, { onAck })
     return this.#takeEffects()
   }
 
   pingMember(node: string, nowMs: number): SwimEffect[] {
-    const atMs = this.#advance(nowMs)
+    const atMs = this.#advanceClock(nowMs)
     const member = this.#table.get(node)
     const isOther = member !== undefined && !this.#membership.isLocal(member)
     if (isOther && isUp(member) && !this.#membership.isLeaving)
@@ -273,7 +275,7 @@ export class Swim {
    * pings until it stops, but no longer refutes suspicions.
    */
   leave(nowMs: number): SwimEffect[] {
-    const atMs = this.#advance(nowMs)
+    const atMs = this.#advanceClock(nowMs)
     const isAlone = this.#isAlone()
     this.#membership.leave(atMs)
     if (isAlone) this.#effects.push({ kind: 'left' })
@@ -305,7 +307,7 @@ export class Swim {
    * Advances the internal clock to `nowMs` and returns its time, which excludes the periods in which
    * the process was suspended.
    */
-  #advance(nowMs: number): number {
+  #advanceClock(nowMs: number): number {
     const dueMs = this.nextTickMs()
     if (dueMs !== undefined && nowMs - dueMs > SUSPENDED_MS_MIN) {
       const lastCallMs = this.#atMs + this.#suspendedMs
@@ -348,14 +350,14 @@ export class Swim {
   }
 
   /** True if a ping is meant for this node. A ping without a name is meant for any node. */
-  #mustAnswer({ node }: Ping): boolean {
+  #isPingForThisNode({ node }: Ping): boolean {
     return node === '' || node === this.local.name
   }
 
   #handlePing(ping: Ping, from: Address, atMs: number): void {
-    if (!this.#mustAnswer(ping)) return
+    if (!this.#isPingForThisNode(ping)) return
     const prober = ping.sourceNode === undefined ? undefined : this.#table.get(ping.sourceNode)
-    const to = replyAddress(ping, from)
+    const to = chooseReplyAddress(ping, from)
     const payload = this.#delegate.ackPayload()
     this.#sender.sendWithGossip(to, prober, { type: 'ack', seqNo: ping.seqNo, payload })
     if (ping.sourceNode === undefined) return
@@ -369,7 +371,7 @@ export class Swim {
    * Go's memberlist instead waits up to a minute for the member's next push/pull.
    */
   #askToRefute(member: Member): void {
-    this.#sender.sendWithoutGossip(member, [leaveMessage(member)])
+    this.#sender.sendWithoutGossip(member, [createLeaveMessage(member)])
   }
 
   /**
@@ -377,7 +379,7 @@ export class Swim {
    * restarted and forgotten the other members.
    */
   #askForMembers(node: string, peer: Address, atMs: number): void {
-    const isTooSoon = atMs - this.#askedForMembersAtMs < ASK_INTERVAL_MS_MIN
+    const isTooSoon = atMs - this.#askedForMembersAtMs < MEMBER_REQUEST_INTERVAL_MS_MIN
     if (node === '' || this.#membership.isLeaving || isTooSoon) return
     this.#askedForMembersAtMs = atMs
     this.#effects.push({ kind: 'push-pull', peer, join: true, node })
@@ -387,22 +389,22 @@ export class Swim {
     const ip = ipFromBytes(request.target)
     if (ip === undefined) return
     const target = { ip, port: request.port === 0 ? this.#config.port : request.port }
-    this.#failureDetector.relayPing(request, replyAddress(request, from), target, atMs)
+    this.#failureDetector.relayPing(request, chooseReplyAddress(request, from), target, atMs)
   }
 
   #startTimers(): void {
     const { probeIntervalMs, pushPullIntervalMs } = this.#config
     const probe = (atMs: number) => this.#failureDetector.startProbe(atMs)
-    this.#repeat(this.#firstDueMs(probeIntervalMs), () => probeIntervalMs, probe)
+    this.#repeat(this.#chooseFirstDueMs(probeIntervalMs), () => probeIntervalMs, probe)
     const pushPullMs = () => pushPullIntervalMs * pushPullScale(this.#table.size)
-    this.#repeat(this.#firstDueMs(pushPullIntervalMs), pushPullMs, () => this.#pushPull())
+    this.#repeat(this.#chooseFirstDueMs(pushPullIntervalMs), pushPullMs, () => this.#pushPull())
   }
 
   /**
    * Returns a random time for the first run of a periodic timer, so that the nodes don't all send at
    * the same time.
    */
-  #firstDueMs(intervalMs: number): number {
+  #chooseFirstDueMs(intervalMs: number): number {
     return this.#atMs + intervalMs * (1 + this.#random.float())
   }
 
@@ -458,7 +460,7 @@ export class Swim {
  * Returns the address to which a ping's ack should be sent. The address in the message is preferred,
  * because NAT may have rewritten `from`.
  */
-function replyAddress({ sourceAddr, sourcePort = 0 }: PingSource, from: Address): Address {
+function chooseReplyAddress({ sourceAddr, sourcePort = 0 }: PingSource, from: Address): Address {
   const ip = sourceAddr === undefined ? undefined : ipFromBytes(sourceAddr)
   return ip !== undefined && sourcePort > 0 ? { ip, port: sourcePort } : from
 }

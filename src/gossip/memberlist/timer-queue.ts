@@ -33,13 +33,13 @@ export class TimerQueue {
     if (timer !== undefined) timer.run = undefined
   }
 
-  nextMs(): number | undefined {
+  nextDueMs(): number | undefined {
     while (this.#heap[0] !== undefined && this.#heap[0].run === undefined) this.#removeFirst()
     return this.#heap[0]?.dueMs
   }
 
   runDue(nowMs: number): void {
-    for (let next = this.nextMs(); next !== undefined && next <= nowMs; next = this.nextMs())
+    for (let next = this.nextDueMs(); next !== undefined && next <= nowMs; next = this.nextDueMs())
       this.#removeFirst()?.run?.(nowMs)
   }
 

@@ -6,7 +6,7 @@ import { BroadcastQueue, retransmitLimit } from './broadcast-queue.ts'
 import type { MemberInfo } from './member.ts'
 import { PlainTable } from './swim-table.ts'
 import { PROFILES } from './profiles.ts'
-import { Suspicion, suspicionTimes } from './suspicion.ts'
+import { Suspicion, computeSuspicionTimes } from './suspicion.ts'
 
 const bytes = (length: number, mark = 0) => new Uint8Array(length).fill(mark)
 
@@ -23,7 +23,7 @@ test('timers run in the order in which they are due, and canceled timers never r
   expect(ran.every(dueMs => dueMs <= 500)).toBe(true)
   alarms.runDue(1000)
   expect(ran).toEqual(ran.toSorted((a, b) => a - b))
-  expect([ran.length, alarms.nextMs()]).toEqual([133, undefined])
+  expect([ran.length, alarms.nextDueMs()]).toEqual([133, undefined])
 })
 
 test('the health score stays between 0 and 7, and multiplies only the probe interval (Lifeguard)', () => {
@@ -43,24 +43,28 @@ test('the health score stays between 0 and 7, and multiplies only the probe inte
 })
 
 test('suspicion timeouts match those of real Serf agents (6.6)', () => {
-  expect(suspicionTimes(3, PROFILES.lan)).toEqual({
+  expect(computeSuspicionTimes(3, PROFILES.lan)).toEqual({
     minMs: 4000,
     maxMs: 24_000,
     confirmationsWanted: 0,
   })
-  expect(suspicionTimes(13, PROFILES.lan)).toEqual({
+  expect(computeSuspicionTimes(13, PROFILES.lan)).toEqual({
     minMs: 4452,
     maxMs: 26_712,
     confirmationsWanted: 2,
   })
-  expect(suspicionTimes(100, PROFILES.lan)).toMatchObject({ minMs: 8000, maxMs: 48_000 })
+  expect(computeSuspicionTimes(100, PROFILES.lan)).toMatchObject({ minMs: 8000, maxMs: 48_000 })
   const plain = { ...PROFILES.lan, suspicionMaxTimeoutMult: 1 }
-  expect(suspicionTimes(100, plain)).toEqual({ minMs: 8000, maxMs: 8000, confirmationsWanted: 0 })
-  expect(suspicionTimes(1000, PROFILES.lan)).toMatchObject({ minMs: 12_000, maxMs: 72_000 })
+  expect(computeSuspicionTimes(100, plain)).toEqual({
+    minMs: 8000,
+    maxMs: 8000,
+    confirmationsWanted: 0,
+  })
+  expect(computeSuspicionTimes(1000, PROFILES.lan)).toMatchObject({ minMs: 12_000, maxMs: 72_000 })
 })
 
 test('in a cluster of 13 members, one confirmation shortens a suspicion to 12.7 s, and a second one to the minimum (6.6)', () => {
-  const suspicion = new Suspicion('m1', suspicionTimes(13, PROFILES.lan), 100)
+  const suspicion = new Suspicion('m1', computeSuspicionTimes(13, PROFILES.lan), 100)
   expect(suspicion.dueMs()).toBe(26_812)
   expect([suspicion.confirm('m1'), suspicion.confirm('m2'), suspicion.confirm('m2')]).toEqual([
     false,
@@ -86,7 +90,7 @@ test('a packet is filled with the least-sent messages first, then the longest th
     [100, 4],
   ] as const)
     queue.add({ message: bytes(length, mark) })
-  const marks = () => queue.fill(2, 120, 9).map(message => message[0])
+  const marks = () => queue.takeForPacket(2, 120, 9).map(message => message[0])
   // The largest message takes 102 of the 120 bytes, so only the smallest one fits after it.
   expect(marks()).toEqual([4, 1])
   // The two unsent messages come first. Of the messages that were already sent once, only the small one
@@ -99,9 +103,9 @@ test('a packet contains each message only once, and a message is done after its 
   let done = 0
   queue.add({ message: bytes(10), done: () => void done++ })
   expect([
-    queue.fill(2, 1000, 2).length,
+    queue.takeForPacket(2, 1000, 2).length,
     done,
-    queue.fill(2, 1000, 2).length,
+    queue.takeForPacket(2, 1000, 2).length,
     done,
     queue.size,
   ]).toEqual([1, 0, 1, 1, 0])
@@ -113,10 +117,10 @@ test('a newer message about a member replaces the older one, and pruning removes
   queue.add({ key: 'm1', message: bytes(10, 1), done: () => void done.push('old') })
   queue.add({ key: 'm1', message: bytes(20, 2), done: () => void done.push('new') })
   expect([done, queue.size]).toEqual([['old'], 1])
-  queue.fill(2, 1000, 9)
+  queue.takeForPacket(2, 1000, 9)
   queue.add({ key: 'm2', message: bytes(5) })
   queue.prune(1)
-  expect([done, queue.fill(2, 1000, 9)[0]?.length]).toEqual([['old', 'new'], 5])
+  expect([done, queue.takeForPacket(2, 1000, 9)[0]?.length]).toEqual([['old', 'new'], 5])
 })
 
 test('the queue returns the same messages as a simple list that is sorted for every packet', () => {
@@ -145,7 +149,7 @@ test('the queue returns the same messages as a simple list that is sorted for ev
     }
     doneSorted.push(...byNeed.filter(item => item.transmits >= 4).map(item => item.order))
     sorted = sorted.filter(item => item.transmits < 4)
-    expect(queue.fill(2, 300, 4)).toEqual(sent)
+    expect(queue.takeForPacket(2, 300, 4)).toEqual(sent)
     expect([queue.size, done.splice(0)]).toEqual([sorted.length, doneSorted.splice(0)])
   }
 })

@@ -43,7 +43,7 @@ export class UnknownKeySenders {
     return this.#senders.get(ip)?.wasAsked === true
   }
 
-  recent(nowMs: number): string[] {
+  listRecentIps(nowMs: number): string[] {
     this.#expire(nowMs)
     return [...this.#senders.keys()]
   }

@@ -7,7 +7,7 @@ import { MEMBER_STATES, type PushPullNode, type Versions } from './wire/messages
  * in Go's memberlist a single such member prevents every join.
  * @returns a message that describes the first incompatible member, or undefined if all are compatible
  */
-export function incompatibilityError(
+export function findVersionIncompatibility(
   remote: readonly PushPullNode[],
   local: () => Iterable<Member>,
 ): string | undefined {

@@ -61,6 +61,6 @@ export function warning(sentence: string, fields: LogFields = {}): SerfEffect {
  * Returns the warning for a message that was ignored because `LamportClock.witness` refused its Lamport
  * time as implausibly high.
  */
-export function tooFarAhead(type: string, ltime: LTime): SerfEffect[] {
+export function warnAboutImplausibleTime(type: string, ltime: LTime): SerfEffect[] {
   return [warning('ignored a message with an impossibly high Lamport time', { type, ltime })]
 }

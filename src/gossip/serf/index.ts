@@ -49,7 +49,7 @@ export {
   decodeTags,
   encodeTags,
   TAGS_BYTES_MAX,
-  tagsBytesOf,
+  countTagsBytes,
   type Tags,
   TagsTooLargeError,
 } from './tags.ts'

@@ -2,7 +2,7 @@
 import { type AlertTypes, ifKnown, say } from '../../base/tools/index.ts'
 import type { SerfAlert } from './index.ts'
 
-const RIGHT_KEY =
+const FIX_KEY_ADVICE =
   "set `encrypt` to the correct key in that host's muster.yaml (in a container: MUSTER_CLUSTER_ENCRYPT), then restart its agent"
 
 const NAME_CLASH = {
@@ -44,7 +44,7 @@ export const SERF_ALERTS: AlertTypes<SerfAlert> = {
     description: ({ member, ip }) =>
       say`${ifKnown`${member} (${ip})` || ip} uses a cluster key that this node does not have. All hosts need the same key`,
     next: [
-      `Find the host that has the wrong key. Unless it was compromised, ${RIGHT_KEY}. To compare the keys`,
+      `Find the host that has the wrong key. Unless it was compromised, ${FIX_KEY_ADVICE}. To compare the keys`,
       'muster keys --list',
     ],
   },
@@ -55,6 +55,6 @@ export const SERF_ALERTS: AlertTypes<SerfAlert> = {
     summary: ({ ip }) => say`${ip} is sending unreadable packets`,
     description: ({ ip }) =>
       say`${ip} is sending packets that this node cannot read, so the packets are ignored`,
-    next: `If the sender is one of your hosts, ${RIGHT_KEY}`,
+    next: `If the sender is one of your hosts, ${FIX_KEY_ADVICE}`,
   },
 }

@@ -1,5 +1,5 @@
 import { MusterError } from '../../base/tools/index.ts'
-import { asMap, asText, decodeMsgpack, encodeMsgpack, ifValid } from '../../base/codec/index.ts'
+import { asMap, asText, decodeMsgpack, encodeMsgpack, tryDecode } from '../../base/codec/index.ts'
 
 export type Tags = Readonly<Record<string, string>>
 
@@ -47,7 +47,7 @@ export function encodeTags(tags: Tags): Uint8Array {
  * Returns the size of the encoded tags in bytes. Unlike `encodeTags`, it doesn't throw if they exceed
  * the limit.
  */
-export function tagsBytesOf(tags: Tags): number {
+export function countTagsBytes(tags: Tags): number {
   return toMeta(tags).length
 }
 
@@ -62,7 +62,7 @@ function toMeta(tags: Tags): Uint8Array {
  */
 export function decodeTags(meta: Uint8Array): { readonly tags: Tags; readonly isValid: boolean } {
   if (meta[0] !== TAGS_MAGIC) return { tags: { role: Buffer.from(meta).toString() }, isValid: true }
-  const tags = ifValid(() =>
+  const tags = tryDecode(() =>
     Array.from(asMap(decodeMsgpack(meta, 1).value), ([name, value]) => [name, asText(value)]),
   )
   return { tags: Object.fromEntries(tags ?? []) as Tags, isValid: tags !== undefined }

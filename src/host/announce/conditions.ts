@@ -21,7 +21,7 @@ const STOPPING_MS_MAX = 200_000
  * The `starting` condition ends once no service has been starting for `settle` ms, by which time the
  * services' clients on other hosts have recovered too. It never lasts longer than `max` ms.
  */
-const STARTING_MS = { settle: 40_000, max: 150_000 }
+const STARTING_CONDITION_MS = { settle: 40_000, max: 150_000 }
 /**
  * The host counts as overloaded if the agent had to wait at least `waitMs` for a CPU between two
  * passes, and that happened `count` times within `windowMs`. The condition then lasts for `holdMs`, so
@@ -45,7 +45,8 @@ export class HostConditions {
     this.#deps = deps
     this.#startedAtMs = deps.clock.nowMs()
     this.#cpuWaitMs = deps.readCpuWaitMs()
-    if (deps.marker.take()) this.#untilMs.set('starting', this.#startedAtMs + STARTING_MS.settle)
+    if (deps.marker.take())
+      this.#untilMs.set('starting', this.#startedAtMs + STARTING_CONDITION_MS.settle)
     this.#announce()
   }
 
@@ -69,8 +70,8 @@ export class HostConditions {
     const nowMs = clock.nowMs()
     const isStarting = ({ state }: { state: string }) => state === 'starting' || state === 'backoff'
     if (this.#untilMs.has('starting') && supervisor.services().some(isStarting)) {
-      const limitMs = this.#startedAtMs + STARTING_MS.max
-      this.#untilMs.set('starting', Math.min(limitMs, nowMs + STARTING_MS.settle))
+      const limitMs = this.#startedAtMs + STARTING_CONDITION_MS.max
+      this.#untilMs.set('starting', Math.min(limitMs, nowMs + STARTING_CONDITION_MS.settle))
     }
 
     const cpuWaitMs = readCpuWaitMs()

@@ -4,6 +4,6 @@
  */
 export { TagsFile } from './drivers/tags-file.ts'
 export { assertTagsFit, NodeTags } from './node-tags.ts'
-export { untilStarted } from './until-started.ts'
+export { waitForServicesToStart } from './until-started.ts'
 export { HostConditions } from './conditions.ts'
 export { readCpuWaitMs, StopMarker } from './drivers/conditions.ts'

@@ -77,7 +77,7 @@ test('a node announces its tags only after a change, and users cannot set the ta
     setTags,
   } as unknown as Serf
   const tags = tagsWith('ready')
-  tags.follow(serf, tags.all())
+  tags.startAnnouncing(serf, tags.all())
   await tags.set({ dc: 'x', 'pool.web': '1' })
   await tags.set({ dc: 'y', 'pool.web': '1' })
   expect(told).toEqual([{ dc: 'y', 'pool.web': '30000*200' }])

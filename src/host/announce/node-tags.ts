@@ -1,11 +1,16 @@
 import { isDeepStrictEqual } from 'node:util'
 import { type Clock, groupBy, type Log, messageOf, type Timer } from '../../base/tools/index.ts'
-import { type Serf, TAGS_BYTES_MAX, tagsBytesOf, TagsTooLargeError } from '../../gossip/serf/index.ts'
+import {
+  type Serf,
+  TAGS_BYTES_MAX,
+  countTagsBytes,
+  TagsTooLargeError,
+} from '../../gossip/serf/index.ts'
 import {
   type ServiceEndpoint,
   type ServiceSpec,
   type ServiceStatus,
-  endpointOf,
+  toServiceEndpoint,
   type Supervisor,
 } from '../supervisor/index.ts'
 import type { TagsFile } from './drivers/tags-file.ts'
@@ -13,13 +18,13 @@ import {
   type Announcer,
   type EntryOf,
   formatPoolTag,
-  hostsOf,
-  otherBalancers,
+  listHostsWithService,
+  listOtherBalancers,
   OwnRecord,
   RECORD_LIMITS,
   type RecordCopy,
   type Section,
-  traefikAgentsIn,
+  listTraefikAgents,
 } from '../../cluster/tags/index.ts'
 import {
   CONTAINER_TAG,
@@ -39,7 +44,7 @@ const RESERVED_BYTES = 96
  * The rate limit for announcements, each of which makes every member run a pass of its control loop.
  * After a burst of `burst` announcements, changes are batched into one announcement every `pauseMs`.
  */
-const PACE = { burst: 20, pauseMs: 200 }
+const ANNOUNCEMENT_RATE_LIMIT = { burst: 20, pauseMs: 200 }
 
 interface OwnEndpoint extends ServiceEndpoint {
   readonly state: 'down' | 'ready' | 'draining'
@@ -79,17 +84,17 @@ export class NodeTags {
   /** The digest of the shared state, or an empty string if this node doesn't announce a digest. */
   #stateDigest = ''
   /** Caches the latest result of `all`, together with the inputs from which it was computed. */
-  #last: { readonly copy: RecordCopy; readonly baseJson: string; readonly tags: Tags } | undefined
+  #cachedTags: { readonly copy: RecordCopy; readonly baseJson: string; readonly tags: Tags } | undefined
   #serf: Serf | undefined
   #announced: Tags = {}
   /**
    * True if the next announcement contains a change that must also be sent directly to the hosts that
    * run replicas.
    */
-  #hasNewsForHosts = false
+  #mustNotifyReplicaHosts = false
   #hasWarned = false
-  /** The time at which the token bucket that enforces `PACE` will be full again. */
-  #paidAtMs = Number.NEGATIVE_INFINITY
+  /** The time at which the token bucket that enforces `ANNOUNCEMENT_RATE_LIMIT` will be full again. */
+  #bucketFullAtMs = Number.NEGATIVE_INFINITY
   #timer: Timer | undefined
 
   constructor(ownTags: Tags, specs: readonly ServiceSpec[], deps: NodeTagsDeps) {
@@ -118,8 +123,8 @@ export class NodeTags {
    */
   all(): Tags {
     const services = this.#deps.supervisor.services()
-    this.#setSection('pools', this.#pools(services))
-    this.#setSection('coming', this.#coming(services))
+    this.#setSection('pools', this.#buildPoolsSection(services))
+    this.#setSection('coming', this.#buildComingSection(services))
     const { copy } = this.#record
     const { isMainOfContainer = false, feedsTraefik } = this.#deps
     const base = {
@@ -129,16 +134,16 @@ export class NodeTags {
       ...(this.#stateDigest !== '' && { [STATE_TAG]: this.#stateDigest }),
     }
     const baseJson = JSON.stringify(base)
-    if (this.#last?.copy !== copy || this.#last.baseJson !== baseJson)
-      this.#last = { copy, baseJson, tags: this.#withRecord(base) }
-    return this.#last.tags
+    if (this.#cachedTags?.copy !== copy || this.#cachedTags.baseJson !== baseJson)
+      this.#cachedTags = { copy, baseJson, tags: this.#addRecordTags(base) }
+    return this.#cachedTags.tags
   }
 
   /**
    * Starts announcing changes through `serf`.
    * @param firstTags the tags that the node already sent in its first alive message
    */
-  follow(serf: Serf, firstTags: Tags): void {
+  startAnnouncing(serf: Serf, firstTags: Tags): void {
     this.#serf = serf
     this.#announced = firstTags
     this.announce()
@@ -173,7 +178,7 @@ export class NodeTags {
     const before = this.record
     this.#setSection(section, entries)
     if (this.record === before) return
-    this.#hasNewsForHosts = true
+    this.#mustNotifyReplicaHosts = true
     this.announce()
   }
 
@@ -194,7 +199,7 @@ export class NodeTags {
    * @param digest an empty string removes the digest's tag
    */
   setStateDigest(digest: string): void {
-    this.#hasNewsForHosts ||= digest !== this.#stateDigest
+    this.#mustNotifyReplicaHosts ||= digest !== this.#stateDigest
     this.#stateDigest = digest
     this.announce()
   }
@@ -236,14 +241,16 @@ export class NodeTags {
    *   nothing has changed.
    */
   async set(tags: Tags): Promise<void> {
-    const ofAgent = [
+    const agentTagNames = [
       TRAEFIK_TAG,
       CONTAINER_TAG,
       RECORD_TAG,
       STATE_TAG,
-      ...[...this.#pools().keys()].map(poolTag),
+      ...[...this.#buildPoolsSection().keys()].map(poolTag),
     ]
-    const ownTags = Object.fromEntries(Object.entries(tags).filter(([key]) => !ofAgent.includes(key)))
+    const ownTags = Object.fromEntries(
+      Object.entries(tags).filter(([key]) => !agentTagNames.includes(key)),
+    )
     assertTagsFit(ownTags, this.#specs)
     if (!isDeepStrictEqual(ownTags, this.#ownTags)) await this.#deps.file?.write(ownTags)
     this.#ownTags = ownTags
@@ -257,7 +264,10 @@ export class NodeTags {
   announce(): void {
     const { clock } = this.#deps
     if (this.#timer !== undefined) return
-    const pauseMs = this.#paidAtMs - PACE.burst * PACE.pauseMs - clock.nowMs()
+    const pauseMs =
+      this.#bucketFullAtMs -
+      ANNOUNCEMENT_RATE_LIMIT.burst * ANNOUNCEMENT_RATE_LIMIT.pauseMs -
+      clock.nowMs()
     if (pauseMs <= 0) return void this.#send()
     this.#timer = clock.after(pauseMs, () => {
       this.#timer = undefined
@@ -274,14 +284,17 @@ export class NodeTags {
     const tags = this.all()
     if (this.#serf === undefined || isDeepStrictEqual(tags, this.#announced)) return
     this.#announced = tags
-    this.#paidAtMs = Math.max(this.#paidAtMs, this.#deps.clock.nowMs()) + PACE.pauseMs
+    this.#bucketFullAtMs =
+      Math.max(this.#bucketFullAtMs, this.#deps.clock.nowMs()) + ANNOUNCEMENT_RATE_LIMIT.pauseMs
     const self = this.#serf.local().name
-    const hosts = this.#hasNewsForHosts ? hostsOf(this.#serf).filter(name => name !== self) : []
-    this.#hasNewsForHosts = false
-    const forTraefik = traefikAgentsIn(this.#serf).filter(name => name !== self)
+    const hosts = this.#mustNotifyReplicaHosts
+      ? listHostsWithService(this.#serf).filter(name => name !== self)
+      : []
+    this.#mustNotifyReplicaHosts = false
+    const forTraefik = listTraefikAgents(this.#serf).filter(name => name !== self)
     try {
       await this.#serf.setTags(tags, {
-        directTo: [...new Set([...otherBalancers(this.#serf), ...forTraefik, ...hosts])],
+        directTo: [...new Set([...listOtherBalancers(this.#serf), ...forTraefik, ...hosts])],
       })
     } catch (failure) {
       this.#deps.log.warn(
@@ -295,9 +308,11 @@ export class NodeTags {
    * Builds the record's `pools` section, which maps each pool to a string that lists its ready and
    * draining endpoints. The default weight of 1 is omitted.
    */
-  #pools(services = this.#deps.supervisor.services()): Map<string, string> {
+  #buildPoolsSection(services = this.#deps.supervisor.services()): Map<string, string> {
     const weights = new Map(
-      this.#specs.flatMap(spec => endpointOf(spec) ?? []).map(own => [`${own.pool} ${own.port}`, own]),
+      this.#specs
+        .flatMap(spec => toServiceEndpoint(spec) ?? [])
+        .map(own => [`${own.pool} ${own.port}`, own]),
     )
     const running = services.flatMap((status): OwnEndpoint[] => {
       const { endpoint, difference, instance } = status
@@ -307,14 +322,14 @@ export class NodeTags {
       // Take the weight from the current configuration, because a weight change doesn't restart the
       // service.
       const { weight } = weights.get(`${endpoint.pool} ${endpoint.port}`) ?? endpoint
-      return [{ ...endpoint, weight, state: this.#stateOf(status) }]
+      return [{ ...endpoint, weight, state: this.#computeEndpointState(status) }]
     })
     const labeled = this.#containers.map(
       (own): OwnEndpoint => ({ ...own, state: 'ready', isLabeled: true }),
     )
     // A service with `scale` announces its pool even while this host runs none of its replicas.
     const configured = this.#specs.flatMap(
-      spec => (spec.scale ? spec.pool : endpointOf(spec)?.pool) ?? [],
+      spec => (spec.scale ? spec.pool : toServiceEndpoint(spec)?.pool) ?? [],
     )
     const pools = new Map(configured.map(pool => [pool, '']))
     for (const [pool, endpoints] of groupBy([...running, ...labeled], ({ pool }) => pool)) {
@@ -330,8 +345,10 @@ export class NodeTags {
    * Builds the record's `coming` section: the pools whose requests should wait because a server that
    * owns data is about to start. Such a server can't start until its old instance has stopped.
    */
-  #coming(services: readonly ServiceStatus[]): Map<string, true> {
-    const coming = services.filter(status => isComing(status) && this.#stateOf(status) !== 'ready')
+  #buildComingSection(services: readonly ServiceStatus[]): Map<string, true> {
+    const coming = services.filter(
+      status => isExpectedSoon(status) && this.#computeEndpointState(status) !== 'ready',
+    )
     const pools = this.#specs.flatMap(({ pool, ownsData }) =>
       pool !== undefined && ownsData && coming.some(({ spec }) => spec.pool === pool) ? pool : [],
     )
@@ -350,18 +367,20 @@ export class NodeTags {
    * tags fit, those tags are enough. Otherwise, the record's tag is added, and the `pool.*` tags are
    * only included if they leave most of the free space to the record's tag.
    */
-  #withRecord(base: Tags): Tags {
+  #addRecordTags(base: Tags): Tags {
     const { lines, record } = this.record
     const poolTags = Object.fromEntries([...record.pools].map(([pool, text]) => [poolTag(pool), text]))
     const withPools = { ...base, ...poolTags }
-    if (lines.length === record.pools.size && freeBytesIn(withPools) >= 0) return withPools
-    const others =
-      freeBytesIn(withPools) > 0.6 * Math.max(RESERVED_BYTES, freeBytesIn(base)) ? withPools : base
+    if (lines.length === record.pools.size && countFreeTagBytes(withPools) >= 0) return withPools
+    const otherTags =
+      countFreeTagBytes(withPools) > 0.6 * Math.max(RESERVED_BYTES, countFreeTagBytes(base))
+        ? withPools
+        : base
     // Subtract 2 bytes, because msgpack needs a longer length prefix for a long value than for an empty
     // string.
-    const value = this.#record.tag(freeBytesIn({ ...others, [RECORD_TAG]: '' }) - 2)
-    const tags = { ...others, [RECORD_TAG]: value }
-    if (freeBytesIn(tags) >= 0) return tags
+    const value = this.#record.tag(countFreeTagBytes({ ...otherTags, [RECORD_TAG]: '' }) - 2)
+    const tags = { ...otherTags, [RECORD_TAG]: value }
+    if (countFreeTagBytes(tags) >= 0) return tags
     this.#warnOnce(
       "this host's tags have reached their size limit, so it cannot announce its services; remove node.tags",
     )
@@ -373,7 +392,7 @@ export class NodeTags {
     this.#hasWarned = true
   }
 
-  #stateOf(status: ServiceStatus): OwnEndpoint['state'] {
+  #computeEndpointState(status: ServiceStatus): OwnEndpoint['state'] {
     const { name, state, instance } = status
     if (instance === undefined || this.#withdrawn.get(name) === instance.id) return 'down'
     if (this.#undrained.get(name) === instance.id && state === 'stopping') return 'ready'
@@ -387,7 +406,7 @@ export class NodeTags {
  * @throws TagsTooLargeError
  */
 export function assertTagsFit(ownTags: Tags, services: readonly ServiceSpec[]): void {
-  const bytes = tagsBytesOf(ownTags)
+  const bytes = countTagsBytes(ownTags)
   if (bytes > TAGS_BYTES_MAX) throw new TagsTooLargeError(bytes)
   const announces = services.some(
     ({ pool, scale, schedule }) => (pool ?? scale ?? schedule) !== undefined,
@@ -404,7 +423,7 @@ export function assertTagsFit(ownTags: Tags, services: readonly ServiceSpec[]): 
  * instance is stopped for replacement, or from its first start, until the new instance is ready or has
  * failed once.
  */
-function isComing({ state, difference, failure, wasReady, reason }: ServiceStatus): boolean {
+function isExpectedSoon({ state, difference, failure, wasReady, reason }: ServiceStatus): boolean {
   if (difference !== undefined)
     return difference === 'changed' && (state === 'stopping' || state === 'stopped')
   if (failure !== undefined || wasReady) return false
@@ -412,6 +431,6 @@ function isComing({ state, difference, failure, wasReady, reason }: ServiceStatu
   return reason === undefined || reason.code === 'volume-taken' || reason.code === 'port-taken'
 }
 
-function freeBytesIn(tags: Tags): number {
-  return TAGS_BYTES_MAX - tagsBytesOf(tags)
+function countFreeTagBytes(tags: Tags): number {
+  return TAGS_BYTES_MAX - countTagsBytes(tags)
 }

@@ -8,7 +8,10 @@ import type { Supervisor } from '../supervisor/index.ts'
 const SERVICES_WAIT_MS = 3_000
 
 /** Waits until no service is starting, but at most `SERVICES_WAIT_MS`. */
-export async function untilStarted(supervisor: Supervisor, signal: AbortSignal): Promise<void> {
+export async function waitForServicesToStart(
+  supervisor: Supervisor,
+  signal: AbortSignal,
+): Promise<void> {
   const haveAllStarted = () => supervisor.services().every(({ state }) => state !== 'starting')
   await supervisor.waitUntil(haveAllStarted, SERVICES_WAIT_MS, signal)
 }

@@ -20,12 +20,12 @@ export interface KnownMember {
  * Members that a previous agent saved are kept until their `forgetAtMs`, even if they are absent. This
  * node may not have joined yet, and joining doesn't tell it about failed members.
  */
-export function membersAfter(
-  before: readonly KnownMember[],
+export function listAllowedMembers(
+  previous: readonly KnownMember[],
   members: readonly KnownMember[],
   wallMs: number,
 ): KnownMember[] {
   const names = new Set(members.map(({ name }) => name))
-  const missing = before.filter(({ name, forgetAtMs = 0 }) => !names.has(name) && wallMs < forgetAtMs)
+  const missing = previous.filter(({ name, forgetAtMs = 0 }) => !names.has(name) && wallMs < forgetAtMs)
   return [...missing, ...members.map(({ name, ip }) => ({ name, ip }))]
 }

@@ -34,7 +34,7 @@ export interface PortRules {
  * that Muster doesn't know about.
  * @param uids maps the names of this host's users to their uids
  */
-export function portRulesOf(
+export function computePortRules(
   specs: readonly ServiceSpec[],
   uids: ReadonlyMap<string, number>,
   feedsTraefik: boolean,
@@ -69,7 +69,10 @@ export function portRulesOf(
  * another program also uses it, so that an application can't get such a port blocked by listening on it
  * at a different address.
  */
-export function closedAmong(sockets: readonly OwnedPort[], { uids, open }: PortRules): OwnedPort[] {
+export function listSocketsToBlock(
+  sockets: readonly OwnedPort[],
+  { uids, open }: PortRules,
+): OwnedPort[] {
   const needed = new Set([...open, ...sockets.filter(({ uid }) => !uids.includes(uid))].map(portText))
   return sockets.filter(socket => !needed.has(portText(socket)))
 }

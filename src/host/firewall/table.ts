@@ -35,7 +35,7 @@ const HAS_SOCKET = 'socket transparent 0'
  * a datagram on every ephemeral port, and so block the requests of the next program that uses one of
  * those ports.
  */
-const MAY_BE_ANSWER = 'udp sport < 32768 udp dport != 53'
+const MAY_BE_RESPONSE = 'udp sport < 32768 udp dport != 53'
 
 /**
  * The dynamic sets that the kernel fills. Each set exists for both IPv4 and IPv6, and its key starts
@@ -65,14 +65,14 @@ const CLIENTS = `set clients { type inet_service; size 131072; flags dynamic, ti
  * Returns the address family and name of an agent's nftables table. The name depends on `stateDir`,
  * because several agents can share a network namespace.
  */
-export function tableOf(stateDir: string): string {
-  return `inet muster_ports_${digestOf(stateDir)}`
+export function computeTableName(stateDir: string): string {
+  return `inet muster_ports_${computeDigest(stateDir)}`
 }
 
 /**
  * Returns the nftables commands that delete the table. They also succeed if the table doesn't exist.
  */
-export function noTableText(table: string): string {
+export function buildDeleteTableCommands(table: string): string {
   return `add table ${table}\ndelete table ${table}\n`
 }
 
@@ -87,9 +87,9 @@ export const METADATA_SET = 'metadata_refused'
  * rules reject TCP connections to it from the processes and builds of applications. DNS stays allowed,
  * because Google Cloud runs its DNS server at the same address.
  */
-export function metadataText(table: string): string {
+export function buildMetadataCommands(table: string): string {
   const isClosed = `meta skgid ${LAYER_GIDS.firstWithoutMetadata}-${LAYER_GIDS.last} tcp dport != 53`
-  const addressesOf = (ip: string) =>
+  const listAddresses = (ip: string) =>
     METADATA_ADDRESSES.filter(address => address.includes(':') === (ip === 'ip6'))
   return `add table ${table}
 flush table ${table}
@@ -102,7 +102,7 @@ table ${table} {
   }
   chain metadata {
     type filter hook output priority -111; policy accept;
-    ${forFamilies(({ ip }) => rule`${ip} daddr ${addressesOf(ip)} ${isClosed} goto refuse_metadata`)}
+    ${forFamilies(({ ip }) => rule`${ip} daddr ${listAddresses(ip)} ${isClosed} goto refuse_metadata`)}
   }
 }
 `
@@ -112,7 +112,7 @@ table ${table} {
  * Extracts the counters of blocked connections to the metadata service from the output of `nft list`.
  * The result changes with every blocked attempt, and is an empty string before the first.
  */
-export function metadataCountIn(listing: string): string {
+export function parseMetadataCounters(listing: string): string {
   return (
     listing.match(new RegExp(`(?<=counter ${METADATA_SET} \\{\\s+packets )[1-9]\\d*`, 'g'))?.join() ??
     ''
@@ -141,20 +141,20 @@ export function metadataCountIn(listing: string): string {
  * @param allowed the trusted addresses and networks
  * @param interfaces the names of this host's network interfaces
  */
-export function tableText(
+export function buildTableCommands(
   table: string,
   { closed, uids, open, reserved, hasContainers, readyPorts = [] }: PortRules,
   allowed: readonly string[],
   interfaces: readonly string[],
 ): string {
   const bridges = interfaces.filter(name => CONTAINER_BRIDGE.test(name)).map(name => `"${name}"`)
-  const onlyStrangers = (device: string, address: string) => `
+  const onlyUntrusted = (device: string, address: string) => `
     meta l4proto != { tcp, udp } return
     ${rule`${device} ${['"lo"', ...bridges]} return`}
     ${rule`ip ${address} ${allowed.filter(ip => !ip.includes(':'))} return`}
     ${rule`ip6 ${address} ${allowed.filter(ip => ip.includes(':'))} return`}`
-  const newFromStranger = `tcp flags & (syn | ack) != syn return${onlyStrangers('iifname', 'saddr')}`
-  const numbersOf = (ports: readonly HostPort[], wanted: string) =>
+  const newFromUntrusted = `tcp flags & (syn | ack) != syn return${onlyUntrusted('iifname', 'saddr')}`
+  const listPortNumbers = (ports: readonly HostPort[], wanted: string) =>
     ports.filter(({ protocol }) => protocol === wanted).map(({ port }) => port)
   const unlessAsked = `udp dport @clients return
     ${forFamilies(({ ip }) => `${ip} saddr . udp dport @asked_${ip} return`)}`
@@ -165,7 +165,7 @@ export function tableText(
         `set ${name}_${ip} { type ${type}${key}; size ${size}; flags dynamic, timeout; timeout ${timeout}; }`,
     ),
   )
-  return `${metadataText(table)}table ${table} {
+  return `${buildMetadataCommands(table)}table ${table} {
     ${[...sets, CLIENTS].join('\n    ')}
   chain refuse {
     meta l4proto udp drop
@@ -174,18 +174,18 @@ export function tableText(
   }
   chain first {
     type filter hook prerouting priority -110; policy accept;
-    ${newFromStranger}
+    ${newFromUntrusted}
     ${hasContainers ? 'ct direction reply return' : ''}
     ${hasContainers ? rule`fib daddr oifname ${bridges} goto refuse` : ''}
     ${unlessAsked}
-    ${rule`tcp dport ${numbersOf(closed, 'tcp')} fib daddr type local goto refuse`}
-    ${rule`udp dport ${numbersOf(closed, 'udp')} fib daddr type != unicast goto refuse`}
+    ${rule`tcp dport ${listPortNumbers(closed, 'tcp')} fib daddr type local goto refuse`}
+    ${rule`udp dport ${listPortNumbers(closed, 'udp')} fib daddr type != unicast goto refuse`}
   }
   chain incoming {
     type filter hook input priority -110; policy accept;
-    ${newFromStranger}
+    ${newFromUntrusted}
     ${unlessAsked}
-    ${rule`tcp dport ${numbersOf(open, 'tcp')} return`}
+    ${rule`tcp dport ${listPortNumbers(open, 'tcp')} return`}
     ${forFamilies(({ ip }) => `${ip} daddr . tcp dport @learned_${ip} goto refuse`)}
     ${withUsers(forFamilies(({ ip }) => `meta l4proto udp ${HAS_SOCKET} update @heard_${ip} { ${ip} saddr . udp dport }`))}
   }
@@ -207,9 +207,9 @@ export function tableText(
   chain outgoing {
     type filter hook output priority -110; policy accept;
     tcp flags & (syn | ack) != syn | ack return
-    ${rule`tcp sport ${reserved.map(({ port }) => port)} jump owner`}${onlyStrangers('oifname', 'daddr')}
+    ${rule`tcp sport ${reserved.map(({ port }) => port)} jump owner`}${onlyUntrusted('oifname', 'daddr')}
     meta l4proto tcp goto answer
-    ${forFamilies(({ ip }) => `${MAY_BE_ANSWER} ${ip} daddr . udp sport @heard_${ip} goto answer`)}
+    ${forFamilies(({ ip }) => `${MAY_BE_RESPONSE} ${ip} daddr . udp sport @heard_${ip} goto answer`)}
     ${forFamilies(({ ip }) => `update @asked_${ip} { ${ip} daddr . udp sport } return`)}
     update @clients { udp sport }
   }
@@ -228,7 +228,7 @@ export const LIST_RULES = ['--terse', 'list ruleset inet']
  * Returns the names of the sets that may contain blocked addresses, judging by the packet counters in
  * the output of `nft list ruleset`.
  */
-export function refusedSetsIn(listing: string): string[] {
+export function parseRefusedSetNames(listing: string): string[] {
   return [...new Set(listing.match(/(?<=counter packets [1-9]\d* bytes \d+ update @)refused_ip6?/g))]
 }
 
@@ -237,20 +237,20 @@ export function refusedSetsIn(listing: string): string[] {
  * it. If the mark is still there later, nobody has flushed the table or loaded an old copy from
  * `/etc/nftables.conf`.
  */
-export function markText(table: string, text: string): string {
-  return `add rule ${table} metadata return comment "${digestOf(text)}"\n`
+export function buildMarkCommand(table: string, text: string): string {
+  return `add rule ${table} metadata return comment "${computeDigest(text)}"\n`
 }
 
 /**
- * Returns true if the output of `nft list ruleset` contains the mark that `markText` creates for
+ * Returns true if the output of `nft list ruleset` contains the mark that `buildMarkCommand` creates for
  * `text`.
  */
 export function hasMark(listing: string, text: string): boolean {
-  return listing.includes(`comment "${digestOf(text)}"`)
+  return listing.includes(`comment "${computeDigest(text)}"`)
 }
 
 /** Returns the refused addresses or user ids in the output of `nft list set`. */
-export function refusedIn(listing: string): string[] {
+export function parseSetElements(listing: string): string[] {
   return listing.match(/(?<=\s)[\da-f.:]+(?= (timeout \w+ )?expires )/g)?.sort() ?? []
 }
 
@@ -275,6 +275,6 @@ function rule(
   )
 }
 
-function digestOf(text: string): string {
+function computeDigest(text: string): string {
   return createHash('sha256').update(text).digest('hex').slice(0, 12)
 }

@@ -65,14 +65,14 @@ export async function copyLog<Line extends LogLine>(
     const isLast = stop.aborted
     const outcome = await copier.copyPage()
     if (isLast && (outcome === 'done' || (outcome === 'failed' && --lastAttempts === 0))) return
-    const retryMs = isLast ? POLL_MS : retryMsAfter(copier.failures, copy.random)
+    const retryMs = isLast ? POLL_MS : computeRetryDelayMs(copier.failures, copy.random)
     // Sleep even if the pause is 0 ms, so that the agent can do other work in between.
     const pauseMs = { more: 0, done: POLL_MS, failed: retryMs }[outcome]
     await sleep(clock, pauseMs, isLast ? deadline.over : stop).catch(() => undefined)
   }
 }
 
-function retryMsAfter(failures: number, random: Random | undefined): number {
+function computeRetryDelayMs(failures: number, random: Random | undefined): number {
   return backoffMs(RETRY, failures - 1) * (1 - (random?.float() ?? 0) / 2)
 }
 
@@ -166,14 +166,14 @@ class Deadline implements Disposable {
 
   readonly #end = () => {
     this.#abortWrite()
-    this.#over.abort(lateError())
+    this.#over.abort(createTimeoutError())
   }
 
   #abortWrite(): void {
-    this.#write?.abort(lateError())
+    this.#write?.abort(createTimeoutError())
   }
 }
 
-function lateError(): Error {
+function createTimeoutError(): Error {
   return new Error('the log lines were not accepted in time')
 }

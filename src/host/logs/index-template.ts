@@ -46,7 +46,7 @@ const MAPPINGS = {
  * so that a line that is sent twice goes to the same index, where its `_id` prevents a duplicate.
  * @param index the `index` setting, such as `muster-%Y.%m.%d`
  */
-export function indexAt(index: string, atMs: number): string {
+export function formatIndexName(index: string, atMs: number): string {
   const [year = '', month = '', day = ''] = new Date(atMs).toISOString().split(/[-T]/)
   return index.replaceAll('%Y', year).replaceAll('%m', month).replaceAll('%d', day)
 }
@@ -56,7 +56,7 @@ export function indexAt(index: string, atMs: number): string {
  * template takes precedence. In its pattern, `%Y` becomes `2*` rather than `*`, because a pattern like
  * `logs-*` would also match the indices of other programs.
  */
-export function indexTemplate(index: string) {
+export function buildIndexTemplate(index: string) {
   const pattern = index.replaceAll('%Y', '2*').replaceAll(/%[md]/g, '*')
   return {
     name: index.replace(/[-_.]*%.*/, ''),

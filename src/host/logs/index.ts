@@ -16,11 +16,11 @@ export { type KeptLines, LogTail } from './drivers/log-tail.ts'
 export {
   ACCESS_LOG,
   deleteOldLogs,
-  logNames,
+  listLogNames,
   type ServiceLogPage,
   type LogQuery,
   readLogs,
-  serviceOf,
+  toServiceName,
 } from './drivers/logs.ts'
 export { syslogSink } from './drivers/sinks/syslog.ts'
 export { MemoryLog } from './memory-log.ts'

@@ -30,14 +30,16 @@ export class LineSplitter {
     const end = bytes.lastIndexOf(LF) + 1
     const unfinished = Buffer.concat([end === 0 ? this.#pending : Buffer.alloc(0), bytes.subarray(end)])
     const isLong = unfinished.length > LINE_BYTES_MAX
-    this.#pending = unfinished.subarray(isLong ? characterStart(unfinished, unfinished.length - 1) : 0)
+    this.#pending = unfinished.subarray(
+      isLong ? findCharacterStart(unfinished, unfinished.length - 1) : 0,
+    )
   }
 
   /** Returns the unfinished last line, if there is one. */
   flush(): string[] {
     const rest = this.#pending
     this.#pending = Buffer.alloc(0)
-    return rest.length === 0 ? [] : [textOf(rest)]
+    return rest.length === 0 ? [] : [decodeLine(rest)]
   }
 }
 
@@ -52,23 +54,23 @@ export function splitLines(bytes: Buffer): OutputLine[] {
     const newline = rest.subarray(0, LINE_BYTES_MAX + 1).indexOf(LF)
     const hasNewline = newline >= 0
     if (!hasNewline && rest.length <= LINE_BYTES_MAX) break
-    const end = hasNewline ? newline : characterStart(rest, LINE_BYTES_MAX)
+    const end = hasNewline ? newline : findCharacterStart(rest, LINE_BYTES_MAX)
     const next = hasNewline ? end + 1 : end
-    lines.push({ text: textOf(rest.subarray(0, end)), bytes: next })
+    lines.push({ text: decodeLine(rest.subarray(0, end)), bytes: next })
     rest = rest.subarray(next)
   }
   return lines
 }
 
 /** Returns the index of the first byte of the UTF-8 character that contains `bytes[index]`. */
-function characterStart(bytes: Buffer, index: number): number {
+function findCharacterStart(bytes: Buffer, index: number): number {
   // A UTF-8 character has up to four bytes. All except the first have the form 10xxxxxx.
   for (let back = 0; back < 4; back++)
     if (((bytes[index - back] as number) & 0xc0) !== 0x80) return index - back
   return index // invalid UTF-8
 }
 
-export function textOf(bytes: Buffer): string {
+export function decodeLine(bytes: Buffer): string {
   const text = bytes.toString('utf8')
   return text.endsWith('\r') ? text.slice(0, -1) : text
 }

@@ -21,7 +21,7 @@ type Attributes = Readonly<Record<string, string | number | undefined>>
 
 /** Returns the body of a request, for `JSON.stringify`. The records of each log keep their order. */
 export function toOtlp(records: readonly LogRecord[]) {
-  const logs = groupBy(records, record => `${instanceId(record)} ${record.service}`)
+  const logs = groupBy(records, record => `${buildInstanceId(record)} ${record.service}`)
   return { resourceLogs: [...logs.values()].map(resourceLogs) }
 }
 
@@ -29,7 +29,7 @@ export function toOtlp(records: readonly LogRecord[]) {
  * Returns a `service.instance.id` that is unique to each log. Logs must not share an ID, because Loki
  * creates one stream per ID and rejects lines that are much older than the newest line in their stream.
  */
-function instanceId({ host, dataset, service, instance }: LogRecord): string {
+function buildInstanceId({ host, dataset, service, instance }: LogRecord): string {
   return `${host}/${instance ?? (dataset === 'service' ? service : dataset)}`
 }
 
@@ -37,17 +37,17 @@ function resourceLogs(records: readonly LogRecord[]) {
   const first = records[0] as LogRecord
   const attributes = toAttributes({
     'service.name': first.service,
-    'service.instance.id': instanceId(first),
+    'service.instance.id': buildInstanceId(first),
     'host.name': first.host,
   })
   return {
     resource: { attributes },
-    scopeLogs: [{ scope: { name: 'muster' }, logRecords: records.map(logRecord) }],
+    scopeLogs: [{ scope: { name: 'muster' }, logRecords: records.map(toOtlpRecord) }],
   }
 }
 
 /** Converts a record to OTLP. Lines that a service wrote get no severity, because it is unknown. */
-function logRecord(record: LogRecord) {
+function toOtlpRecord(record: LogRecord) {
   const [severityNumber, severityText] = SEVERITIES[record.severity ?? -1] ?? []
   const timeUnixNano = `${Math.max(1, Math.floor(record.atMs))}000000`
   return {

@@ -27,7 +27,7 @@ export class RelpSession {
   #waiting: readonly string[] = []
   #sent = 0
   #number = 0
-  readonly #unanswered = new Set<number>()
+  readonly #unacknowledged = new Set<number>()
   /**
    * The received part of an incomplete response. It is decoded as latin1, so one character is one byte.
    */
@@ -35,10 +35,10 @@ export class RelpSession {
 
   /** True if the server has acknowledged every message passed to this session. */
   get isConfirmed(): boolean {
-    return this.#unanswered.size === 0 && this.#sent === this.#waiting.length
+    return this.#unacknowledged.size === 0 && this.#sent === this.#waiting.length
   }
 
-  get isUsedUp(): boolean {
+  get isExhausted(): boolean {
     return this.#number > NUMBER_MAX
   }
 
@@ -66,7 +66,12 @@ export class RelpSession {
   receive(bytes: Buffer): string {
     const text = this.#rest + bytes.toString('latin1')
     let start = 0
-    for (let end = this.#read(text, 0); end !== undefined; end = this.#read(text, start)) start = end
+    for (
+      let end = this.#parseResponse(text, 0);
+      end !== undefined;
+      end = this.#parseResponse(text, start)
+    )
+      start = end
     this.#rest = text.slice(start)
     return this.#fillWindow()
   }
@@ -77,13 +82,13 @@ export class RelpSession {
   }
 
   #fillWindow(): string {
-    const next = this.#waiting.slice(this.#sent, this.#sent + WINDOW - this.#unanswered.size)
+    const next = this.#waiting.slice(this.#sent, this.#sent + WINDOW - this.#unacknowledged.size)
     this.#sent += next.length
     return next.map(message => this.#frame('syslog', message)).join('')
   }
 
   #frame(command: string, data: string): string {
-    this.#unanswered.add(++this.#number)
+    this.#unacknowledged.add(++this.#number)
     return `${this.#number} ${command} ${Buffer.byteLength(data)} ${data}\n`
   }
 
@@ -91,29 +96,29 @@ export class RelpSession {
    * Parses the server's response at `start`, and marks its message as confirmed.
    * @returns the index after the response, or undefined if the response is incomplete
    */
-  #read(text: string, start: number): number | undefined {
+  #parseResponse(text: string, start: number): number | undefined {
     HEADER.lastIndex = start
     const [header, number, command, length] = HEADER.exec(text) ?? []
     if (header === undefined) {
       const rest = text.slice(start)
       if (rest.length <= HEADER_LENGTH_MAX && /^(\d[\w ]*)?$/.test(rest)) return undefined
-      throw notRelp(rest)
+      throw createNotRelpError(rest)
     }
     if (Number(length) > RESPONSE_BYTES_MAX) throw new RelpError(`sent a response of ${length} bytes`)
     const end = start + header.length + Number(length)
     if (text.length <= end) return undefined
     if (command === 'serverclose') throw new RelpError('closed the connection')
-    if (command !== 'rsp' || text[end] !== '\n') throw notRelp(text.slice(start))
+    if (command !== 'rsp' || text[end] !== '\n') throw createNotRelpError(text.slice(start))
     const data = text.slice(start + header.length, end)
     if (!/^200(\s|$)/.test(data))
       throw new RelpError(`responded ${quoteLine(data) ?? 'without a status'}`)
-    if (!this.#unanswered.delete(Number(number)))
+    if (!this.#unacknowledged.delete(Number(number)))
       throw new RelpError('acknowledged a message that was never sent')
     return end + 1
   }
 }
 
-function notRelp(text: string): RelpError {
+function createNotRelpError(text: string): RelpError {
   const start = text.slice(0, HEADER_LENGTH_MAX).replace(/[^ -~]/g, '.')
   return new RelpError(`sent a response that is not RELP: ${quote(start)}`)
 }

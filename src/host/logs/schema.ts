@@ -1,8 +1,8 @@
 /** The schema of the `log.ship` setting, which has one key for each sink. */
 import * as z from 'zod'
 import { conflict, line, path, secret, section, settings } from '../../base/tools/schema.ts'
-import { login, missingHalves, tlsFiles, tokenFile } from '../../base/outbound/schema.ts'
-import { syslogProblem } from './syslog-url.ts'
+import { login, findMissingCompanionSettings, tlsFiles, tokenFile } from '../../base/outbound/schema.ts'
+import { findSyslogProblem } from './syslog-url.ts'
 
 const url = line
   .min(1, 'must not be empty')
@@ -41,7 +41,7 @@ function httpSink<T extends z.ZodRawShape>(more: T) {
     ...login,
     token_file: tokenFile,
     ...tlsFiles,
-  }).check(({ value, issues }) => void issues.push(...httpConflicts(value)))
+  }).check(({ value, issues }) => void issues.push(...findHttpConflicts(value)))
   return z
     .union(
       [httpUrl.transform(given => map.parse({ url: given })), map],
@@ -50,12 +50,12 @@ function httpSink<T extends z.ZodRawShape>(more: T) {
     .optional()
 }
 
-function httpConflicts(given: Readonly<Record<string, unknown>>) {
+function findHttpConflicts(given: Readonly<Record<string, unknown>>) {
   const has = (key: string) => given[key] !== undefined
   const [first, ...more] = ['password_file', 'api_key_file', 'token_file'].filter(has)
   const unused = String(given['url']).startsWith('http://') ? Object.keys(tlsFiles).filter(has) : []
   return [
-    ...missingHalves(given),
+    ...findMissingCompanionSettings(given),
     ...more.map(key => conflict([key], `cannot be used together with ${first}`)),
     ...unused.map(key => conflict([key], 'needs a url with https://')),
   ]
@@ -112,9 +112,9 @@ export const ship = section({
 
   syslog: sink(tlsFiles)
     .check(({ value, issues }) => {
-      const problem = value && syslogProblem(value)
+      const problem = value && findSyslogProblem(value)
       if (problem !== undefined) issues.push(conflict([], problem))
-      else issues.push(...missingHalves(value ?? {}))
+      else issues.push(...findMissingCompanionSettings(value ?? {}))
     })
     .describe(
       'Sends logs to a syslog server, at `relp://HOST:2514`, `relp+tls://HOST:2514`, `tcp://HOST:514` or `tls://HOST:6514`.',

@@ -32,7 +32,7 @@ const ESCAPE_BYTES = 4
  * Returns the priority prefix of a syslog message, such as `<134>`.
  * @param facility the syslog facility, from 0 to 23
  */
-export function priorityOf(facility: number, { severity = INFORMATION }: LogLine): string {
+export function formatPriority(facility: number, { severity = INFORMATION }: LogLine): string {
   return `<${8 * facility + severity}>`
 }
 
@@ -41,13 +41,13 @@ export function priorityOf(facility: number, { severity = INFORMATION }: LogLine
  * newlines are preserved, so that a stack trace keeps its layout. Other control characters are escaped
  * as `#000` to `#177`, as in rsyslog, because many servers treat a NUL as the end of the message.
  */
-export function piecesOf(text: string, bytesMax: number): string[] {
+export function splitMessageText(text: string, bytesMax: number): string[] {
   const safe = text.replace(/[^\t\n -~\x80-\uffff]/g, escapeControl)
   if (safe.length * ESCAPE_BYTES <= bytesMax) return [safe]
   const pieces: string[] = []
   let [start, end, bytes] = [0, 0, 0]
   for (const character of safe) {
-    const size = bytesOf(character.codePointAt(0) ?? 0)
+    const size = countBytes(character.codePointAt(0) ?? 0)
     if (bytes + size > bytesMax) {
       // Escape a trailing newline, because the server would drop it.
       pieces.push(safe.slice(start, end).replace(/\n$/, escapeControl))
@@ -69,11 +69,11 @@ export function toSyslogMessages(records: readonly LogRecord[]): string[] {
   let header = ''
   let previous: LogRecord | undefined
   for (const record of records) {
-    if (!hasSameHeader(record, previous)) header = headerOf(record)
+    if (!hasSameHeader(record, previous)) header = formatHeader(record)
     previous = record
-    const fields = fieldsOf(record)
+    const fields = formatFields(record)
     const textBytesMax = MESSAGE_BYTES_MAX - FRAME_BYTES - header.length - Buffer.byteLength(fields)
-    const pieces = piecesOf(record.text, textBytesMax)
+    const pieces = splitMessageText(record.text, textBytesMax)
     for (const [i, piece] of pieces.entries()) {
       const part = pieces.length === 1 ? '' : ` part="${i + 1}/${pieces.length}"`
       messages.push(`${header} [${FIELDS_NAME}${fields}${part}] ${piece}`)
@@ -91,26 +91,26 @@ function hasSameHeader(a: LogRecord, b: LogRecord | undefined): boolean {
   return isSameLog && a.instance === b.instance && a.atMs === b.atMs && a.severity === b.severity
 }
 
-function headerOf(record: LogRecord): string {
+function formatHeader(record: LogRecord): string {
   const { host, service, instance = '', dataset } = record
-  const names = `${nameOf(host, 255)} ${nameOf(service, 48)} ${nameOf(instance, 128)} ${dataset}`
-  return `${priorityOf(LOCAL0, record)}1 ${new Date(record.atMs).toISOString()} ${names}`
+  const names = `${sanitizeName(host, 255)} ${sanitizeName(service, 48)} ${sanitizeName(instance, 128)} ${dataset}`
+  return `${formatPriority(LOCAL0, record)}1 ${new Date(record.atMs).toISOString()} ${names}`
 }
 
 /**
  * Makes a name valid for the syslog header. Slashes are replaced too, because many servers use the name
  * in a file path.
  */
-function nameOf(name: string, lengthMax: number): string {
+function sanitizeName(name: string, lengthMax: number): string {
   return name.slice(0, lengthMax).replace(/[^\w.:@-]|^\./g, '_') || '-'
 }
 
-function fieldsOf({ id, request, event, lostBytes }: LogRecord): string {
-  const own =
+function formatFields({ id, request, event, lostBytes }: LogRecord): string {
+  const baseFields =
     field('id', id, ID_BYTES_MAX) + field('kind', event?.kind) + field('lost_bytes', lostBytes)
-  if (request === undefined) return own
+  if (request === undefined) return baseFields
   const { client, host, method, path, status, ms, pool, server, address, ending } = request
-  const more = {
+  const requestFields = {
     request_id: request.id,
     client,
     host,
@@ -123,14 +123,17 @@ function fieldsOf({ id, request, event, lostBytes }: LogRecord): string {
     address,
     ending,
   }
-  return Object.entries(more).reduce((all, [name, value]) => all + field(name, value), own)
+  return Object.entries(requestFields).reduce(
+    (all, [name, value]) => all + field(name, value),
+    baseFields,
+  )
 }
 
 function field(name: string, value: string | number | undefined, bytesMax = FIELD_BYTES_MAX): string {
   if (value === undefined) return ''
   const text = String(value)
   if (text.length <= bytesMax && !/[^ !#-[^-~]/.test(text)) return ` ${name}="${text}"` // nothing to escape
-  const [start = ''] = piecesOf(text.replace(/[\t\n]/g, escapeControl), bytesMax)
+  const [start = ''] = splitMessageText(text.replace(/[\t\n]/g, escapeControl), bytesMax)
   return ` ${name}="${start.replace(/["\\\]]/g, '\\$&')}"`
 }
 
@@ -138,7 +141,7 @@ function escapeControl(character: string): string {
   return `#${character.charCodeAt(0).toString(8).padStart(3, '0')}`
 }
 
-function bytesOf(codePoint: number): number {
+function countBytes(codePoint: number): number {
   if (codePoint < 0x20) return ESCAPE_BYTES
   if (codePoint < 0x80) return 1
   if (codePoint < 0x800) return 2

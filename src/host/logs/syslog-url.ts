@@ -27,7 +27,7 @@ export function parseSyslogUrl(url: string): SyslogServer | undefined {
  * @returns an error message such as "cannot use udp://…", which the caller prefixes with the setting's
  *   name, or undefined if the setting is valid
  */
-export function syslogProblem({ url, ...tls }: { readonly url: string }): string | undefined {
+export function findSyslogProblem({ url, ...tls }: { readonly url: string }): string | undefined {
   if (url.startsWith('udp://'))
     return 'cannot use udp://, because UDP can lose lines silently; use relp:// or tcp://'
   const server = parseSyslogUrl(url)

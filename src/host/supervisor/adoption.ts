@@ -1,20 +1,22 @@
 /** Decides what a supervisor does with the instances that the previous agent recorded. */
-import { serviceOf } from '../logs/index.ts'
-import { type Owner, placeholderSpec, replicaNumber, type ServiceSpec } from './spec.ts'
+import { toServiceName } from '../logs/index.ts'
+import { type Owner, placeholderSpec, parseReplicaNumber, type ServiceSpec } from './spec.ts'
 
 /**
  * Returns the keys of the saved process records that belong to `owner`. A damaged record has no known
  * owner, so it is included if its service is in `configured`.
  * @param records maps the key of each record to its owner, or to undefined if the record is damaged
  */
-export function recordedKeysOf(
+export function listRecordedKeys(
   owner: Owner,
   configured: readonly ServiceSpec[],
   records: ReadonlyMap<string, Owner | undefined>,
 ): string[] {
   const isWanted = (key: string) =>
     configured.some(({ name, scale }) =>
-      scale === undefined ? name === serviceOf(key) : replicaNumber(name, serviceOf(key)) !== undefined,
+      scale === undefined
+        ? name === toServiceName(key)
+        : parseReplicaNumber(name, toServiceName(key)) !== undefined,
     )
   return [...records]
     .filter(([key, recorded]) => (recorded === undefined ? isWanted(key) : recorded === owner))
@@ -27,17 +29,19 @@ export function recordedKeysOf(
  * them.
  * @param isManaged returns true if the supervisor already has an instance with this name
  */
-export function missingInstances(
+export function findMissingInstances(
   wanted: readonly ServiceSpec[],
   recordedKeys: readonly string[],
   isManaged: (name: string) => boolean,
 ): Map<string, ServiceSpec> {
-  const unwanted = recordedKeys.map(serviceOf).filter(name => !wanted.some(spec => spec.name === name))
+  const unwanted = recordedKeys
+    .map(toServiceName)
+    .filter(name => !wanted.some(spec => spec.name === name))
   const missing = [...wanted, ...unwanted.map(placeholderSpec)].filter(({ name }) => !isManaged(name))
   return new Map(
     missing.flatMap(spec => {
-      const own = recordedKeys.filter(key => serviceOf(key) === spec.name)
-      return (own.length > 0 ? own : [spec.name]).map(key => [key, spec] as const)
+      const keys = recordedKeys.filter(key => toServiceName(key) === spec.name)
+      return (keys.length > 0 ? keys : [spec.name]).map(key => [key, spec] as const)
     }),
   )
 }
@@ -46,7 +50,7 @@ export function missingInstances(
  * Returns the spec for an adopted instance that is running with outdated settings. Its `stop`,
  * `register`, `public_ports` and `secrets` are taken from the wanted spec, if there is one.
  */
-export function adoptedSpecOf(outdated: ServiceSpec, wanted: ServiceSpec | undefined): ServiceSpec {
+export function buildAdoptedSpec(outdated: ServiceSpec, wanted: ServiceSpec | undefined): ServiceSpec {
   const { stop, register, public_ports, secrets, replicaOf } = wanted ?? outdated
   return {
     ...outdated,

@@ -10,16 +10,17 @@ type Command = string | readonly string[] | undefined
  * Matches simple file commands such as `chown` or `mkdir`, which never execute the files in their
  * arguments.
  */
-const ONLY_FILES = /^(\/usr)?(\/bin\/)?(chgrp|chmod|chown|install|mkdir|rm|touch) [^;&|`$<>()]*$/
+const SIMPLE_FILE_COMMAND =
+  /^(\/usr)?(\/bin\/)?(chgrp|chmod|chown|install|mkdir|rm|touch) [^;&|`$<>()]*$/
 
 /**
  * Returns the paths that a step with `as_root` depends on. The service's user must not be able to write
  * to these paths, because it could otherwise plant a script there, or a link to any other file.
  */
-export function pathsOfRootStep(command: Command): string[] {
-  const [program, ...others] = pathsIn(command, '/')
-  const runsThem = !ONLY_FILES.test([command].flat().join(' '))
-  return [program, ...others.map(path => path && (runsThem ? path : dirname(path)))].flatMap(
+export function listRootStepPaths(command: Command): string[] {
+  const [program, ...others] = findCommandPaths(command, '/')
+  const mayExecuteArguments = !SIMPLE_FILE_COMMAND.test([command].flat().join(' '))
+  return [program, ...others.map(path => path && (mayExecuteArguments ? path : dirname(path)))].flatMap(
     path => path ?? [],
   )
 }
@@ -29,7 +30,7 @@ export function pathsOfRootStep(command: Command): string[] {
  * entry is undefined if the word isn't a path. For example, `sh /srv/app/job.sh` gives
  * `[undefined, '/srv/app/job.sh']`.
  */
-export function pathsIn(command: Command, cwd?: string): (string | undefined)[] {
+export function findCommandPaths(command: Command, cwd?: string): (string | undefined)[] {
   const words = [command ?? []]
     .flat()
     .join(' ')

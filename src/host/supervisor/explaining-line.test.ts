@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
-import { explainingLine } from './explaining-line.ts'
+import { findExplainingLine } from './explaining-line.ts'
 import type { ServiceReason } from './reason.ts'
 
 const CRASHES = new URL('../../../test/fixtures/crashes/', import.meta.url)
@@ -16,7 +16,7 @@ function foundIn(name: string, end: Mark['end']): string | null {
   const lines = readFileSync(new URL(`${name}.txt`, CRASHES), 'utf8').split('\n')
   const reason: ServiceReason =
     typeof end === 'string' ? { code: 'killed', signal: end } : { code: 'exited', status: end }
-  const index = explainingLine(lines, reason)
+  const index = findExplainingLine(lines, reason)
   return index === undefined ? null : (lines[index] ?? '')
 }
 
@@ -39,6 +39,6 @@ test.each(Object.entries(marks))(
 test('a long line without spaces is searched quickly', () => {
   for (const part of ['1', '1.', 'a', ':1', 'error [']) {
     const line = `Error: ${part.repeat(16_000 / part.length)}`
-    expect(explainingLine([line], { code: 'exited', status: 1 })).toBe(0)
+    expect(findExplainingLine([line], { code: 'exited', status: 1 })).toBe(0)
   }
 })

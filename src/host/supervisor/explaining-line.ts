@@ -16,7 +16,8 @@ const CONSEQUENCE =
 /** Matches lines about a problem that the program has worked around, such as "falling back". */
 const HARMLESS = /\b(?:using (?:the )?default|falling back|ignor(?:ed|ing)|skipp(?:ed|ing)|continuing)/i
 /** Matches info and debug lines. They neither explain a failure nor prove that the program works. */
-const NOTE = /\b(?:INFO|DEBUG|TRACE|INF|DBG)\b|\[(?:info|debug|notice)\]|\b(?:level|lvl)=(?:info|debug)/
+const INFO_OR_DEBUG =
+  /\b(?:INFO|DEBUG|TRACE|INF|DBG)\b|\[(?:info|debug|notice)\]|\b(?:level|lvl)=(?:info|debug)/
 /** Matches an HTTP request in a line of an access log. */
 const REQUEST = /\b(?:GET|POST|PUT|PATCH|DELETE|HEAD) \//
 /**
@@ -63,15 +64,18 @@ interface Line {
  * @param output the most recent output of the instance that failed
  * @returns an index into `output`, or undefined if no line looks like a cause
  */
-export function explainingLine(output: readonly string[], reason: ServiceReason): number | undefined {
+export function findExplainingLine(
+  output: readonly string[],
+  reason: ServiceReason,
+): number | undefined {
   if (reason.code === 'killed' && !FAULT_SIGNAL.test(reason.signal)) return undefined
-  const lines = lastWords(output)
+  const lines = listRecentLines(output)
   const status = reason.code === 'exited' ? (reason.status ?? 0) : undefined
   if (SENT_SIGNAL_STATUSES.includes(status ?? 0))
     return lines.find(({ text }) => SENT_SIGNAL.test(text))?.index
-  const last = lastError(lines) ?? (status === 0 ? undefined : lastFailure(lines))
+  const last = findLastError(lines) ?? (status === 0 ? undefined : findLastFailure(lines))
   if (last === undefined) return undefined
-  const { index, text } = wrappedBy(last, lines) ?? causeBefore(last, lines) ?? last
+  const { index, text } = findWrappedException(last, lines) ?? findCauseBefore(last, lines) ?? last
   // A line that ends with a colon only introduces the message on the next line, as in Rust's
   // `thread 'main' panicked at src/main.rs:6:61:`.
   const isHeading = text.endsWith(':') && /\S/.test(output[index + 1] ?? '')
@@ -79,8 +83,8 @@ export function explainingLine(output: readonly string[], reason: ServiceReason)
 }
 
 /** Returns the part of a line that says what is wrong, with at most `lengthMax` characters. */
-export function quoteOf(line: string, lengthMax: number): string {
-  const record = jsonRecordOf(line)
+export function extractErrorExcerpt(line: string, lengthMax: number): string {
+  const record = parseJsonLogLine(line)
   const text = (record?.error || record?.message || line).trim()
   // A structured log line can begin with many other fields, so cut off its beginning if that is needed
   // to include the cause.
@@ -93,12 +97,12 @@ export function quoteOf(line: string, lengthMax: number): string {
  * Returns the last lines of the output, newest first, going back until `REQUESTS_MAX` logged requests
  * have been seen. The text of routine and harmless lines is replaced with `-`.
  */
-function lastWords(output: readonly string[]): Line[] {
+function listRecentLines(output: readonly string[]): Line[] {
   const lines: Line[] = []
   let requestCount = 0
   for (let index = output.length - 1; index >= 0 && requestCount < REQUESTS_MAX; index--) {
-    const text = plainText(output[index] ?? '')
-    const isRoutine = (NOTE.test(text) || REQUEST.test(text)) && !ERROR_NAME.test(text)
+    const text = toPlainText(output[index] ?? '')
+    const isRoutine = (INFO_OR_DEBUG.test(text) || REQUEST.test(text)) && !ERROR_NAME.test(text)
     requestCount += Number(isRoutine && REQUEST.test(text))
     // Keep a placeholder for an ignored line, so that the errors before and after it aren't treated as
     // one group.
@@ -114,7 +118,7 @@ function lastWords(output: readonly string[]): Line[] {
  * If the errors come from a logger, the earliest one is chosen. If they are exceptions, the latest one
  * is chosen, unless another exception contains a network address.
  */
-function lastError(lines: readonly Line[]): Line | undefined {
+function findLastError(lines: readonly Line[]): Line | undefined {
   const errors: Line[] = []
   for (const line of lines) {
     if (ERROR_NAME.test(line.text)) errors.push(line)
@@ -129,7 +133,7 @@ function lastError(lines: readonly Line[]): Line | undefined {
   )
 }
 
-function lastFailure(lines: readonly Line[]): Line | undefined {
+function findLastFailure(lines: readonly Line[]): Line | undefined {
   return (
     lines.slice(0, CAUSE_DISTANCE_MAX).find(({ text }) => CAUSE.test(text)) ??
     lines.find(
@@ -143,7 +147,7 @@ function lastFailure(lines: readonly Line[]): Line | undefined {
  * exception is printed before the one that wraps it.
  * @returns undefined if `last` doesn't wrap an exception, or if it already explains the failure
  */
-function wrappedBy(last: Line, lines: readonly Line[]): Line | undefined {
+function findWrappedException(last: Line, lines: readonly Line[]): Line | undefined {
   if (CAUSE.test(last.text) || !FAILURE.test(last.text)) return undefined
   const before = lines.filter(line => line.index < last.index && isUnindented(line))
   const [, link, cause] = before // The skipped line is `Traceback (most recent call last):`.
@@ -156,7 +160,7 @@ function wrappedBy(last: Line, lines: readonly Line[]): Line | undefined {
  * If `last` is only a consequence, such as "exiting", returns the earlier line with the cause.
  * @returns undefined if `last` is itself a cause, or if no cause is found
  */
-function causeBefore(last: Line, lines: readonly Line[]): Line | undefined {
+function findCauseBefore(last: Line, lines: readonly Line[]): Line | undefined {
   if (!isConsequence(last.text)) return undefined
   const before = lines
     .filter(line => line.index < last.index && isUnindented(line))
@@ -184,8 +188,8 @@ function isUnindented({ text }: Line): boolean {
  * Converts a JSON log line to `LEVEL message error`. Other fields are dropped, because text such as
  * `"error":null` would look like an error.
  */
-function plainText(line: string): string {
-  const record = jsonRecordOf(line)
+function toPlainText(line: string): string {
+  const record = parseJsonLogLine(line)
   return record === undefined ? line : `${record.level} ${record.message} ${record.error}`.trim()
 }
 
@@ -194,7 +198,7 @@ function plainText(line: string): string {
  * fields become empty strings.
  * @returns undefined if the line isn't JSON, or has neither a message nor an error
  */
-function jsonRecordOf(line: string): { level: string; message: string; error: string } | undefined {
+function parseJsonLogLine(line: string): { level: string; message: string; error: string } | undefined {
   if (!line.startsWith('{')) return undefined
   let fields: Record<string, unknown>
   try {

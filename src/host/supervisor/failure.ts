@@ -1,4 +1,4 @@
-import { explainingLine, quoteOf } from './explaining-line.ts'
+import { findExplainingLine, extractErrorExcerpt } from './explaining-line.ts'
 import type { ServiceReason } from './reason.ts'
 
 /** An unexpected exit of a service. */
@@ -34,10 +34,10 @@ const CARRIAGE_RETURN = /(?:\\r['’]|\^M|\r)+: /
  * @param output the most recent output of the instance that failed
  */
 export function describeFailure(reason: ServiceReason, output: readonly string[]): ServiceFailure {
-  const index = explainingLine(output, reason)
+  const index = findExplainingLine(output, reason)
   const lines = linesAround(output, index)
   if (index === undefined) return { reason, lines }
-  const line = quoteOf(output[index] ?? '', LINE_LENGTH_MAX)
+  const line = extractErrorExcerpt(output[index] ?? '', LINE_LENGTH_MAX)
   return { reason: { ...reason, line, ...(CARRIAGE_RETURN.test(line) && { hasCrlf: true }) }, lines }
 }
 

@@ -3,7 +3,7 @@
  * stop.
  */
 import { isBroken, type ReplaceCause } from './replacement.ts'
-import { type ServiceSpec, transferLimitOf } from './spec.ts'
+import { type ServiceSpec, resolveTransferTimeoutMs } from './spec.ts'
 
 /**
  * How urgent a stop is, which determines its timeouts.
@@ -33,7 +33,10 @@ const JOB_MS_MAX = HOUR_MS
  * If Muster initiated the stop (`isUnasked`), a worker also gets a longer timeout to finish its job. A
  * service with a pool keeps `stop.timeout`, because it has no work left once it is drained.
  */
-export function gracefulStopOf({ stop, pool }: ServiceSpec, isUnasked: boolean): ServiceSpec['stop'] {
+export function computeGracefulStopSettings(
+  { stop, pool }: ServiceSpec,
+  isUnasked: boolean,
+): ServiceSpec['stop'] {
   return {
     ...stop,
     drain: Math.max(stop.drain, DRAIN_MS_MAX[isUnasked ? 'unasked' : 'graceful']),
@@ -112,13 +115,13 @@ export class StopTimes {
   }
 
   /** Returns the options for `ServiceCore.stop`. */
-  optionsFor(
+  computeStopOptions(
     spec: ServiceSpec,
     cause: ReplaceCause | undefined,
   ): { settings: ServiceSpec['stop']; mayHang: boolean } {
     if (isBroken(cause)) return { settings: { ...spec.stop, drain: cause.drainMs }, mayHang: true }
-    const settings = this.#gracePeriod ? gracefulStopOf(spec, this.#isUnasked) : spec.stop
-    const drain = this.#transferPeriod ? transferLimitOf(spec) : settings.drain
+    const settings = this.#gracePeriod ? computeGracefulStopSettings(spec, this.#isUnasked) : spec.stop
+    const drain = this.#transferPeriod ? resolveTransferTimeoutMs(spec) : settings.drain
     return { settings: { ...settings, drain }, mayHang: this.#hasFailed }
   }
 }

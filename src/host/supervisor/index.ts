@@ -15,53 +15,53 @@ export { checkReadiness } from './drivers/readiness.ts'
 export type { CommandRun } from './drivers/command-run.ts'
 export { startSupervisor, type Supervisor } from './drivers/supervisor.ts'
 export { KILL_REPORTED_MS, KilledStops } from './killed-stops.ts'
-export { gracefulStopOf, type Urgency } from './grace-period.ts'
+export { computeGracefulStopSettings, type Urgency } from './grace-period.ts'
 export type { CheckLimit, ReadyAdvice, RunEnd, ServiceReason } from './reason.ts'
 export { isBroken, type MemoryUse, type ReplaceCause } from './replacement.ts'
 export type { HostPort } from './schema.ts'
 export {
-  endpointOf,
+  toServiceEndpoint,
   hasFixedPort,
   makeServiceSpec,
-  readinessOf,
-  replicaNumber,
-  replicasOf,
-  saysWhenReady,
-  specOf,
-  variablesOf,
-  startsFirst,
-  stopDelayOf,
-  transferLimitOf,
+  toProbeTarget,
+  parseReplicaNumber,
+  buildReplicaSpecs,
+  reportsOwnReadiness,
+  buildServiceSpec,
+  mergeEnvVariables,
+  canStartBeforeOldStops,
+  resolveStopDelayMs,
+  resolveTransferTimeoutMs,
   type ServiceEndpoint,
   type ServiceSpec,
 } from './spec.ts'
 export type { Drainer, ServiceStatus } from './status.ts'
 export { readEnvFile, readEnvFiles } from './drivers/env-file.ts'
-export { commandFor } from './drivers/process/command.ts'
-export { markOf } from './drivers/process/leftovers.ts'
-export { memoryReserveOf } from './memory-growth.ts'
+export { buildSpawnCommand } from './drivers/process/command.ts'
+export { readProcessMark } from './drivers/process/leftovers.ts'
+export { computeMemoryReserveBytes } from './memory-growth.ts'
 export { LimitWatch } from './drivers/limit-watch.ts'
-export { cgroupParentOf } from './drivers/container/cgroup-parent.ts'
-export { securityOptionsOf } from './drivers/container/create-options.ts'
+export { readCgroupParent } from './drivers/container/cgroup-parent.ts'
+export { buildSecurityOptions } from './drivers/container/create-options.ts'
 export {
   findScopes,
   isSliceFull,
   killScopes,
-  memoryOf,
-  pidsOf,
+  readScopeMemory,
+  readScopePids,
   readSliceUsage,
-  scopeOf,
+  readProcessScope,
   setFrozen,
 } from './drivers/process/slices.ts'
 export {
   LAYER_GIDS,
   mountLayer,
-  sessionsFolderOf,
-  sharedMemoryOf,
+  resolvePhpSessionsDirectory,
+  readSharedMemoryUsage,
 } from './drivers/process/writable-layer.ts'
-export { nextTimeOf } from './times.ts'
+export { computeNextRunMs } from './times.ts'
 export {
-  anonymousVolumesOf,
+  listAnonymousVolumes,
   ASIDE_PREFIX,
   hasRun,
   isAside,
@@ -70,8 +70,8 @@ export {
 } from './drivers/container/containers.ts'
 export {
   findContainerData,
-  scratchPlacesOf,
-  withOwnPaths,
+  findScratchLocations,
+  resolveContainerPaths,
 } from './drivers/container/written-files.ts'
-export { volumeUserOf } from './drivers/volume-user.ts'
-export { wordsOf } from './words.ts'
+export { toVolumeUser } from './drivers/volume-user.ts'
+export { splitCommandLine } from './words.ts'

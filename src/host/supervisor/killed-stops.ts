@@ -1,5 +1,5 @@
 import type { ServiceReason } from './reason.ts'
-import { replicaNumber, type ServiceSpec } from './spec.ts'
+import { parseReplicaNumber, type ServiceSpec } from './spec.ts'
 
 /**
  * How long an alert is shown after a service was killed for exceeding `stop.timeout`. The alert lasts a
@@ -19,7 +19,7 @@ export class KilledStops {
    * Records an instance's state change if it says that the instance was killed at the stop timeout, and
    * ignores it otherwise. State changes may be passed in any order.
    */
-  note(name: string, reason: ServiceReason | undefined, atMs: number): void {
+  recordIfKilled(name: string, reason: ServiceReason | undefined, atMs: number): void {
     if (reason?.code === 'stop-timeout' && atMs >= (this.#kills.get(name)?.atMs ?? 0))
       this.#kills.set(name, { timeoutMs: reason.timeoutMs, atMs })
   }
@@ -34,7 +34,7 @@ export class KilledStops {
       const [, kill] =
         recent.find(
           ([name, { timeoutMs }]) =>
-            replicaNumber(service, name) !== undefined && timeoutMs >= stop.timeout,
+            parseReplicaNumber(service, name) !== undefined && timeoutMs >= stop.timeout,
         ) ?? []
       return kill === undefined ? [] : { code: 'stop-killed', service, timeoutMs: kill.timeoutMs }
     })

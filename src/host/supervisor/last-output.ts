@@ -1,5 +1,5 @@
 import { stripVTControlCharacters } from 'node:util'
-import { hideValues } from '../../base/tools/index.ts'
+import { hideKnownSecrets } from '../../base/tools/index.ts'
 import { findLoggedError } from './failure.ts'
 
 /** The maximum number of characters to keep. This is enough for a Java exception with many causes. */
@@ -18,19 +18,19 @@ export class LastOutput {
    * The cached result of `findLoggedError`. Every status report calls it, and most services have
    * written nothing since the previous report.
    */
-  #searched: { readonly error: string | undefined } | undefined
+  #cachedSearch: { readonly error: string | undefined } | undefined
 
   get lines(): readonly string[] {
     return this.#lines
   }
 
   readonly findLoggedError = (): string | undefined =>
-    (this.#searched ??= { error: findLoggedError(this.#lines) }).error
+    (this.#cachedSearch ??= { error: findLoggedError(this.#lines) }).error
 
   add(written: string, secrets?: readonly string[]): void {
     const plain = written.includes('\x1b') ? stripVTControlCharacters(written) : written
-    const line = hideValues(plain, secrets)
-    this.#searched = undefined
+    const line = hideKnownSecrets(plain, secrets)
+    this.#cachedSearch = undefined
     this.#lines.push(line)
     this.#chars += line.length + 1
     while (this.#chars > CHARS_MAX || this.#lines.length > LINES_MAX)
@@ -38,7 +38,7 @@ export class LastOutput {
   }
 
   clear(): void {
-    this.#searched = undefined
+    this.#cachedSearch = undefined
     this.#lines.length = 0
     this.#chars = 0
   }

@@ -27,7 +27,7 @@ function culpritAfter(...samples: Sizes[]): string | undefined {
   }
   for (const [hour, sizes] of samples.slice(0, -1).entries())
     growth.add(...measure(sizes), services, hour * 3_600_000)
-  return growth.culprit(...measure(samples.at(-1) ?? {}))?.instanceId
+  return growth.findInstanceToKill(...measure(samples.at(-1) ?? {}))?.instanceId
 }
 
 test('the service that is growing is killed, rather than a larger one that warmed up earlier', () => {

@@ -46,21 +46,21 @@ const DATA_WEIGHT = 0.5
  * running programs from the page cache, and they all stall. For comparison, earlyoom reserves 10 % and
  * the kubelet 100 MiB.
  */
-export function memoryReserveOf(totalBytes: number): number {
+export function computeMemoryReserveBytes(totalBytes: number): number {
   return Math.min(totalBytes / 10, 128 * 2 ** 20)
 }
 
 /** Returns true if the available memory is less than four times the reserve. */
-export function isShort({ usedBytes, totalBytes }: HostMemory): boolean {
-  return totalBytes - usedBytes < 4 * memoryReserveOf(totalBytes)
+export function isLowOnMemory({ usedBytes, totalBytes }: HostMemory): boolean {
+  return totalBytes - usedBytes < 4 * computeMemoryReserveBytes(totalBytes)
 }
 
 /**
  * Returns how many bytes are available beyond the reserve. If the result is negative, the instance that
  * caused the shortage is killed.
  */
-export function spareBytesOf({ usedBytes, totalBytes }: HostMemory): number {
-  return totalBytes - usedBytes - memoryReserveOf(totalBytes)
+export function computeSpareBytes({ usedBytes, totalBytes }: HostMemory): number {
+  return totalBytes - usedBytes - computeMemoryReserveBytes(totalBytes)
 }
 
 /**
@@ -97,12 +97,12 @@ export class MemoryGrowth {
     const next = new Map<string, UsualSize>()
     for (const instance of instances) {
       const { service, instanceId, bytes, isReady } = instance
-      const own = this.#usual.get(instanceId)
+      const previousSize = this.#usual.get(instanceId)
       if (isReady) {
-        const leastBytes = Math.min(own?.leastBytes ?? bytes, bytes)
-        const recentBytes = average(this.#usualOf(instance)?.recentBytes, bytes)
+        const leastBytes = Math.min(previousSize?.leastBytes ?? bytes, bytes)
+        const recentBytes = average(this.#findUsualSize(instance)?.recentBytes, bytes)
         next.set(instanceId, { service, leastBytes, recentBytes })
-      } else if (own) next.set(instanceId, own)
+      } else if (previousSize) next.set(instanceId, previousSize)
     }
     const running = new Set([...next.values()].map(({ service }) => service))
     const former = [...this.#usual].filter(
@@ -117,30 +117,33 @@ export class MemoryGrowth {
    * @returns undefined if memory isn't low, if no instance qualifies, or if other programs (such as a
    *   build) have grown more. The choice is then left to the kernel.
    */
-  culprit(host: HostMemory, instances: readonly InstanceMemory[]): InstanceMemory | undefined {
-    if (!isShort(host) || this.#othersBytes === undefined) return undefined
+  findInstanceToKill(
+    host: HostMemory,
+    instances: readonly InstanceMemory[],
+  ): InstanceMemory | undefined {
+    if (!isLowOnMemory(host) || this.#othersBytes === undefined) return undefined
     const othersGrowth =
       RECENT_WEIGHT * (host.usedBytes - sumOf(instances, 'bytes') - this.#othersBytes)
-    const growthMin = Math.max(memoryReserveOf(host.totalBytes), othersGrowth)
+    const growthMin = Math.max(computeMemoryReserveBytes(host.totalBytes), othersGrowth)
     const largestBy = (
       usualOf: (instance: InstanceMemory) => UsualSize | undefined,
       among = instances,
     ) =>
       among
-        .map(instance => ({ instance, growth: growthOf(instance, usualOf(instance)) }))
+        .map(instance => ({ instance, growth: computeWeightedGrowth(instance, usualOf(instance)) }))
         .sort((a, b) => b.growth - a.growth)
         .find(({ growth }) => growth > growthMin)?.instance
     const isKnown = ({ instanceId }: InstanceMemory) => this.#usual.has(instanceId)
     const running = new Set(instances.filter(isKnown).map(({ service }) => service))
     const added = instances.filter(instance => !isKnown(instance) && running.has(instance.service))
-    return largestBy(instance => this.#usualOf(instance)) ?? largestBy(() => undefined, added)
+    return largestBy(instance => this.#findUsualSize(instance)) ?? largestBy(() => undefined, added)
   }
 
   /**
    * Returns the usual size of an instance. A new instance has no history, so the usual size of its
    * service's largest replica is used instead.
    */
-  #usualOf({ service, instanceId }: InstanceMemory): UsualSize | undefined {
+  #findUsualSize({ service, instanceId }: InstanceMemory): UsualSize | undefined {
     return (
       this.#usual.get(instanceId) ??
       [...this.#usual.values()]
@@ -150,7 +153,10 @@ export class MemoryGrowth {
   }
 }
 
-function growthOf({ bytes, ownsData }: InstanceMemory, usual: UsualSize | undefined): number {
+function computeWeightedGrowth(
+  { bytes, ownsData }: InstanceMemory,
+  usual: UsualSize | undefined,
+): number {
   const { leastBytes = 0, recentBytes = 0 } = usual ?? {}
   const growth = bytes - leastBytes + (RECENT_WEIGHT - 1) * (bytes - recentBytes)
   return ownsData ? DATA_WEIGHT * growth : growth

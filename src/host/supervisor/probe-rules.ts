@@ -2,7 +2,7 @@
 import type { ProbeResult, ProbeTarget } from '../../base/tools/index.ts'
 import type { ReadyAdvice } from './reason.ts'
 import type { Instance } from './runtime.ts'
-import { readinessOf, type ServiceSpec } from './spec.ts'
+import { toProbeTarget, type ServiceSpec } from './spec.ts'
 
 interface Explanation {
   /** Why the probe failed, or undefined if it passed. */
@@ -20,8 +20,8 @@ const PORT_CHECK_MS = 1_000
  * Returns the target of an instance's readiness probe, or undefined if the service has no probe. A
  * container is probed at its own IP address, if it has one.
  */
-export function readinessTargetOf(spec: ServiceSpec, instance: Instance): ProbeTarget | undefined {
-  const target = readinessOf(spec)
+export function resolveReadinessTarget(spec: ServiceSpec, instance: Instance): ProbeTarget | undefined {
+  const target = toProbeTarget(spec)
   if (target === undefined) return undefined
   const { containerIp, ip = target.ip } = instance
   const isOwnPort = containerIp !== undefined && target.port === spec.port
@@ -50,12 +50,17 @@ export class ProbeExplainer {
     pid: number,
     nowMs: number,
   ): Explanation {
-    const elsewhere = failure === 'refused' ? this.#listensElsewhere(target, pid, nowMs) : undefined
+    const elsewhere =
+      failure === 'refused' ? this.#explainRefusedConnection(target, pid, nowMs) : undefined
     const isResponse = target.kind === 'http' && (failure === 'status' || advice !== undefined)
     return elsewhere ?? { problem: isResponse ? `GET ${target.path} ${problem}` : problem, advice }
   }
 
-  #listensElsewhere({ ip, port }: ProbeTarget, pid: number, nowMs: number): Explanation | undefined {
+  #explainRefusedConnection(
+    { ip, port }: ProbeTarget,
+    pid: number,
+    nowMs: number,
+  ): Explanation | undefined {
     const before = this.#listening?.pid === pid ? this.#listening : undefined
     const isFresh = before !== undefined && nowMs < before.atMs + PORT_CHECK_MS
     this.#listening = isFresh ? before : { pid, ports: this.#portsOf(pid) ?? [], atMs: nowMs }

@@ -1,9 +1,9 @@
 /** Decides whether an unhealthy instance is replaced now, and how it stops. */
 import { backoffMs } from '../../base/tools/index.ts'
 import { isBroken, type ReplaceCause } from './replacement.ts'
-import { type ServiceSpec, startsFirst } from './spec.ts'
+import { type ServiceSpec, canStartBeforeOldStops } from './spec.ts'
 import type { ServiceStatus } from './status.ts'
-import { differenceFrom, type ManagedService } from './steps.ts'
+import { findDifference, type ManagedService } from './steps.ts'
 
 type Instance = ManagedService & { readonly status: Pick<ServiceStatus, 'difference' | 'replaced'> }
 
@@ -32,7 +32,7 @@ export function mayReplace(
   const { state, spec, status, isSurplus, replaceCause } = instance
   const isLeaving = status.difference === 'gone' || isSurplus === true || isBroken(replaceCause)
   if (state !== 'ready' || spec.restart.when === 'never' || isLeaving) return false
-  if (isBroken(cause)) return backoff.take(spec.name, nowMs)
+  if (isBroken(cause)) return backoff.tryAcquire(spec.name, nowMs)
   const serviceOf = ({ name, replicaOf = name }: ServiceSpec) => replicaOf
   return !all.some(other => serviceOf(other.spec) === serviceOf(spec) && isBeingReplaced(other))
 }
@@ -47,7 +47,7 @@ export function mayDrainLong(
   next: ServiceSpec | undefined,
   others: readonly ManagedService[],
 ): boolean {
-  if (next === undefined || isBroken(instance.replaceCause) || hasNewConfigAfter(instance, next))
+  if (next === undefined || isBroken(instance.replaceCause) || successorHasNewConfig(instance, next))
     return false
   return others.some(({ state }) => state === 'ready')
 }
@@ -56,11 +56,11 @@ export function mayDrainLong(
  * Returns true if the instance's successor counts as a new configuration. Returns false if the instance
  * is only being replaced because it is unhealthy, in which case no newer image is pulled.
  */
-export function hasNewConfigAfter(
+export function successorHasNewConfig(
   { spec, mustRestart, replaceCause }: ManagedService,
   next: ServiceSpec,
 ): boolean {
-  return replaceCause === undefined || differenceFrom(next, { spec, mustRestart }) !== undefined
+  return replaceCause === undefined || findDifference(next, { spec, mustRestart }) !== undefined
 }
 
 /** Returns true from the moment that a replica's replacement begins until its successor is ready. */
@@ -73,7 +73,8 @@ function isBeingReplaced({
   status,
 }: Instance): boolean {
   if (isSurplus) return false
-  if (state === 'stopping' || state === 'stopped') return !startsFirst(spec) || !status.difference
+  if (state === 'stopping' || state === 'stopped')
+    return !canStartBeforeOldStops(spec) || !status.difference
   if (state === 'ready') return replaceCause !== undefined
   return status.replaced !== undefined || hasNewConfig
 }
@@ -89,7 +90,7 @@ export class ReplaceBackoff {
    * Allows a replacement of the named replica, and starts the pause before the next one.
    * @returns false, without starting a new pause, if the previous pause isn't over yet
    */
-  take(name: string, nowMs: number): boolean {
+  tryAcquire(name: string, nowMs: number): boolean {
     for (const [other, { untilMs }] of this.#pauses)
       if (nowMs >= untilMs + FORGET_MS) this.#pauses.delete(other)
     const last = this.#pauses.get(name)

@@ -5,7 +5,7 @@ export interface MemoryUse {
   readonly limitBytes: number
   /**
    * The time since the service was last replaced for using too much memory. Set only if that time is
-   * shorter than `QUICK_MS`.
+   * shorter than `REPEAT_WINDOW_MS`.
    */
   readonly lastedMs?: number | undefined
 }
@@ -19,7 +19,7 @@ export type ReplaceCause =
   | { readonly code: 'hung' | 'failing'; readonly drainMs: number }
 
 /** The operator is warned if a service is replaced twice within this time for using too much memory. */
-const QUICK_MS = 600_000
+const REPEAT_WINDOW_MS = 600_000
 
 /**
  * Returns true if the instance is being replaced because it hangs or fails, rather than because of its
@@ -35,10 +35,10 @@ export function isBroken(
  * While an instance is being replaced, it may grow to this multiple of its memory limit before it is
  * killed.
  */
-const RUNAWAY_TIMES = 1.25
+const RUNAWAY_FACTOR = 1.25
 
 /**
- * True if an instance has grown to `RUNAWAY_TIMES` its memory limit while it is being replaced. It must
+ * True if an instance has grown to `RUNAWAY_FACTOR` its memory limit while it is being replaced. It must
  * then be killed at once, as the kernel would kill a container. If the instance was already above its
  * limit when the replacement began, its size at that time counts as the limit.
  */
@@ -46,27 +46,27 @@ export function isRunaway(
   cause: ReplaceCause | undefined,
   { bytes, limitBytes }: MemoryUse,
 ): cause is Extract<ReplaceCause, MemoryUse> {
-  return cause?.code === 'memory-limit' && bytes >= RUNAWAY_TIMES * Math.max(limitBytes, cause.bytes)
+  return cause?.code === 'memory-limit' && bytes >= RUNAWAY_FACTOR * Math.max(limitBytes, cause.bytes)
 }
 
 /**
- * Returns how long an instance lasted (`ageMs`) if that is less than `QUICK_MS` and the previous
+ * Returns how long an instance lasted (`ageMs`) if that is less than `REPEAT_WINDOW_MS` and the previous
  * instance was replaced for using too much memory. Otherwise returns undefined.
  * @param replaced why the previous instance was replaced
  */
-export function lastedMsOf(replaced: ReplaceCause | undefined, ageMs: number): number | undefined {
-  return replaced?.code === 'memory-limit' && ageMs < QUICK_MS ? ageMs : undefined
+export function computeLastedMs(replaced: ReplaceCause | undefined, ageMs: number): number | undefined {
+  return replaced?.code === 'memory-limit' && ageMs < REPEAT_WINDOW_MS ? ageMs : undefined
 }
 
 /**
  * Returns the memory use of the previous instance, if instances of this service reach their `mem_limit`
  * repeatedly. Otherwise returns undefined.
  */
-export function repeatedUseOf(
+export function findRepeatedMemoryOveruse(
   replaced: ReplaceCause | undefined,
   ageMs: number,
 ): MemoryUse | undefined {
-  if (replaced?.code !== 'memory-limit' || ageMs >= QUICK_MS) return undefined
+  if (replaced?.code !== 'memory-limit' || ageMs >= REPEAT_WINDOW_MS) return undefined
   const { bytes, limitBytes, lastedMs } = replaced
   return lastedMs === undefined ? undefined : { bytes, limitBytes, lastedMs }
 }

@@ -15,13 +15,13 @@ import {
 } from '../../base/tools/schema.ts'
 import { parseMount } from '../volumes/index.ts'
 import { bytes, containerKeys, pairs } from './container-schema.ts'
-import { mayEnd } from './ends.ts'
+import { mayExitWithoutRestart } from './ends.ts'
 import { type ServiceScale, serviceScale, splitScale } from './scale-schema.ts'
-import { isTimeZone, scheduleProblem } from './times.ts'
+import { isTimeZone, findScheduleProblem } from './times.ts'
 import { hasClosedQuotes } from './words.ts'
 
 export { containerKeys, pairs }
-export { pathsIn, pathsOfRootStep } from './command-paths.ts'
+export { findCommandPaths, listRootStepPaths } from './command-paths.ts'
 
 export const SIGNALS = [
   'SIGTERM',
@@ -111,9 +111,12 @@ const stop = section({
     ),
 })
 
-const ENDS_RULE = 'must be a list of exit statuses and signals, such as [3, SIGUSR1]'
-const ends = z
-  .array(z.union([z.int().min(0).max(255), text.regex(/^SIG[A-Z0-9]+$/)], ENDS_RULE), ENDS_RULE)
+const EXIT_LIST_RULE = 'must be a list of exit statuses and signals, such as [3, SIGUSR1]'
+const exitList = z
+  .array(
+    z.union([z.int().min(0).max(255), text.regex(/^SIG[A-Z0-9]+$/)], EXIT_LIST_RULE),
+    EXIT_LIST_RULE,
+  )
   .optional()
 
 const restart = section({
@@ -123,10 +126,10 @@ const restart = section({
     .describe(
       "When to restart a service that exited on its own. Default: `always`. A service that isn't restarted stays in the state `ended` until you run `muster restart`, change its settings, or reboot the host.",
     ),
-  success: ends.describe(
+  success: exitList.describe(
     'Additional exit statuses and signals that count as success, besides 0, SIGHUP, SIGINT and SIGTERM. For a process with `on-failure` or `stop_on`, SIGHUP, SIGINT and SIGTERM only count as success if you list them.',
   ),
-  stop_on: ends.describe(
+  stop_on: exitList.describe(
     'Exit statuses and signals after which the service is never restarted, regardless of `when`.',
   ),
   min: duration
@@ -158,17 +161,17 @@ const registry = z.enum(REGISTRIES)
  * `true` selects the default.
  * @param rule the error message for a string that doesn't match `pattern`
  */
-const place = (pattern: RegExp, rule: string) =>
+const registryEntrySchema = (pattern: RegExp, rule: string) =>
   z.union([z.literal(true), text.regex(pattern, rule)], `${rule}, or true`).optional()
 
 const registries = settings({
-  consul: place(/^[A-Za-z0-9][\w.-]{0,127}$/, 'must be a name such as web').describe(
+  consul: registryEntrySchema(/^[A-Za-z0-9][\w.-]{0,127}$/, 'must be a name such as web').describe(
     "The name under which the service is registered in Consul. `true` uses the service's own name.",
   ),
-  etcd: place(/^[!-~]{1,256}$/, 'must be a prefix such as /services/web/').describe(
+  etcd: registryEntrySchema(/^[!-~]{1,256}$/, 'must be a prefix such as /services/web/').describe(
     "The prefix of the service's keys in etcd. `true` uses `/services/NAME/`.",
   ),
-  zookeeper: place(
+  zookeeper: registryEntrySchema(
     /^(?=.{2,256}$)(\/(?!\.\.?(\/|$))[\w.:@-]+)+$/,
     'must be a path such as /services/web',
   ).describe("The service's path in ZooKeeper. `true` uses `/services/NAME`."),
@@ -459,13 +462,13 @@ export const service = settings({
     if (given.stop.to === 'all')
       report(['stop', 'to'], "only a container's main process can receive the stop signal")
   }
-  checkSchedule(given, report)
+  reportScheduleProblems(given, report)
   const hasFixedPort =
     image === undefined ? port !== 'auto' : ports.some(mapping => mapping.outside !== undefined)
   const { shared: scale, perHost } = splitScale(given.scale)
   if (scale !== undefined)
-    for (const problem of scaleProblems({ ...given, scale })) report(['scale'], problem)
-  if (scale !== undefined && mayEnd(given.restart))
+    for (const problem of listScaleProblems({ ...given, scale })) report(['scale'], problem)
+  if (scale !== undefined && mayExitWithoutRestart(given.restart))
     report(['restart'], 'the replicas of a service with "scale" are always restarted')
   if (perHost > 1 && hasFixedPort)
     report(
@@ -503,7 +506,7 @@ export type ServiceSettings = z.output<typeof service>
 export type WrittenService = z.input<typeof service>
 
 /** The settings that only apply to long-running services, and so can't be combined with `schedule`. */
-const NOT_SCHEDULED = [
+const LONG_RUNNING_ONLY_KEYS = [
   'pool',
   'port',
   'ports',
@@ -515,10 +518,10 @@ const NOT_SCHEDULED = [
   'finish',
 ]
 
-function checkSchedule(
+function reportScheduleProblems(
   given: Readonly<Record<string, unknown>> & {
     readonly schedule?: string | undefined
-    readonly restart: Parameters<typeof mayEnd>[0]
+    readonly restart: Parameters<typeof mayExitWithoutRestart>[0]
   },
   report: (key: string[], message: string) => void,
 ): void {
@@ -527,9 +530,12 @@ function checkSchedule(
     for (const key of keys) if (given[key] !== undefined) report([key], message)
   }
   if (schedule === undefined) return refuse(['timezone', 'run_timeout'], 'needs a "schedule"')
-  const problem = scheduleProblem(schedule)
+  const problem = findScheduleProblem(schedule)
   if (problem !== undefined) report(['schedule'], problem)
-  refuse(NOT_SCHEDULED, 'only applies to long-running services, and cannot be used with a "schedule"')
+  refuse(
+    LONG_RUNNING_ONLY_KEYS,
+    'only applies to long-running services, and cannot be used with a "schedule"',
+  )
   if (given['image'] === undefined)
     refuse(['mem_limit'], 'can only be used with a "schedule" if the service has an "image"')
   if ((restart.when ?? restart.success ?? restart.stop_on) !== undefined)
@@ -539,7 +545,7 @@ function checkSchedule(
     )
 }
 
-function scaleProblems(given: {
+function listScaleProblems(given: {
   readonly scale: ServiceScale
   readonly pool?: string | undefined
   readonly volumes?: readonly string[] | undefined

@@ -10,7 +10,7 @@ import {
   shell,
   size,
   UNWRITABLE_DISK,
-  USUAL_START_MS,
+  NORMAL_START_MS,
 } from '../../base/tools/index.ts'
 import type { CheckLimit, ReadyAdvice, RunEnd, ServiceReason } from './reason.ts'
 import type { MemoryUse, ReplaceCause } from './replacement.ts'
@@ -78,7 +78,7 @@ export type ServiceAlert =
     }
   | {
       readonly code: 'no-limits'
-      readonly cause: keyof typeof WITHOUT_LIMITS
+      readonly cause: keyof typeof NO_LIMITS_CAUSES
       readonly services: readonly string[]
     }
 
@@ -103,7 +103,7 @@ export interface DiskUser {
  * For each reason why resource limits don't apply to a service, an explanation and advice on how to fix
  * it.
  */
-const WITHOUT_LIMITS = {
+const NO_LIMITS_CAUSES = {
   'no-systemd': [
     "the agent is not running as root under systemd, or Muster's package did not install muster.slice",
     'Run each application on a separate host or in a separate container',
@@ -207,7 +207,7 @@ export const SERVICE_REASONS: Sentences<ServiceMessage> = {
 }
 
 /** The common fields of all alerts about one service. */
-export const OF_SERVICE = {
+export const SERVICE_ALERT_FIELDS = {
   topic: 'service',
   subject: ({ service }: { readonly service: string }) => service,
 } as const
@@ -221,7 +221,7 @@ const LIMIT_REACHED = {
 
 export const SUPERVISOR_ALERTS: AlertTypes<ServiceAlert> = {
   'stop-killed': {
-    ...OF_SERVICE,
+    ...SERVICE_ALERT_FIELDS,
     severity: 'info',
     summary: ({ service, node }) => say`${service} did not stop in time on ${node}`,
     description: ({ service, timeoutMs }) =>
@@ -230,7 +230,7 @@ export const SUPERVISOR_ALERTS: AlertTypes<ServiceAlert> = {
       say`If the service needs more time to stop, raise services.${service}.stop.timeout. If it ignores the signal, set stop.signal`,
   },
   'foreign-listener': {
-    ...OF_SERVICE,
+    ...SERVICE_ALERT_FIELDS,
     severity: 'warning',
     summary: ({ service, node }) => say`Another process is using ${service}'s port on ${node}`,
     description: ({ service, port, holder }) =>
@@ -255,16 +255,16 @@ export const SUPERVISOR_ALERTS: AlertTypes<ServiceAlert> = {
   'disk-full': {
     ...UNWRITABLE_DISK,
     description: usage =>
-      say`the disk that contains ${usage.path} is full${usersText(usage)}. Services keep running, but older lines are dropped from their logs, and writes to their files fail`,
-    next: findLargeFiles,
+      say`the disk that contains ${usage.path} is full${diskConsumersText(usage)}. Services keep running, but older lines are dropped from their logs, and writes to their files fail`,
+    next: largeFilesAdvice,
   },
   'disk-low': {
     topic: 'host',
     severity: 'warning',
     summary: ({ node }) => say`A disk on ${node} is nearly full`,
     description: usage =>
-      say`the disk that contains ${usage.path} ${usage.unit === 'bytes' ? say`is ${usage.percent}% full` : say`has used ${usage.percent}% of its inodes`}${usersText(usage)}`,
-    next: findLargeFiles,
+      say`the disk that contains ${usage.path} ${usage.unit === 'bytes' ? say`is ${usage.percent}% full` : say`has used ${usage.percent}% of its inodes`}${diskConsumersText(usage)}`,
+    next: largeFilesAdvice,
   },
   'tasks-limit': {
     ...LIMIT_REACHED,
@@ -290,19 +290,19 @@ export const SUPERVISOR_ALERTS: AlertTypes<ServiceAlert> = {
   'no-limits': {
     topic: 'host',
     severity: 'info',
-    forMs: USUAL_START_MS,
+    forMs: NORMAL_START_MS,
     summary: ({ node }) => say`Services on ${node} have no CPU or process limits`,
     description: ({ services, node, cause }) =>
-      say`${node} runs ${services} without Muster's CPU and process limits, because ${withoutLimits(cause)?.[0]}. As a result, one application can starve the others`,
-    next: ({ cause }) => say`${withoutLimits(cause)?.[1]}`,
+      say`${node} runs ${services} without Muster's CPU and process limits, because ${findNoLimitsCause(cause)?.[0]}. As a result, one application can starve the others`,
+    next: ({ cause }) => say`${findNoLimitsCause(cause)?.[1]}`,
   },
 }
 
-function withoutLimits(cause: string) {
-  return Object.entries(WITHOUT_LIMITS).find(([code]) => code === cause)?.[1]
+function findNoLimitsCause(cause: string) {
+  return Object.entries(NO_LIMITS_CAUSES).find(([code]) => code === cause)?.[1]
 }
 
-function usersText({ users, unit }: DiskUsage): string {
+function diskConsumersText({ users, unit }: DiskUsage): string {
   const amountText = (amount: number) => (unit === 'bytes' ? size(amount) : count(amount, 'file'))
   const all = [users]
     .flat()
@@ -310,7 +310,7 @@ function usersText({ users, unit }: DiskUsage): string {
   return ifKnown`. The biggest consumers are ${all}`
 }
 
-function findLargeFiles({ path }: DiskUsage): [string, string] {
+function largeFilesAdvice({ path }: DiskUsage): [string, string] {
   return [
     'Free some space. To find large files',
     shell`find ${path} /tmp /var/log -xdev -type f -size +100M -ls`,

@@ -1,9 +1,9 @@
 import type { Random } from '../../base/tools/index.ts'
-import { isFinal, isSuccess } from './ends.ts'
+import { isFinalExit, isSuccessfulExit } from './ends.ts'
 import { describeFailure, type ServiceFailure } from './failure.ts'
 import { RestartPolicy } from './restart-policy.ts'
 import type { ReadyAdvice, ServiceReason } from './reason.ts'
-import { readinessOf, saysWhenReady, type ServiceSpec } from './spec.ts'
+import { toProbeTarget, reportsOwnReadiness, type ServiceSpec } from './spec.ts'
 
 /** The states of a service. Only a `ready` service should get traffic. */
 export type ServiceState =
@@ -70,7 +70,7 @@ const LONG_RUN_MS = 10 * 60_000
  * After `restarts` recent restarts, a service counts as crash-looping and starts at most once a second,
  * regardless of its settings.
  */
-const LOOP = { restarts: 30, periodMsMin: 1_000 }
+const CRASH_LOOP = { restarts: 30, periodMsMin: 1_000 }
 
 const REPORT: ServiceEffect = { kind: 'report' }
 
@@ -107,7 +107,7 @@ export class ServiceCore {
    * Holds the `stop-timeout` reason once the service has been sent SIGKILL for not stopping in time. It
    * stays undefined if an operator forced the kill.
    */
-  #overdue: ServiceReason | undefined
+  #stopTimeoutReason: ServiceReason | undefined
   #probePauseMs = PROBE_PAUSE_MS_MIN
   #probeAtMs: number | undefined
   /** When a probe first reported the current problem. */
@@ -229,16 +229,17 @@ export class ServiceCore {
     this.#isRunning = false
     this.#isDraining = false
     this.#missedReadyDeadline = false
-    if (wasAskedToStop) return this.#enter('stopped', this.#overdue ?? reason)
-    if (isFinal(this.#spec.restart, cause) || this.#mayBeDone(cause)) return this.ended(cause, output)
+    if (wasAskedToStop) return this.#enter('stopped', this.#stopTimeoutReason ?? reason)
+    if (isFinalExit(this.#spec.restart, cause) || this.#jobMayHaveSucceeded(cause))
+      return this.ended(cause, output)
     const ranMs = nowMs - this.#startedAtMs
     if (ranMs >= LONG_RUN_MS) this.#recentRestarts = 0
     const delayMs = this.#policy.restartDelayMs(ranMs)
     this.#failure = { ...describeFailure(cause, output), ranMs }
     if (delayMs === undefined) return this.#enter('quarantined', this.#failure.reason)
     const effects = this.#enter('backoff', this.#failure.reason)
-    const isLoop = this.#recentRestarts >= LOOP.restarts
-    this.#restartAtMs = nowMs + Math.max(delayMs, isLoop ? LOOP.periodMsMin - ranMs : 0)
+    const isLoop = this.#recentRestarts >= CRASH_LOOP.restarts
+    this.#restartAtMs = nowMs + Math.max(delayMs, isLoop ? CRASH_LOOP.periodMsMin - ranMs : 0)
     return effects
   }
 
@@ -247,7 +248,9 @@ export class ServiceCore {
    * previous agent.
    */
   ended(reason: ServiceReason, output: readonly string[] = []): ServiceEffect[] {
-    this.#failure = isSuccess(this.#spec.restart, reason) ? undefined : describeFailure(reason, output)
+    this.#failure = isSuccessfulExit(this.#spec.restart, reason)
+      ? undefined
+      : describeFailure(reason, output)
     return this.#enter('exited', this.#failure?.reason ?? reason)
   }
 
@@ -319,7 +322,7 @@ export class ServiceCore {
     if (isDue(this.#killAtMs, nowMs)) {
       this.#killAtMs = undefined
       if (this.#stopTimeoutMs > 0 && !this.#mayHang)
-        this.#overdue = { code: 'stop-timeout', timeoutMs: this.#stopTimeoutMs }
+        this.#stopTimeoutReason = { code: 'stop-timeout', timeoutMs: this.#stopTimeoutMs }
       return [{ kind: 'signal', signal: 'SIGKILL', to: 'all' }]
     }
     if (isDue(this.#restartAtMs, nowMs)) {
@@ -350,11 +353,11 @@ export class ServiceCore {
    * restart such a job, but leaves the decision to an operator. A service with a port is a server
    * rather than a job, so the result is always false for it.
    */
-  #mayBeDone(reason: ServiceReason): boolean {
+  #jobMayHaveSucceeded(reason: ServiceReason): boolean {
     const { restart, port, hasAutoPort, containerPort } = this.#spec
     const isServer = (port ?? containerPort) !== undefined || hasAutoPort === true
     const isLost = reason.code === 'exited' && reason.status === undefined
-    return isLost && !isServer && isFinal(restart, { code: 'exited', status: 0 })
+    return isLost && !isServer && isFinalExit(restart, { code: 'exited', status: 0 })
   }
 
   get #failedProbe() {
@@ -376,7 +379,8 @@ export class ServiceCore {
   #startProbing(startMs: number | undefined): ServiceEffect[] {
     // A service with `port: auto` is always probed, although this spec doesn't contain its port yet.
     const spec = this.#spec
-    const hasProbe = spec.hasAutoPort === true || saysWhenReady(spec) || readinessOf(spec) !== undefined
+    const hasProbe =
+      spec.hasAutoPort === true || reportsOwnReadiness(spec) || toProbeTarget(spec) !== undefined
     if (!hasProbe) return this.#enter('ready', undefined)
     this.#probePauseMs = PROBE_PAUSE_MS_MIN
     this.#readyByMs = startMs === undefined ? undefined : startMs + this.#readyTimeoutMs
@@ -402,7 +406,7 @@ export class ServiceCore {
   #enter(state: ServiceState, reason: ServiceReason | undefined): ServiceEffect[] {
     this.#state = state
     this.#reason = reason
-    this.#overdue = undefined
+    this.#stopTimeoutReason = undefined
     this.#probeAtMs = undefined
     this.#readyByMs = undefined
     this.#signalAtMs = undefined

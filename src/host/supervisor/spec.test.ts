@@ -1,8 +1,14 @@
 import { expect, test } from 'vitest'
-import { argvOf, hashOf, canKeepRunning, makeServiceSpec, type ServiceSpec } from './spec.ts'
+import {
+  buildArgv,
+  computeSpecHash,
+  canKeepRunning,
+  makeServiceSpec,
+  type ServiceSpec,
+} from './spec.ts'
 
 test('a simple command replaces its shell, and other commands run in the shell', () => {
-  expect(argvOf({ command: 'node app.js --port 1' })).toEqual([
+  expect(buildArgv({ command: 'node app.js --port 1' })).toEqual([
     '/bin/sh',
     '-c',
     'exec node app.js --port 1',
@@ -14,18 +20,20 @@ test('a simple command replaces its shell, and other commands run in the shell',
     '(sleep 1)',
     'eval "a; b"',
   ])
-    expect(argvOf({ command })).toEqual(['/bin/sh', '-c', command])
-  expect(argvOf({ command: "nginx -g 'daemon off;'" })[2]).toBe("exec nginx -g 'daemon off;'")
-  expect(argvOf({ command: ['node', 'a b.js'] })).toEqual(['node', 'a b.js'])
+    expect(buildArgv({ command })).toEqual(['/bin/sh', '-c', command])
+  expect(buildArgv({ command: "nginx -g 'daemon off;'" })[2]).toBe("exec nginx -g 'daemon off;'")
+  expect(buildArgv({ command: ['node', 'a b.js'] })).toEqual(['node', 'a b.js'])
 })
 
 const service = (more: Partial<ServiceSpec> = {}) =>
   makeServiceSpec('web', [], { command: 'a', env: { A: '1', B: '2' }, ...more })
 
 test("a service's hash depends only on its command and environment variables, and is stable across Muster versions", () => {
-  expect(hashOf(service({ env: { B: '2', A: '1' }, log_max_bytes: 1 }))).toBe(hashOf(service()))
-  expect(hashOf(service({ env: { A: '1' } }))).not.toBe(hashOf(service()))
-  expect(hashOf(service())).toBe('ae2b8721ad2e5d76')
+  expect(computeSpecHash(service({ env: { B: '2', A: '1' }, log_max_bytes: 1 }))).toBe(
+    computeSpecHash(service()),
+  )
+  expect(computeSpecHash(service({ env: { A: '1' } }))).not.toBe(computeSpecHash(service()))
+  expect(computeSpecHash(service())).toBe('ae2b8721ad2e5d76')
 })
 
 test("changing a service's port requires a restart, but changing its weight or drain time does not", () => {

@@ -7,7 +7,7 @@ import {
   OOM_SCORES,
   type ProbeTarget,
 } from '../../base/tools/index.ts'
-import { fullNameOf } from '../../cluster/tags/tags.ts'
+import { toFullName } from '../../cluster/tags/tags.ts'
 import type { PublishedPort } from './container-schema.ts'
 import { type ServiceScale, splitScale } from './scale-schema.ts'
 import type { ServiceSettings } from './schema.ts'
@@ -16,7 +16,7 @@ import {
   detectDataMounts,
   isBindMount,
   parseMount,
-  writable,
+  filterWritableMounts,
 } from '../volumes/index.ts'
 
 /**
@@ -122,14 +122,14 @@ export interface ServiceEndpoint {
  * Builds the spec for a service from its settings.
  * @param ip the address for the readiness probe, unless the settings specify one
  */
-export function specOf(name: string, settings: ServiceSettings, ip: string): ServiceSpec {
+export function buildServiceSpec(name: string, settings: ServiceSettings, ip: string): ServiceSpec {
   const { port, scale, ...others } = settings
   const { shared } = splitScale(scale)
   const containerPort = settings.image === undefined || port === 'auto' ? undefined : port
-  const hostPort = containerPort === undefined ? port : hostPortOf(settings)
+  const hostPort = containerPort === undefined ? port : resolveHostPort(settings)
   const hasAutoPort = hostPort === 'auto'
   const ownsData =
-    settings.stop.first === true || writable(settings.volumes?.map(parseMount)).length > 0
+    settings.stop.first === true || filterWritableMounts(settings.volumes?.map(parseMount)).length > 0
   return {
     ...others,
     ...(shared && { scale: shared }),
@@ -148,8 +148,8 @@ export function specOf(name: string, settings: ServiceSettings, ip: string): Ser
  * Returns a spec for each of a service's replicas on this host: `web`, `web.2`, `web.3` and so on. If
  * the replicas are spread across hosts with `scale`, only the template is returned.
  */
-export function replicasOf(name: string, settings: ServiceSettings, ip: string): ServiceSpec[] {
-  const first = specOf(name, settings, ip)
+export function buildReplicaSpecs(name: string, settings: ServiceSettings, ip: string): ServiceSpec[] {
+  const first = buildServiceSpec(name, settings, ip)
   return Array.from({ length: splitScale(settings.scale).perHost }, (_, index) =>
     replicaSpec(first, replicaName(name, index + 1)),
   )
@@ -168,7 +168,7 @@ export function replicaName(service: string, number: number): string {
  * Parses a replica's number from its name, such as 1 for `web` and 2 for `web.2`. Returns undefined if
  * `name` isn't a valid replica name for the service.
  */
-export function replicaNumber(service: string, name: string): number | undefined {
+export function parseReplicaNumber(service: string, name: string): number | undefined {
   if (!name.startsWith(service)) return undefined
   const number = name === service ? 1 : Number(name.slice(service.length + 1))
   const isValid = Number.isInteger(number) && number >= 1 && number <= HOST_REPLICAS_MAX
@@ -184,7 +184,7 @@ export function replicaSpec(first: ServiceSpec, name: string): ServiceSpec {
  * Returns the service's `oom_score_adj`. The result is undefined for HAProxy and keepalived, which
  * inherit the agent's score.
  */
-export function oomScoreOf({ keepWhenChanged, ownsData }: ServiceSpec): number | undefined {
+export function chooseOomScore({ keepWhenChanged, ownsData }: ServiceSpec): number | undefined {
   if (keepWhenChanged === true) return undefined
   return ownsData === true ? OOM_SCORES.data : OOM_SCORES.replica
 }
@@ -193,11 +193,11 @@ export function oomScoreOf({ keepWhenChanged, ownsData }: ServiceSpec): number |
  * Returns the names of the volumes that a service writes to. An application's volumes get their full
  * names, so that each name is unique on this host.
  */
-export function writtenVolumesOf(spec: ServiceSpec): readonly string[] {
+export function listWritableVolumes(spec: ServiceSpec): readonly string[] {
   const { recordedVolumes, mounts, application } = spec
   const nameOf = ({ volume }: DataMount) =>
-    application === undefined || isBindMount(volume) ? volume : fullNameOf(application, volume)
-  return recordedVolumes ?? writable(mounts).map(nameOf)
+    application === undefined || isBindMount(volume) ? volume : toFullName(application, volume)
+  return recordedVolumes ?? filterWritableMounts(mounts).map(nameOf)
 }
 
 /**
@@ -235,7 +235,12 @@ export function withFreePorts(spec: ServiceSpec, freePort: () => number): Servic
  * Returns the host port on which load balancers reach a container, or `auto` if Muster should choose
  * one. Returns undefined if the service has neither `pool` nor `register`.
  */
-function hostPortOf({ port, pool, register, ports }: ServiceSettings): number | 'auto' | undefined {
+function resolveHostPort({
+  port,
+  pool,
+  register,
+  ports,
+}: ServiceSettings): number | 'auto' | undefined {
   if (pool === undefined && register === undefined) return undefined
   const published = ports?.find(
     ({ inside, outside, protocol }) => inside === port && outside !== undefined && protocol === 'tcp',
@@ -249,7 +254,7 @@ function hostPortOf({ port, pool, register, ports }: ServiceSettings): number | 
 export function makeServiceSpec(
   name: string,
   command: readonly string[],
-  more: Partial<ServiceSpec> = {},
+  overrides: Partial<ServiceSpec> = {},
 ): ServiceSpec {
   return {
     name,
@@ -261,7 +266,7 @@ export function makeServiceSpec(
     stop: { signal: 'SIGTERM', timeout: 10_000, drain: 30_000, silent: 'proceed' },
     restart: { min: 100, max: 5_000, stable: 10_000, quarantine_after: 0 },
     log_max_bytes: 2 ** 20,
-    ...more,
+    ...overrides,
   }
 }
 
@@ -280,7 +285,7 @@ export const SECOND_SUFFIX = '.b'
  * Returns the spec for running a service's `pre_deploy` command. The spec has no port and no labels, so
  * that the command gets no requests.
  */
-export function preDeploySpecOf(spec: ServiceSpec): ServiceSpec {
+export function buildPreDeploySpec(spec: ServiceSpec): ServiceSpec {
   const { name, pre_deploy = [], image } = spec
   return {
     ...spec,
@@ -307,7 +312,7 @@ export function preDeploySpecOf(spec: ServiceSpec): ServiceSpec {
  * Returns the spec for one run of a scheduled service. It sets `restart.when` to `on-failure`, so that
  * the command runs under a shim that saves its exit status.
  */
-export function scheduledSpecOf(spec: ServiceSpec): ServiceSpec {
+export function buildScheduledRunSpec(spec: ServiceSpec): ServiceSpec {
   const restart = { ...spec.restart, when: 'on-failure' } as const
   return {
     ...spec,
@@ -325,7 +330,7 @@ export type BeforeStep = NonNullable<ServiceSpec['before']>[number]
  * the service's working directory nor its environment variables, because the application can often
  * modify them.
  */
-export function stepSpecOf(spec: ServiceSpec, { command, as_root }: BeforeStep): ServiceSpec {
+export function buildBeforeStepSpec(spec: ServiceSpec, { command, as_root }: BeforeStep): ServiceSpec {
   const { name, ignore_sigpipe } = spec
   return as_root
     ? { ...placeholderSpec(name), command, cwd: '/', ignore_sigpipe }
@@ -344,7 +349,7 @@ export function placeholderSpec(name: string): ServiceSpec {
  * Returns the endpoint to announce to load balancers, or undefined if the service has no pool or no
  * port.
  */
-export function endpointOf({ pool, port, weight }: ServiceSpec): ServiceEndpoint | undefined {
+export function toServiceEndpoint({ pool, port, weight }: ServiceSpec): ServiceEndpoint | undefined {
   return pool === undefined || port === undefined ? undefined : { pool, port, weight }
 }
 
@@ -352,12 +357,12 @@ export function endpointOf({ pool, port, weight }: ServiceSpec): ServiceEndpoint
  * Returns how long a service keeps running after it was removed from a registry or from Traefik's
  * configuration, in ms.
  */
-export function stopDelayOf({ stop }: ServiceSpec): number {
+export function resolveStopDelayMs({ stop }: ServiceSpec): number {
   return stop.delay ?? Math.min(3_000, stop.drain)
 }
 
 /** Returns how long uploads and downloads may take to finish when an instance is replaced, in ms. */
-export function transferLimitOf({ stop }: Pick<ServiceSpec, 'stop'>): number {
+export function resolveTransferTimeoutMs({ stop }: Pick<ServiceSpec, 'stop'>): number {
   return Math.max(stop.transfers ?? 300_000, stop.drain)
 }
 
@@ -365,14 +370,14 @@ export function transferLimitOf({ stop }: Pick<ServiceSpec, 'stop'>): number {
  * Returns true if the service reports its own readiness, either by writing a line to a file descriptor
  * or through its container health check.
  */
-export function saysWhenReady({ ready: { fd, tcp, http }, healthcheck }: ServiceSpec): boolean {
+export function reportsOwnReadiness({ ready: { fd, tcp, http }, healthcheck }: ServiceSpec): boolean {
   return (fd ?? healthcheck) !== undefined && tcp === undefined && http === undefined
 }
 
 /**
  * Returns the target of the service's readiness probe. Returns undefined if there is no port to probe.
  */
-export function readinessOf(spec: ServiceSpec): ProbeTarget | undefined {
+export function toProbeTarget(spec: ServiceSpec): ProbeTarget | undefined {
   const { ready, ip } = spec
   const port =
     (typeof ready.tcp === 'number' ? ready.tcp : ready.port) ?? spec.port ?? spec.containerPort
@@ -391,14 +396,14 @@ export function readinessOf(spec: ServiceSpec): ProbeTarget | undefined {
  * Merges the environment variables from `env_file` and `env`. A later file overrides an earlier one,
  * and `env` overrides all files.
  */
-export function variablesOf({ envFiles = [], env }: ServiceSpec): Record<string, string> {
+export function mergeEnvVariables({ envFiles = [], env }: ServiceSpec): Record<string, string> {
   return Object.assign({}, ...envFiles.map(file => file.variables), env) as Record<string, string>
 }
 
 /**
  * Returns the program to run and its arguments. A command that is a single string is run by a shell.
  */
-export function argvOf({ command }: Pick<ServiceSpec, 'command'>): readonly [string, ...string[]] {
+export function buildArgv({ command }: Pick<ServiceSpec, 'command'>): readonly [string, ...string[]] {
   if (typeof command !== 'string') return command as [string, ...string[]]
   const line = command.trim()
   // False for a line such as `A=1 program`.
@@ -414,7 +419,7 @@ export function argvOf({ command }: Pick<ServiceSpec, 'command'>): readonly [str
  * Returns true if an instance with this spec can start before the instance that it replaces has
  * stopped.
  */
-export function startsFirst(spec: ServiceSpec): boolean {
+export function canStartBeforeOldStops(spec: ServiceSpec): boolean {
   const { image, port, hasAutoPort, ownsData, scale } = spec
   if (ownsData === true || hasFixedPort(spec)) return false
   // A process may listen on a port even if `port` isn't set, so two instances could conflict. That
@@ -429,19 +434,19 @@ export function startsFirst(spec: ServiceSpec): boolean {
  * `weight`, `stop`, `scale`, `register` and `pre_deploy`.
  */
 export function canKeepRunning(a: ServiceSpec, b: ServiceSpec): boolean {
-  return comparerOf(a)(b)
+  return memoizedComparer(a)(b)
 }
 
 /**
  * Caches the results of `isSameProcess`, because every status report compares two specs. Without the
  * cache, these comparisons took a third of the startup time with 100 services.
  */
-const comparerOf = memoize((a: ServiceSpec) => memoize((b: ServiceSpec) => isSameProcess(a, b)))
+const memoizedComparer = memoize((a: ServiceSpec) => memoize((b: ServiceSpec) => isSameProcess(a, b)))
 
 function isSameProcess(a: ServiceSpec, b: ServiceSpec): boolean {
   const relevant = (spec: ServiceSpec) => {
     const port = spec.hasAutoPort ? undefined : spec.port
-    const variables = { env: variablesOf(spec), envFiles: undefined }
+    const variables = { env: mergeEnvVariables(spec), envFiles: undefined }
     const preDeploy = { pre_deploy: undefined, pre_deploy_timeout: undefined }
     return {
       ...spec,
@@ -464,9 +469,9 @@ function isSameProcess(a: ServiceSpec, b: ServiceSpec): boolean {
  * Hashes the settings that define a running process. Never change what goes into the hash, because it
  * is saved and later compared with hashes computed by other versions of Muster.
  */
-export function hashOf(spec: ServiceSpec): string {
+export function computeSpecHash(spec: ServiceSpec): string {
   const { command, cwd, user, image } = spec
-  const variables = Object.entries(variablesOf(spec)).sort(([a], [b]) => (a < b ? -1 : 1))
+  const variables = Object.entries(mergeEnvVariables(spec)).sort(([a], [b]) => (a < b ? -1 : 1))
   const { containerPort, entrypoint, ports, volumes, networks, labels, healthcheck, mem_limit, cpus } =
     spec
   const ofContainer = [containerPort, entrypoint, ports, volumes, networks, labels, healthcheck]

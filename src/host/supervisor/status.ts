@@ -30,7 +30,7 @@ export interface ServiceStatus {
   /** True if the replica is being stopped because the cluster no longer needs it. */
   readonly isSurplus?: boolean
   /**
-   * Set if the instance's stop is not urgent. The longer timeouts of `gracefulStopOf` apply until this
+   * Set if the instance's stop is not urgent. The longer timeouts of `computeGracefulStopSettings` apply until this
    * signal aborts.
    */
   readonly gracePeriod?: AbortSignal | undefined

@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { ServiceState } from './service-core.ts'
 import { makeServiceSpec, type ServiceSpec } from './spec.ts'
-import { type ManagedService, nextSteps, replacedWriterOf } from './steps.ts'
+import { type ManagedService, planNextSteps, findReplacedVolumeWriter } from './steps.ts'
 
 const service = (name: string, version = 'a', port = 3000 + Number(name.slice(1))): ServiceSpec =>
   makeServiceSpec(name, [version], { pool: 'web', port })
@@ -17,22 +17,22 @@ const runs = (
 }
 
 test('a service that already runs as configured needs no step, even if its weight changes', () => {
-  expect(nextSteps([{ ...service('w1'), weight: 9 }], [runs(service('w1'))], true)).toEqual([])
+  expect(planNextSteps([{ ...service('w1'), weight: 9 }], [runs(service('w1'))], true)).toEqual([])
 })
 
 test('changed services are replaced one at a time, and removed services are stopped last', () => {
   const wanted = [service('w1', 'b'), service('w2', 'b')]
   const found = [runs(service('w1')), runs(service('w2')), runs(service('w3'))]
   const waits = (key: string, unready: string[] = []) => ({ kind: 'wait-for-ready', key, unready })
-  expect(nextSteps(wanted, found, true)).toEqual([
+  expect(planNextSteps(wanted, found, true)).toEqual([
     { kind: 'stop', key: 'w1' },
     waits('w2'),
     waits('w3'),
   ])
   const half = [runs(service('w1', 'b'), 'starting', true), ...found.slice(1)]
-  expect(nextSteps(wanted, half, true)).toEqual([waits('w2', ['w1']), waits('w3', ['w1'])])
+  expect(planNextSteps(wanted, half, true)).toEqual([waits('w2', ['w1']), waits('w3', ['w1'])])
   const last = [runs(service('w1', 'b')), runs(service('w2', 'b')), runs(service('w3'))]
-  expect(nextSteps(wanted, last, true)).toEqual([{ kind: 'stop', key: 'w3' }])
+  expect(planNextSteps(wanted, last, true)).toEqual([{ kind: 'stop', key: 'w3' }])
 })
 
 test('a service waits for the service that it replaces on a volume, but not for one that shares the volume', () => {
@@ -42,8 +42,8 @@ test('a service waits for the service that it replaces on a volume, but not for 
   const stepsBeside = (...others: ManagedService[]) => {
     const own = [runs(writer('pg'), 'stopped', true), runs(writer('backup'))]
     const byName = new Map(wanted.map(spec => [spec.name, spec]))
-    const steps = nextSteps(wanted, own, true, true, spec =>
-      replacedWriterOf(spec, [...own, ...others], byName),
+    const steps = planNextSteps(wanted, own, true, true, spec =>
+      findReplacedVolumeWriter(spec, [...own, ...others], byName),
     )
     return steps.map(({ kind, key }) => `${kind} ${key}`)
   }
@@ -58,31 +58,33 @@ test('a service waits for the service that it replaces on a volume, but not for 
 
 test('a surplus replica is stopped even if another service on the host does not become ready', () => {
   const found = [{ ...runs(service('w1')), isSurplus: true }, runs(service('w2'), 'backoff', true)]
-  expect(nextSteps([service('w2')], found, true, true)).toEqual([{ kind: 'stop', key: 'w1' }])
+  expect(planNextSteps([service('w2')], found, true, true)).toEqual([{ kind: 'stop', key: 'w1' }])
 })
 
 test('a removed service waits for replicas on other hosts, unless a new service needs its port', () => {
   const old = runs(service('w1'))
-  expect(nextSteps([], [old], true, true)).toEqual([{ kind: 'wait-for-ready', key: 'w1', unready: [] }])
+  expect(planNextSteps([], [old], true, true)).toEqual([
+    { kind: 'wait-for-ready', key: 'w1', unready: [] },
+  ])
   const next = service('w2', 'a', 3001)
-  expect(nextSteps([next], [old, runs(next, 'stopped')], true, true)).toContainEqual({
+  expect(planNextSteps([next], [old, runs(next, 'stopped')], true, true)).toContainEqual({
     kind: 'stop',
     key: 'w1',
   })
 })
 
 test('services in rotation are not stopped while load balancers cannot drain them', () => {
-  expect(nextSteps([], [runs(service('w1'))], false)).toEqual([
+  expect(planNextSteps([], [runs(service('w1'))], false)).toEqual([
     { kind: 'wait-for-ready', key: 'w1', unready: [] },
   ])
-  expect(nextSteps([], [runs(service('w1'), 'quarantined')], false)).toEqual([
+  expect(planNextSteps([], [runs(service('w1'), 'quarantined')], false)).toEqual([
     { kind: 'stop', key: 'w1' },
   ])
 })
 
 test('a renamed service waits until the service with the old name has released the port', () => {
   const found = [runs(service('w1')), runs(service('w2', 'a', 3001), 'stopped')]
-  expect(nextSteps([service('w2', 'a', 3001)], found, false)[0]).toEqual({
+  expect(planNextSteps([service('w2', 'a', 3001)], found, false)[0]).toEqual({
     kind: 'wait-for-port',
     key: 'w2',
     port: 3001,
@@ -92,7 +94,7 @@ test('a renamed service waits until the service with the old name has released t
 
 test('HAProxy is not restarted if its command changes', () => {
   const haproxy = (command: string) => makeServiceSpec('haproxy', [command], { keepWhenChanged: true })
-  expect(nextSteps([haproxy('b')], [runs(haproxy('a'))], true)).toEqual([])
+  expect(planNextSteps([haproxy('b')], [runs(haproxy('a'))], true)).toEqual([])
 })
 
 /** Simulates carrying out the next steps. `turn` decides which services finish starting or stopping. */
@@ -101,7 +103,7 @@ function act(
   running: readonly ManagedService[],
   turn: number,
 ): ManagedService[] {
-  const taken = new Map(nextSteps(wanted, running, true).map(step => [step.key, step.kind]))
+  const taken = new Map(planNextSteps(wanted, running, true).map(step => [step.key, step.kind]))
   const next = running.flatMap((instance, at) => {
     const kind = taken.get(instance.spec.name)
     if (kind === 'remove') return []
@@ -165,6 +167,6 @@ function hasOwnPorts(specs: readonly ServiceSpec[]): boolean {
 
 test('a service whose next instance has no image does not hold up the others', () => {
   const found = [{ ...runs(service('w1')), successorProblem: 'no such image' }, runs(service('w2'))]
-  const [first, second] = nextSteps([service('w1', 'b'), service('w2', 'b')], found, true)
+  const [first, second] = planNextSteps([service('w1', 'b'), service('w2', 'b')], found, true)
   expect([first?.kind, second]).toEqual(['wait-for-ready', { kind: 'stop', key: 'w2' }])
 })

@@ -1,8 +1,13 @@
 import type { ReplaceCause } from './replacement.ts'
 import type { ServiceState } from './service-core.ts'
-import { canKeepRunning, type ServiceSpec, startsFirst, writtenVolumesOf } from './spec.ts'
+import {
+  canKeepRunning,
+  type ServiceSpec,
+  canStartBeforeOldStops,
+  listWritableVolumes,
+} from './spec.ts'
 
-/** The properties of an instance on which `nextSteps` bases its decisions. */
+/** The properties of an instance on which `planNextSteps` bases its decisions. */
 export interface ManagedService {
   /** The service's name, or `NAME.b` for a second instance with another port. */
   readonly key: string
@@ -74,19 +79,19 @@ export type Difference = 'changed' | 'gone'
  * @param canStopSafely if false, outdated services that get traffic keep running
  * @param keepsRemoved if true, services that are no longer wanted keep running, unless another service
  *   needs their port
- * @param writerFor finds the instance that must exit before a service can use its volumes (see
- *   `replacedWriterOf`)
+ * @param findWriter finds the instance that must exit before a service can use its volumes (see
+ *   `findReplacedVolumeWriter`)
  */
-export function nextSteps(
+export function planNextSteps(
   wanted: readonly ServiceSpec[],
   managed: readonly ManagedService[],
   canStopSafely: boolean,
   keepsRemoved = false,
-  writerFor: (spec: ServiceSpec) => ManagedService | undefined = () => undefined,
+  findWriter: (spec: ServiceSpec) => ManagedService | undefined = () => undefined,
 ): Step[] {
   const wantedByName = new Map(wanted.map(spec => [spec.name, spec]))
   const differenceOf = (service: ManagedService) =>
-    differenceFrom(wantedByName.get(service.spec.name), service)
+    findDifference(wantedByName.get(service.spec.name), service)
   const current = managed.filter(service => differenceOf(service) === undefined)
   const outdated = managed.filter(service => differenceOf(service) !== undefined)
   const withTraffic = outdated.filter(({ wasReady, state }) => wasReady && state !== 'stopping')
@@ -94,7 +99,7 @@ export function nextSteps(
 
   const stopped = current.filter(({ state }) => state === 'stopped')
   const startSteps = stopped.flatMap((service): Step[] => {
-    const writer = writerFor(service.spec)
+    const writer = findWriter(service.spec)
     if (writer === undefined) return [startOrWait(service, outdated)]
     const wait = { kind: 'wait-for-volume', key: service.key, holder: writer.spec.name } as const
     const mustStop = canStopSafely && writer.state !== 'stopping' && !writer.isUnknown
@@ -115,7 +120,7 @@ export function nextSteps(
   // removed by a step below. An unhealthy instance whose successor runs alongside it is ignored, so
   // that its long drain doesn't delay other services.
   const isOneStopping = outdated
-    .filter(({ replaceCause, spec }) => replaceCause === undefined || !startsFirst(spec))
+    .filter(({ replaceCause, spec }) => replaceCause === undefined || !canStartBeforeOldStops(spec))
     .some(service => !withTraffic.includes(service) && service.isSurplus !== true)
   const isStepRunning = unready.length > 0 || isOneStopping || isOneMissing
   // Replace services whose new image could not be pulled last, so that they don't delay the others.
@@ -142,7 +147,10 @@ export function nextSteps(
     if (!canStopSafely || !isNext) return { kind: 'wait-for-ready', key, unready }
     const next = wantedByName.get(spec.name)
     const startsBeside =
-      next !== undefined && startsFirst(next) && successor === undefined && !service.holdsData
+      next !== undefined &&
+      canStartBeforeOldStops(next) &&
+      successor === undefined &&
+      !service.holdsData
     return startsBeside ? { kind: 'start-beside', key } : stopOrRemove(service)
   }
   return [...startSteps, ...withoutTraffic.map(stopOrRemove), ...withTraffic.map(stopOrWait)]
@@ -156,24 +164,24 @@ export function nextSteps(
  * worker shares a SQLite database with its server.
  * @param all all instances on this host
  */
-export function replacedWriterOf(
+export function findReplacedVolumeWriter(
   spec: ServiceSpec,
   all: readonly ManagedService[],
   wanted: ReadonlyMap<string, ServiceSpec>,
 ): ManagedService | undefined {
-  const volumes = writtenVolumesOf(spec)
+  const volumes = listWritableVolumes(spec)
   return all.find(({ spec: old, state, isUnknown, isSurplus }) => {
     const next = wanted.get(old.name)
     if (volumes.length === 0 || isUnknown) return volumes.length > 0 && next === undefined
     const isSibling = (old.replicaOf ?? old.name) === (spec.replicaOf ?? spec.name)
     if (state === 'stopped' || (isSibling && isSurplus)) return false
-    const kept = next === undefined || old.name === spec.name ? [] : writtenVolumesOf(next)
-    return writtenVolumesOf(old).some(volume => volumes.includes(volume) && !kept.includes(volume))
+    const kept = next === undefined || old.name === spec.name ? [] : listWritableVolumes(next)
+    return listWritableVolumes(old).some(volume => volumes.includes(volume) && !kept.includes(volume))
   })
 }
 
 /** Returns why an instance is outdated, or undefined if it can keep running. */
-export function differenceFrom(
+export function findDifference(
   wanted: ServiceSpec | undefined,
   service: Pick<ManagedService, 'spec' | 'mustRestart' | 'replaceCause'>,
 ): Difference | undefined {

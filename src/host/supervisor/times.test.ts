@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { service } from './schema.ts'
-import { nextTimeOf } from './times.ts'
+import { computeNextRunMs } from './times.ts'
 
 /**
  * Returns the first `count` times after `after` at which the schedule is due. Both `after` and the
@@ -9,7 +9,7 @@ import { nextTimeOf } from './times.ts'
 function timesAfter(after: string, schedule: string, timezone: string, count: number): string[] {
   let ms = Date.parse(`${after}Z`)
   return Array.from({ length: count }, () => {
-    ms = nextTimeOf(schedule, timezone, ms) ?? 0
+    ms = computeNextRunMs(schedule, timezone, ms) ?? 0
     return new Date(ms).toISOString().slice(0, 16)
   })
 }

@@ -12,14 +12,16 @@ const ANY_DAY_MS = Date.UTC(2026, 0, 1)
 const zoneFormats = new Map<string, Intl.DateTimeFormat>()
 
 /** Returns an error message if `schedule` isn't a usable cron expression, or undefined if it is. */
-export function scheduleProblem(schedule: string): string | undefined {
+export function findScheduleProblem(schedule: string): string | undefined {
   if (/^(CRON_)?TZ=/.test(schedule))
     return 'must not include a time zone. Use the timezone setting instead'
   // Check the format first, because the cron library would also accept a date, or an extra field for
   // the year.
   if (!/^(@[a-z]+|[\w*,/#-]+( +[\w*,/#-]+){4,5})$/.test(schedule)) return SCHEDULE_RULE
   try {
-    return nextTimeOf(schedule, 'UTC', ANY_DAY_MS) === undefined ? 'never matches any date' : undefined
+    return computeNextRunMs(schedule, 'UTC', ANY_DAY_MS) === undefined
+      ? 'never matches any date'
+      : undefined
   } catch (failure) {
     return `${SCHEDULE_RULE}: ${messageOf(failure).replace(/^CronPattern: /, '')}`
   }
@@ -27,7 +29,7 @@ export function scheduleProblem(schedule: string): string | undefined {
 
 export function isTimeZone(name: string): boolean {
   try {
-    return nextTimeOf('@daily', name, ANY_DAY_MS) !== undefined
+    return computeNextRunMs('@daily', name, ANY_DAY_MS) !== undefined
   } catch {
     return false
   }
@@ -39,7 +41,11 @@ export function isTimeZone(name: string): boolean {
  * If the clocks go forward and skip a scheduled time, it is due at the end of the gap. If the clocks go
  * back and repeat a scheduled time, it is due only once, unless the schedule matches every hour.
  */
-export function nextTimeOf(schedule: string, timezone: string, afterMs: number): number | undefined {
+export function computeNextRunMs(
+  schedule: string,
+  timezone: string,
+  afterMs: number,
+): number | undefined {
   // Local times are passed to the library as if they were UTC.
   const cron = new Cron(schedule, { utcOffset: 0 })
   const nextLocal = (localMs: number) => cron.nextRun(new Date(localMs))?.getTime()
@@ -50,16 +56,16 @@ export function nextTimeOf(schedule: string, timezone: string, afterMs: number):
     if (dueMs <= afterMs + HOUR_MS && offsetAt(dueMs) === offsetMs) return dueMs
   }
   let localMs = nextLocal(afterMs + offsetAt(afterMs))
-  while (localMs !== undefined && firstMomentOf(localMs, offsetAt) <= afterMs)
+  while (localMs !== undefined && localTimeToEpochMs(localMs, offsetAt) <= afterMs)
     localMs = nextLocal(localMs)
-  return localMs && firstMomentOf(localMs, offsetAt)
+  return localMs && localTimeToEpochMs(localMs, offsetAt)
 }
 
 /**
  * Converts a local time to the first moment at which the time zone's clocks show that time or a later
  * one.
  */
-function firstMomentOf(localMs: number, offsetAt: (ms: number) => number): number {
+function localTimeToEpochMs(localMs: number, offsetAt: (ms: number) => number): number {
   const [before, after] = [offsetAt(localMs - DAY_MS), offsetAt(localMs + DAY_MS)]
   if (offsetAt(localMs - before) === before) return localMs - before
   let ms = localMs - after

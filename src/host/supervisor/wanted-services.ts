@@ -1,6 +1,6 @@
 import { groupBy, HOST_REPLICAS_MAX, memoize } from '../../base/tools/index.ts'
-import { type Owner, replicaName, replicaNumber, replicaSpec, type ServiceSpec } from './spec.ts'
-import { type Difference, differenceFrom } from './steps.ts'
+import { type Owner, replicaName, parseReplicaNumber, replicaSpec, type ServiceSpec } from './spec.ts'
+import { type Difference, findDifference } from './steps.ts'
 
 /**
  * The services that this host should run, grouped by owner. A service with `scale` doesn't run itself,
@@ -38,12 +38,12 @@ export class WantedServices {
   }
 
   /** Returns the services that should run for an owner, with each template replaced by its replicas. */
-  of(owner: Owner): readonly ServiceSpec[] {
+  listWanted(owner: Owner): readonly ServiceSpec[] {
     return this.#wanted.get(owner) ?? []
   }
 
   find(owner: Owner, name: string): ServiceSpec | undefined {
-    return byName(this.of(owner)).get(name)
+    return byName(this.listWanted(owner)).get(name)
   }
 
   /**
@@ -59,10 +59,11 @@ export class WantedServices {
     recorded: readonly string[],
   ): void {
     if (owner === 'configuration') {
-      const templates = templatesIn(configured)
-      if (templates.join() !== templatesIn(this.configured(owner)).join()) this.keepsRemoved = true
+      const templates = listTemplateNames(configured)
+      if (templates.join() !== listTemplateNames(this.configured(owner)).join())
+        this.keepsRemoved = true
       const isReplica = (name: string) =>
-        templates.some(service => replicaNumber(service, name) !== undefined)
+        templates.some(service => parseReplicaNumber(service, name) !== undefined)
       const names = [...this.#replicas, ...running, ...recorded].filter(isReplica)
       this.#replicas.clear()
       for (const name of names) this.#replicas.add(name)
@@ -97,7 +98,7 @@ export class WantedServices {
   }
 
   replicaNames(service: string): string[] {
-    return [...this.#replicas].filter(name => replicaNumber(service, name) !== undefined)
+    return [...this.#replicas].filter(name => parseReplicaNumber(service, name) !== undefined)
   }
 
   /**
@@ -114,7 +115,7 @@ export class WantedServices {
     const added = next.filter(({ name }) => !current.some(spec => spec.name === name))
     const changed = current.flatMap(spec => {
       const wanted = next.find(({ name }) => name === spec.name)
-      const change = differenceFrom(wanted, { spec, mustRestart: false })
+      const change = findDifference(wanted, { spec, mustRestart: false })
       return change === undefined ? [] : [{ name: spec.name, change }]
     })
     return [...added.map(({ name }) => ({ name, change: 'new' as const })), ...changed]
@@ -138,6 +139,6 @@ export class WantedServices {
  */
 const byName = memoize((specs: readonly ServiceSpec[]) => new Map(specs.map(spec => [spec.name, spec])))
 
-function templatesIn(specs: readonly ServiceSpec[]): string[] {
+function listTemplateNames(specs: readonly ServiceSpec[]): string[] {
   return specs.flatMap(({ name, scale }) => (scale === undefined ? [] : name)).sort()
 }

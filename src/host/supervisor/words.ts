@@ -7,9 +7,9 @@ const QUOTED = /'[^']*'|"(?:\\[^]|[^"\\])*"|\\[^]|\$/g
  * Splits a container's command line into words as a shell would, but without expanding variables.
  * @throws if a quote isn't closed, or if the line ends with a backslash. The schema rejects such lines.
  */
-export function wordsOf(command: string | readonly string[]): readonly string[] {
+export function splitCommandLine(command: string | readonly string[]): readonly string[] {
   if (typeof command !== 'string') return command
-  return split(command.replace(QUOTED, forShlex))
+  return split(command.replace(QUOTED, escapeForShlex))
 }
 
 /**
@@ -17,9 +17,9 @@ export function wordsOf(command: string | readonly string[]): readonly string[] 
  * `sh`. For example, Compose and `sh` keep the `$` in `$'…'`, whereas `shlex` would treat it as Bash's
  * quoting syntax.
  */
-function forShlex(part: string): string {
+function escapeForShlex(part: string): string {
   if (part === '$') return '\\$'
-  return part.startsWith('"') ? inSingleQuotes(part) : part
+  return part.startsWith('"') ? toSingleQuoted(part) : part
 }
 
 /**
@@ -27,15 +27,15 @@ function forShlex(part: string): string {
  * Compose. `shlex` keeps the backslash of `\$`. It also drops the backslashes that come before the
  * quotes in the same word.
  */
-function inSingleQuotes(doubleQuoted: string): string {
+function toSingleQuoted(doubleQuoted: string): string {
   const text = doubleQuoted.slice(1, -1).replace(/\\([$`"\\])|\\\n/g, '$1')
   return `'${text.replaceAll("'", "'\\''")}'`
 }
 
-/** True if `wordsOf` accepts the command line. */
+/** True if `splitCommandLine` accepts the command line. */
 export function hasClosedQuotes(command: string | readonly string[]): boolean {
   try {
-    wordsOf(command)
+    splitCommandLine(command)
     return true
   } catch {
     return false

@@ -15,13 +15,13 @@ export {
   runConfined,
 } from './drivers/app-directory.ts'
 export {
-  adoptFiles,
+  sanitizeImportedFiles,
   copyFiles,
   type FileEntry,
   findSqliteFiles,
   hasFiles,
   listFiles,
-  measure,
+  measureDirectoryUsage,
   packFiles,
   readPostgresMajor,
   unpackFiles,
@@ -30,49 +30,49 @@ export { readImageId, runsServerAt, VolumeGuard, type VolumeUser } from './drive
 export { copySpecialFiles, packLiveFiles, whilePaused } from './drivers/live-files.ts'
 export {
   type Container,
-  dumpFiles,
-  dumpFrom,
-  inDatabase,
+  dumpWithPrivateServer,
+  dumpRunningServer,
+  buildDatabaseCommand,
   type PrivateServer,
   removePrivateServers,
 } from './drivers/private-server.ts'
 export { renameOrDelete } from './drivers/rename-or-delete.ts'
 export { type Change, Replacement, type Source } from './drivers/replacement.ts'
-export { isKeptForGood } from './drivers/snapshots.ts'
+export { isKeptPermanently } from './drivers/snapshots.ts'
 export {
   type Archive,
-  fromArchive,
-  fromItself,
-  fromWrittenFiles,
-  ownerOfImport,
+  createArchiveSource,
+  createVolumeCopySource,
+  createWrittenFilesSource,
+  resolveImportOwner,
   type WrittenArchive,
 } from './drivers/sources.ts'
 export {
-  dataDirOf,
+  buildDataDirPath,
   type Obstacle,
   Volumes,
   type VolumeState,
 } from './drivers/volumes.ts'
 export {
-  credentialsOf,
+  hashCredentials,
   DATA_DIR,
   type DataMount,
   detectDataMounts,
   envOf,
   formatMount,
   isBindMount,
-  isDumped,
+  supportsSqlDump,
   isServerMount,
   isWithin,
   parseMount,
-  plainPath,
-  withExec,
-  writable,
+  normalizePath,
+  addExecToServerCommand,
+  filterWritableMounts,
 } from './mounts.ts'
 export {
   classifyPath,
   compareImportance,
-  directoriesAbove,
+  listParentDirectories,
   groupData,
   type NamedPaths,
   type WrittenGroup,

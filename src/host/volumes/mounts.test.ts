@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { detectDataMounts, withExec } from './mounts.ts'
+import { detectDataMounts, addExecToServerCommand } from './mounts.ts'
 
 test.for([
   ['redis-server --requirepass "$SECRET"', 'exec redis-server --requirepass "$SECRET"'],
@@ -11,7 +11,7 @@ test.for([
   ['redis-server --daemonize yes; node app.js', 'redis-server --daemonize yes; node app.js'],
   ['psql -U \\\n postgres', 'psql -U \\\n postgres'],
 ])("a container's shell command %j is run as %j", ([written = '', run]) => {
-  expect(withExec(['sh', '-c', written])).toEqual(['sh', '-c', run])
+  expect(addExecToServerCommand(['sh', '-c', written])).toEqual(['sh', '-c', run])
 })
 
 test.for([

@@ -65,8 +65,8 @@ export function parseMount(line: string): Mount {
   const options = flags?.split(',') ?? []
   return {
     // Don't normalize a relative path, because its leading `./` is what marks it as a bind mount.
-    volume: volume.startsWith('.') ? volume : plainPath(volume),
-    target: plainPath(target),
+    volume: volume.startsWith('.') ? volume : normalizePath(volume),
+    target: normalizePath(target),
     isReadOnly: options.includes('ro'),
     options,
   }
@@ -94,11 +94,15 @@ export function detectDataMounts(settings: MountSettings): DataMount[] {
     .map(mount => ({ ...mount, engine: detectEngine(mount, settings) }))
   const { engine } = settings
   if (engine === undefined) return mounts
-  const chosen = mounts.some(isServerMount) ? mounts.filter(isServerMount) : writable(mounts)
+  const chosen = mounts.some(isServerMount)
+    ? mounts.filter(isServerMount)
+    : filterWritableMounts(mounts)
   return mounts.map(mount => (chosen.includes(mount) ? { ...mount, engine } : mount))
 }
 
-export function writable<T extends { readonly isReadOnly: boolean }>(mounts: readonly T[] = []): T[] {
+export function filterWritableMounts<T extends { readonly isReadOnly: boolean }>(
+  mounts: readonly T[] = [],
+): T[] {
   return mounts.filter(({ isReadOnly }) => !isReadOnly)
 }
 
@@ -106,7 +110,7 @@ export function isServerMount({ engine }: { readonly engine: Engine }): boolean 
   return engine !== 'files'
 }
 
-export function isDumped(engine: Engine | undefined): engine is 'postgres' | 'mysql' {
+export function supportsSqlDump(engine: Engine | undefined): engine is 'postgres' | 'mysql' {
   return engine === 'postgres' || engine === 'mysql'
 }
 
@@ -115,7 +119,7 @@ export function isDumped(engine: Engine | undefined): engine is 'postgres' | 'my
  * A shell doesn't forward the stop signal, which would make Redis lose its unsaved data. Other commands
  * are returned unchanged.
  */
-export function withExec(words: readonly string[]): readonly string[] {
+export function addExecToServerCommand(words: readonly string[]): readonly string[] {
   const [shell = '', option = '', script = '', ...others] = words
   if (!/(^|\/)(ba|da|a)?sh$/.test(shell) || !/^-\w*c$/.test(option)) return words
   return [shell, option, script.replace(SERVER_AT_END, 'exec '), ...others]
@@ -127,7 +131,7 @@ export function withExec(words: readonly string[]): readonly string[] {
  * @param secrets the contents of the container's secret files, keyed by path. They are needed because
  *   the images also read a variable `NAME` from the file given in `NAME_FILE`.
  */
-export function credentialsOf(
+export function hashCredentials(
   settings: MountSettings,
   secrets: Readonly<Record<string, string>>,
 ): Record<string, string> {
@@ -147,7 +151,7 @@ export function isWithin(directory: string, path: string): boolean {
 }
 
 /** Normalizes a path, and removes a trailing slash. */
-export function plainPath(path: string): string {
+export function normalizePath(path: string): string {
   return posix.normalize(path).replace(/(.)\/$/, '$1')
 }
 

@@ -36,7 +36,7 @@ export const VolumeRecord = z.object({
    */
   hadData: z.boolean().default(false),
   images: z.array(VolumeImage).default([]),
-  /** The result of `credentialsOf` for the database server that last ran on this volume. */
+  /** The result of `hashCredentials` for the database server that last ran on this volume. */
   credentials: z.record(z.string(), z.string()).optional(),
   /** The sequence number of the volume's last snapshot. */
   sequence: z.int().default(0),

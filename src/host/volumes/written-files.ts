@@ -75,7 +75,7 @@ const DEPTH_MAX = 16
  */
 export function classifyPath(path: string, { kept, ephemeral }: NamedPaths): FileClass {
   if (kept.some(directory => isWithin(directory, path))) return 'data'
-  const main = mainFileOf(path)
+  const main = stripSqliteSuffix(path)
   if (ephemeral.some(directory => isWithin(directory, main))) return 'ephemeral'
   const isDatabase = DATABASE_NAME.test(main) && TEMPORARY_OR_LOGS.test(main) && !/cache/i.test(main)
   return SCRATCH.some(rule => rule.test(path)) && !isDatabase ? 'scratch' : 'data'
@@ -99,16 +99,21 @@ export function groupData(
   chooseDirectory: DirectoryChooser,
 ): WrittenGroup[] {
   const isData = (file: string) =>
-    databases.has(mainFileOf(file)) || classifyPath(file, named) === 'data'
+    databases.has(stripSqliteSuffix(file)) || classifyPath(file, named) === 'data'
   const pathOf = (file: string) =>
     named.kept.find(directory => isWithin(directory, file)) ??
-    chooseDirectory(directoriesAbove(file)) ??
+    chooseDirectory(listParentDirectories(file)) ??
     file
-  const groups = groupBy(files.filter(isData).sort(), file => pathOf(mainFileOf(file)))
-  return [...groups].map(([path, own]) => {
-    const sorted = own.toSorted((a, b) => compareImportance({ example: a }, { example: b }))
+  const groups = groupBy(files.filter(isData).sort(), file => pathOf(stripSqliteSuffix(file)))
+  return [...groups].map(([path, groupFiles]) => {
+    const sorted = groupFiles.toSorted((a, b) => compareImportance({ example: a }, { example: b }))
     const [example = ''] = sorted
-    return { path, example, kind: path === mainFileOf(example) ? 'file' : 'folder', files: sorted }
+    return {
+      path,
+      example,
+      kind: path === stripSqliteSuffix(example) ? 'file' : 'folder',
+      files: sorted,
+    }
   })
 }
 
@@ -127,7 +132,7 @@ export function compareImportance(
 /**
  * Lists the parent directories of a path, starting with the outermost, up to a maximum of `DEPTH_MAX`.
  */
-export function directoriesAbove(path: string): string[] {
+export function listParentDirectories(path: string): string[] {
   const names = path.split('/', DEPTH_MAX + 1).slice(0, -1)
   return names.map((_, index) => names.slice(0, index + 1).join('/')).filter(Boolean)
 }
@@ -136,6 +141,6 @@ export function directoriesAbove(path: string): string[] {
  * Strips a `-wal`, `-shm` or `-journal` suffix, so that the files in which SQLite keeps recent writes
  * are treated like their database.
  */
-function mainFileOf(path: string): string {
+function stripSqliteSuffix(path: string): string {
   return path.replace(/(?<=[^/])-(wal|shm|journal)$/, '')
 }

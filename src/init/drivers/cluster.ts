@@ -45,7 +45,7 @@ interface Invitation extends Pick<InitOptions, 'balancer' | 'join' | 'key' | 'ba
  * key is only included for a load balancer.
  * @param sudo the prefix for the command, either `sudo ` or an empty string
  */
-export function joinCommand(invitation: Invitation, sudo = ''): string {
+export function buildJoinCommand(invitation: Invitation, sudo = ''): string {
   const { balancer, bind, gossipPort, join, key, balancerKey } = invitation
   const peers = [...join.slice(0, 1), formatAddress({ ip: bind, port: gossipPort })]
   const words = peers.flatMap(peer => ['--join', peer.replace(new RegExp(`:${GOSSIP_PORT}$`), '')])

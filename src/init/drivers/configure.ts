@@ -2,12 +2,12 @@ import { existsSync, renameSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { loadConfig } from '../../config/index.ts'
 import { AgentUnreachableError, apiRequest } from '../../cluster/api/index.ts'
-import { makeDirectory, MusterError, newKey, writeFileAtomic } from '../../base/tools/index.ts'
+import { makeDirectory, MusterError, generateKey, writeFileAtomic } from '../../base/tools/index.ts'
 import { observeHost } from './host.ts'
-import { musterYaml } from '../muster-yaml.ts'
+import { renderAgentConfig } from '../muster-yaml.ts'
 import type { InitOptions } from '../options.ts'
 import { type InitPlan, planInit } from '../plan.ts'
-import { type InitProblem, sentenceFor } from '../sentences.ts'
+import { type InitProblem, formatInitMessage } from '../sentences.ts'
 
 /** This host cannot be set up as requested. Nothing was written. */
 export class InitRefusedError extends MusterError {
@@ -15,7 +15,7 @@ export class InitRefusedError extends MusterError {
   readonly problems: readonly InitProblem[]
 
   constructor(problems: readonly InitProblem[]) {
-    const sentences = problems.map(sentenceFor)
+    const sentences = problems.map(formatInitMessage)
     super(['nothing was changed:', ...sentences].join(sentences.length > 1 ? '\n- ' : ' '))
     this.problems = problems
   }
@@ -48,22 +48,22 @@ export async function configureHost(
   root = '/',
 ): Promise<Pick<InitPlan, 'setup'> & { readonly notes: readonly string[] }> {
   const host = await observeHost(options, root)
-  const { problems, notes, setup } = planInit(options, host, newKey)
+  const { problems, notes, setup } = planInit(options, host, generateKey)
   if (problems.length > 0) throw new InitRefusedError(problems)
-  const text = musterYaml(setup)
-  checkConfig(text)
+  const text = renderAgentConfig(setup)
+  assertValidConfig(text)
   const path = join(root, CONFIG_FILE)
   await makeDirectory(dirname(path))
   if (existsSync(path)) renameSync(path, `${path}.old`)
   await writeFileAtomic(path, text, 0o600) // Only the owner may read the file, because it contains the keys.
-  return { setup, notes: notes.map(sentenceFor) }
+  return { setup, notes: notes.map(formatInitMessage) }
 }
 
 /**
  * Validates the text of a configuration file.
  * @throws ConfigError if a value, such as the cluster key, is invalid
  */
-function checkConfig(text: string): void {
+function assertValidConfig(text: string): void {
   const files = [{ kind: 'file', path: `${CONFIG_FILE}.new` }] as const
   loadConfig({ files, textOf: () => text })
 }

@@ -6,7 +6,7 @@ import { isIPv6 } from 'node:net'
 import { hostname, networkInterfaces } from 'node:os'
 import { isAbsolute, join } from 'node:path'
 import { promisify } from 'node:util'
-import { isPrivate, parseHostPort, portHolders } from '../../base/tools/index.ts'
+import { isPrivate, parseHostPort, listPortHolders } from '../../base/tools/index.ts'
 import type { InitHostFacts, PortHolder } from '../facts.ts'
 import type { InitOptions } from '../options.ts'
 import { observeCluster } from './cluster.ts'
@@ -23,7 +23,7 @@ export async function observeHost(options: InitOptions, root = '/'): Promise<Ini
   const programDirectories = `${process.env['PATH']}:/usr/sbin`.split(':')
   return {
     name: hostname(),
-    ips: await ownIps(options.join[0]),
+    ips: await listLocalIps(options.join[0]),
     interfaces: interfacesByIp(),
     ports: observePorts(root),
     hasHaproxy: programDirectories.some(directory => existsSync(join(root, directory, 'haproxy'))),
@@ -36,7 +36,7 @@ export async function observeHost(options: InitOptions, root = '/'): Promise<Ini
  * Matches the network interfaces of containers and virtual machines, and the tunnel that
  * `muster deploy` sets up. These can't be reached from outside.
  */
-const INNER_INTERFACE = /^(docker|br-|veth|virbr|lxc|cni|podman|muster$)/
+const INTERNAL_INTERFACE = /^(docker|br-|veth|virbr|lxc|cni|podman|muster$)/
 /** An address that is reserved for documentation (RFC 5737). It is used to find the default route. */
 const ANYWHERE = '192.0.2.1'
 
@@ -45,11 +45,11 @@ const ANYWHERE = '192.0.2.1'
  * to `peer`. Without a `peer`, private addresses come first, because they can't be reached from the
  * internet.
  */
-export async function ownIps(peer?: string): Promise<string[]> {
+export async function listLocalIps(peer?: string): Promise<string[]> {
   const peerHost = peer === undefined ? undefined : parseHostPort(peer, 0)?.host
-  const routed = [await sourceIp(peerHost ?? ANYWHERE)].filter(ip => ip !== undefined)
+  const routed = [await findSourceIp(peerHost ?? ANYWHERE)].filter(ip => ip !== undefined)
   const ips = Object.entries(networkInterfaces())
-    .filter(([name]) => !INNER_INTERFACE.test(name))
+    .filter(([name]) => !INTERNAL_INTERFACE.test(name))
     .flatMap(([, addresses = []]) => addresses)
     .filter(({ internal, family }) => !internal && family === 'IPv4')
     .map(({ address }) => address)
@@ -66,7 +66,7 @@ function interfacesByIp(): Map<string, string> {
 }
 
 /** Returns the source address that the kernel would use for packets to `host`. Sends nothing. */
-function sourceIp(host: string): Promise<string | undefined> {
+function findSourceIp(host: string): Promise<string | undefined> {
   return new Promise(resolve => {
     const socket = createSocket(isIPv6(host) ? 'udp6' : 'udp4')
     const finish = (ip: string | undefined) => {
@@ -81,7 +81,7 @@ function sourceIp(host: string): Promise<string | undefined> {
 
 function observePorts(root: string): Map<number, PortHolder> {
   const ports = new Map<number, PortHolder>()
-  for (const [port, holder] of portHolders(join(root, 'proc/net'))) {
+  for (const [port, holder] of listPortHolders(join(root, 'proc/net'))) {
     const process = holder === undefined ? 'a process' : `${holder.name} (pid ${holder.pid})`
     const unit = holder && /([^/\n]+\.service)$/m.exec(readText(`/proc/${holder.pid}/cgroup`))?.[1]
     ports.set(port, { process, unit })
@@ -118,7 +118,7 @@ function readText(path: string): string {
  * Returns the working directory as the shell shows it, without resolving symlinks. Symlinks are kept
  * because a later deploy may point a link such as `current` at a different directory.
  */
-export function shellDirectory(): string {
+export function readLogicalWorkingDirectory(): string {
   const named = process.env['PWD'] ?? ''
   return isAbsolute(named) && existsSync(named) && realpathSync(named) === process.cwd()
     ? named

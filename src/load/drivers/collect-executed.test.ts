@@ -5,7 +5,7 @@ import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
-import { collectExecuted } from './collect-executed.ts'
+import { collectExecutedIds } from './collect-executed.ts'
 
 let directory = ''
 beforeEach(() => (directory = mkdtempSync(join(tmpdir(), 'collect-'))))
@@ -36,14 +36,14 @@ async function answering(text: string, identity?: string) {
 }
 
 test('the ids of all ledgers are collected, each as often as it appears', async () => {
-  const found = await collectExecuted([file('one', 'a\nb\n'), file('other', 'b\nc\n')])
+  const found = await collectExecutedIds([file('one', 'a\nb\n'), file('other', 'b\nc\n')])
   expect(found).toEqual({ ids: ['a', 'b', 'b', 'c'], isComplete: true, objections: [], notes: [] })
 })
 
 test('a ledger file that is passed under two names is counted once', async () => {
   const path = file('one', 'a\nb\n')
   linkSync(path, join(directory, 'other'))
-  const { ids, objections, notes } = await collectExecuted([path, path, join(directory, 'other')])
+  const { ids, objections, notes } = await collectExecutedIds([path, path, join(directory, 'other')])
   expect({ ids, objections, notes: notes.length }).toEqual({
     ids: ['a', 'b'],
     objections: [],
@@ -54,7 +54,7 @@ test('a ledger file that is passed under two names is counted once', async () =>
 test('a ledger that is passed both as a file and as a URL is counted once, using the newer content', async () => {
   const path = file('one', 'a\nb\n')
   await using server = await answering('a\nb\nc\n', identityOf(path))
-  const found = await collectExecuted([path, server.url])
+  const found = await collectExecutedIds([path, server.url])
   expect(found).toMatchObject({ ids: ['a', 'b', 'c'], isComplete: true, objections: [] })
   expect(found.notes).toEqual([
     `${path} and ${server.url} are the same ledger, so it is counted only once`,
@@ -62,14 +62,14 @@ test('a ledger that is passed both as a file and as a URL is counted once, using
 })
 
 test('two ledgers with identical lines are both counted, with a note', async () => {
-  const found = await collectExecuted([file('one', 'a\n'), file('other', 'a\n')])
+  const found = await collectExecutedIds([file('one', 'a\n'), file('other', 'a\n')])
   expect(found).toMatchObject({ ids: ['a', 'a'], isComplete: true, objections: [] })
   expect(found.notes).toEqual([expect.stringContaining('the same lines in the same order')])
 })
 
 test('a run proves nothing if a URL returns the same lines as another ledger but no ledger identity', async () => {
   await using server = await answering('a\n')
-  const { ids, objections } = await collectExecuted([file('one', 'a\n'), server.url])
+  const { ids, objections } = await collectExecutedIds([file('one', 'a\n'), server.url])
   expect({ ids, objections }).toEqual({
     ids: ['a'],
     objections: [expect.stringContaining('pass each ledger only once')],
@@ -77,7 +77,7 @@ test('a run proves nothing if a URL returns the same lines as another ledger but
 })
 
 test('a ledger that is full or unreadable is reported, and the result is marked incomplete', async () => {
-  const found = await collectExecuted([join(directory, 'none'), file('one', 'a\n# full\n')])
+  const found = await collectExecutedIds([join(directory, 'none'), file('one', 'a\n# full\n')])
   expect(found).toMatchObject({ ids: ['a'], isComplete: false })
   expect(found.objections).toEqual([
     expect.stringMatching(/none cannot be read: ENOENT/),

@@ -2,7 +2,7 @@ import { readFile, stat } from 'node:fs/promises'
 import * as http from 'node:http'
 import * as https from 'node:https'
 import { messageOf } from '../../base/tools/index.ts'
-import { headerOf } from './recorder.ts'
+import { getHeader } from './recorder.ts'
 
 /** The request IDs that were collected from the servers' ledgers. */
 interface CollectedIds {
@@ -49,7 +49,7 @@ const IDENTITY_HEADER = 'x-muster-ledger'
  * from the other ledgers are still returned.
  * @param sources paths of ledger files, or URLs of a server's `/.muster/ledger`
  */
-export async function collectExecuted(
+export async function collectExecutedIds(
   sources: readonly string[],
   { insecure = false }: { insecure?: boolean } = {},
 ): Promise<CollectedIds> {
@@ -131,7 +131,7 @@ function fetchLedger(url: string, insecure: boolean): Promise<LedgerContent> {
       })
       response.on('error', reject)
       response.on('end', () => {
-        const identity = headerOf(response, IDENTITY_HEADER)
+        const identity = getHeader(response, IDENTITY_HEADER)
         if (response.statusCode === 200) resolve({ lines: Buffer.concat(chunks).toString(), identity })
         else reject(new Error(`status ${response.statusCode}`))
       })

@@ -4,7 +4,7 @@ import type { Clock } from '../../base/tools/index.ts'
 import { isPost, type Kind } from '../kinds.ts'
 import type { Outcome } from '../request-log.ts'
 import type { LoadSettings } from './load-config.ts'
-import { errorOutcome, headerOf, isOwnLimit, type RequestRecorder } from './recorder.ts'
+import { errorOutcome, getHeader, isLocalResourceError, type RequestRecorder } from './recorder.ts'
 
 /**
  * How long a keep-alive connection may be idle before it is closed. This is shorter than a proxy's
@@ -84,12 +84,12 @@ export class HttpClients {
       timeout.cancel()
       if (!isRetried) this.#recorder.finish(sequence, outcome, connection())
     }
-    const fail = (failure: Error) => finish(connectionError(failure, request))
+    const fail = (failure: Error) => finish(toConnectionErrorOutcome(failure, request))
     this.#inFlight.add(request)
     let hasResponse = false
     request.on('response', response => {
       hasResponse = true
-      this.#read(response, id, finish, fail)
+      this.#readResponse(response, id, finish, fail)
     })
     request.on('error', (failure: Error & { code?: string }) => {
       isRetried =
@@ -108,20 +108,26 @@ export class HttpClients {
   #newRequest(method: 'GET' | 'POST', id: string, isKept: boolean): http.ClientRequest {
     const { hostname, port, pathname, search } = this.#url
     const { request } = this.#isTls ? https : http
-    const { visitors } = this.#settings
-    const visitor = visitors > 0 && { 'x-forwarded-for': `203.0.113.${this.#sent++ % visitors}` }
+    const { visitors: clientCount } = this.#settings
+    const forwardedHeader = clientCount > 0 && {
+      'x-forwarded-for': `203.0.113.${this.#sent++ % clientCount}`,
+    }
     return request({
       host: hostname.replace(/^\[(.*)\]$/, '$1'),
       ...(port === '' ? {} : { port }),
       method,
       path: `${pathname}${search}${search === '' ? '?' : '&'}id=${id}`,
       agent: isKept ? this.#keepAliveAgent : false,
-      headers: { 'x-ledger-id': id, ...(method === 'POST' ? { 'content-length': 0 } : {}), ...visitor },
+      headers: {
+        'x-ledger-id': id,
+        ...(method === 'POST' ? { 'content-length': 0 } : {}),
+        ...forwardedHeader,
+      },
       ...(this.#isTls && this.#settings.insecure ? { rejectUnauthorized: false } : {}),
     })
   }
 
-  #read(
+  #readResponse(
     response: http.IncomingMessage,
     id: string,
     finish: (outcome: Outcome) => void,
@@ -134,11 +140,11 @@ export class HttpClients {
       if (body.length > RESPONSE_BYTES_MAX) response.destroy(new Error('the response is too long'))
     })
     response.on('error', fail)
-    response.on('end', () => finish(this.#outcomeOf(response, body, id)))
+    response.on('end', () => finish(this.#classifyResponse(response, body, id)))
   }
 
-  #outcomeOf(response: http.IncomingMessage, body: string, id: string): Outcome {
-    const server = headerOf(response, this.#settings.serverHeader)
+  #classifyResponse(response: http.IncomingMessage, body: string, id: string): Outcome {
+    const server = getHeader(response, this.#settings.serverHeader)
     const { statusCode = 0 } = response
     if (statusCode < 200 || statusCode > 399) return errorOutcome(statusCode, server)
     if (this.#settings.echo && !body.includes(id))
@@ -151,11 +157,11 @@ export class HttpClients {
  * Converts a connection error to an outcome. If the connection was never established, the request
  * cannot have been executed.
  */
-function connectionError(
+function toConnectionErrorOutcome(
   failure: Error & { code?: string; syscall?: string },
   request: http.ClientRequest,
 ): Outcome {
   const wasConnected = failure.syscall !== 'connect' && request.socket !== null
   const error = failure.code ?? failure.message
-  return { kind: 'bad', error, mayHaveRun: wasConnected, isUnsent: isOwnLimit(failure) }
+  return { kind: 'bad', error, mayHaveRun: wasConnected, isUnsent: isLocalResourceError(failure) }
 }

@@ -189,7 +189,7 @@ export class Load implements AsyncDisposable {
     this.#lagMeter.tick(nowMs)
     this.#sockets?.tick()
     for (const [kind, pace] of this.#paces) {
-      for (let count = pace.take(nowMs, this.rateFactor); count > 0; count--) {
+      for (let count = pace.takeDueRequests(nowMs, this.rateFactor); count > 0; count--) {
         if (kind === 'websocket') this.#sockets?.send()
         else this.#http.send(kind)
       }

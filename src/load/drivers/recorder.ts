@@ -29,12 +29,12 @@ export function errorOutcome(status: number, server: string | undefined): BadOut
 /**
  * Returns true if a connection failed because this process ran out of file descriptors or local ports.
  */
-export function isOwnLimit({ code = '' }: { readonly code?: string }): boolean {
+export function isLocalResourceError({ code = '' }: { readonly code?: string }): boolean {
   return ['EMFILE', 'ENFILE', 'EADDRNOTAVAIL'].includes(code)
 }
 
 /** Returns the value of a response header, or undefined if the header is missing. */
-export function headerOf({ headers }: IncomingMessage, name: string): string | undefined {
+export function getHeader({ headers }: IncomingMessage, name: string): string | undefined {
   const value = headers[name]
   return typeof value === 'string' ? value : undefined
 }

@@ -1,7 +1,7 @@
 import { WebSocket } from 'ws'
 import type { BadOutcome } from '../request-log.ts'
 import type { LoadSettings } from './load-config.ts'
-import { errorOutcome, headerOf, isOwnLimit, type RequestRecorder } from './recorder.ts'
+import { errorOutcome, getHeader, isLocalResourceError, type RequestRecorder } from './recorder.ts'
 
 const ECHO_BYTES_MAX = 64 * 1024
 /** The status code for a normal closure, RFC 6455 section 7.4.1. */
@@ -36,7 +36,7 @@ export class SocketClient {
   readonly #settings: LoadSettings
   readonly #deps: SocketDeps
   /** The sequence number of the request that opens the connection. */
-  readonly #opening: number
+  readonly #openingSequence: number
   readonly #openedAtMs: number
   readonly #endsAtMs: number
   #pending: PendingMessage[] = []
@@ -67,10 +67,10 @@ export class SocketClient {
   constructor(url: string, lifeMs: number, settings: LoadSettings, deps: SocketDeps) {
     this.#settings = settings
     this.#deps = deps
-    this.#opening = deps.recorder.start('websocket')
+    this.#openingSequence = deps.recorder.start('websocket')
     this.#openedAtMs = deps.nowMs()
     this.#endsAtMs = this.#openedAtMs + lifeMs
-    const urlWithId = `${url}${url.includes('?') ? '&' : '?'}id=${deps.recorder.idOf(this.#opening)}`
+    const urlWithId = `${url}${url.includes('?') ? '&' : '?'}id=${deps.recorder.idOf(this.#openingSequence)}`
     this.#socket = new WebSocket(urlWithId, {
       perMessageDeflate: false,
       maxPayload: ECHO_BYTES_MAX,
@@ -133,19 +133,19 @@ export class SocketClient {
     let wasConnected = true
     let isUnsent = false
     socket.on('upgrade', response => {
-      this.#server = headerOf(response, serverHeader) ?? ''
+      this.#server = getHeader(response, serverHeader) ?? ''
       this.#atKill = this.#deps.isBeingKilled(this.#server)
     })
     socket.on('open', () => this.#handleOpen())
     socket.on('message', data => this.#handleEcho(String(data as Buffer)))
     socket.on('unexpected-response', (request, response) => {
-      refusal = errorOutcome(response.statusCode ?? 0, headerOf(response, serverHeader) ?? '')
+      refusal = errorOutcome(response.statusCode ?? 0, getHeader(response, serverHeader) ?? '')
       request.destroy(new Error(refusal.error))
     })
     socket.on('error', (failure: Error & { code?: string; syscall?: string }) => {
       error = failure.code ?? failure.message
       wasConnected = failure.syscall !== 'connect'
-      isUnsent = isOwnLimit(failure)
+      isUnsent = isLocalResourceError(failure)
     })
     socket.on('close', code =>
       this.#handleClose(
@@ -157,7 +157,7 @@ export class SocketClient {
   #handleOpen(): void {
     this.#state = 'open'
     this.wasOpened = true
-    this.#deps.recorder.finish(this.#opening, { kind: 'good', server: this.#server })
+    this.#deps.recorder.finish(this.#openingSequence, { kind: 'good', server: this.#server })
     for (const { sequence } of this.#pending) this.#socket.send(this.#deps.recorder.idOf(sequence))
   }
 
@@ -197,7 +197,7 @@ export class SocketClient {
     const isPlanned = this.#state === 'ending' && this.#pending.length === 0
     this.#state = 'closed'
     if (!this.wasOpened) {
-      this.#deps.recorder.finish(this.#opening, outcome)
+      this.#deps.recorder.finish(this.#openingSequence, outcome)
       for (const message of this.#pending.splice(0)) this.#finishBad(message, outcome, 'opening')
     } else if (!isPlanned) {
       if (this.#pending.length === 0) this.#startMessage()
@@ -221,6 +221,10 @@ export class SocketClient {
 
   #finishBad({ sequence }: PendingMessage, outcome: BadOutcome, connection: string): void {
     const { recorder } = this.#deps
-    recorder.finish(sequence, { ...outcome, socketId: recorder.idOf(this.#opening) }, connection)
+    recorder.finish(
+      sequence,
+      { ...outcome, socketId: recorder.idOf(this.#openingSequence) },
+      connection,
+    )
   }
 }

@@ -37,7 +37,7 @@ export class SocketClients {
     deps: { clock: Clock; random: Random; recorder: RequestRecorder },
   ) {
     this.#settings = settings
-    this.#url = this.#socketUrlOf(settings.url)
+    this.#url = this.#toSocketUrl(settings.url)
     this.#connections = Math.min(SOCKETS_MAX, Math.ceil(messagesPerSecond / MESSAGES_PER_SOCKET))
     this.#clock = deps.clock
     this.#random = deps.random
@@ -55,7 +55,7 @@ export class SocketClients {
    */
   send(): void {
     const open = [...this.#clients].filter(client => client.isOpen)
-    const usable = open.length > 0 ? open : this.#usable()
+    const usable = open.length > 0 ? open : this.#listUsableClients()
     const client = usable[this.#sent++ % usable.length] ?? this.#open()
     client.send()
   }
@@ -68,11 +68,11 @@ export class SocketClients {
     const nowMs = this.#clock.nowMs()
     for (const client of this.#clients) client.tick(nowMs)
     if (nowMs < this.#retryAtMs) return
-    for (let count = this.#usable().length; count < this.#connections; count++) this.#open()
+    for (let count = this.#listUsableClients().length; count < this.#connections; count++) this.#open()
   }
 
   moveTo(url: string): void {
-    this.#url = this.#socketUrlOf(url)
+    this.#url = this.#toSocketUrl(url)
   }
 
   killBegins(server: string): void {
@@ -101,11 +101,11 @@ export class SocketClients {
     for (const client of this.#clients) client.abort()
   }
 
-  #socketUrlOf(site: string): string {
+  #toSocketUrl(site: string): string {
     return new URL(this.#settings.socketPath, site).href.replace(/^http/, 'ws')
   }
 
-  #usable(): SocketClient[] {
+  #listUsableClients(): SocketClient[] {
     return [...this.#clients].filter(client => client.acceptsMessages)
   }
 

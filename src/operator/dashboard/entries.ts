@@ -10,9 +10,13 @@ import type {
   ReportPool,
   Status,
 } from '../../cluster/api/index.ts'
-import { alertsIn, statusOf, type SummaryScope } from '../../cluster/api/summary.ts'
-import { foundIn } from './pools.ts'
-import { isFound, type PagePlace, place, report } from './state.ts'
+import {
+  filterAlertsByScope,
+  computeOverallStatus,
+  type SummaryScope,
+} from '../../cluster/api/summary.ts'
+import { listMatchingServers } from './pools.ts'
+import { matchesSearch, type PagePlace, place, report } from './state.ts'
 
 /** A row of the front page: either an application, or a pool that doesn't belong to any application. */
 export interface Entry {
@@ -34,7 +38,7 @@ const WORST_FIRST: readonly Status[] = ['outage', 'degraded', 'unknown', 'ok']
  * name. This keeps the order stable while everything is healthy.
  */
 export const entries = computed((): readonly Entry[] =>
-  (report.value ? entriesOf(report.value) : []).sort(
+  (report.value ? buildEntries(report.value) : []).sort(
     (a, b) =>
       WORST_FIRST.indexOf(a.status) - WORST_FIRST.indexOf(b.status) ||
       Number(!a.application) - Number(!b.application) ||
@@ -52,14 +56,14 @@ export const openEntry = computed(() => {
 })
 
 /** The entries that match the search term. */
-export const foundEntries = computed(() =>
+export const matchingEntries = computed(() =>
   entries.value.filter(
     ({ scope, domains, pools }) =>
-      isFound(scope.name, ...domains) || pools.some(pool => foundIn(pool).length > 0),
+      matchesSearch(scope.name, ...domains) || pools.some(pool => listMatchingServers(pool).length > 0),
   ),
 )
 
-function entriesOf({
+function buildEntries({
   applications = [],
   pools,
   routes,
@@ -85,12 +89,12 @@ function entriesOf({
       ),
     }))
   return [...ofApplications, ...ofPools].map(entry => {
-    const alerts = alertsIn({ alerts: all, routes, balancers }, entry.scope)
-    const own = pools.filter(({ name }) => entry.scope.pools.includes(name))
+    const alerts = filterAlertsByScope({ alerts: all, routes, balancers }, entry.scope)
+    const entryPools = pools.filter(({ name }) => entry.scope.pools.includes(name))
     const { active, newer } =
       applications.find(({ name }) => 'application' in entry && name === entry.scope.name) ?? {}
-    const status = statusOf(alerts)
+    const status = computeOverallStatus(alerts)
     const hasNeverRun = status === 'ok' && !active && newer?.outcome === 'failed'
-    return { ...entry, pools: own, alerts, status: hasNeverRun ? 'degraded' : status }
+    return { ...entry, pools: entryPools, alerts, status: hasNeverRun ? 'degraded' : status }
   })
 }

@@ -4,16 +4,16 @@
  * file.
  */
 import { render } from 'preact'
-import { followAddress, followPast } from './drivers/address.ts'
-import { followCharts, followDetails } from './drivers/polling.ts'
-import { followAgent } from './drivers/stream.ts'
-import { followTab } from './drivers/tab.ts'
+import { watchUrlFragment, watchSelectedTime } from './drivers/address.ts'
+import { pollCharts, pollApplicationDetails } from './drivers/polling.ts'
+import { subscribeToAgent } from './drivers/stream.ts'
+import { syncBrowserTab } from './drivers/tab.ts'
 import { Page } from './views/page.tsx'
 
-followTab()
+syncBrowserTab()
 render(<Page />, document.body)
-await followAddress()
-followPast()
-followAgent()
-followCharts()
-followDetails()
+await watchUrlFragment()
+watchSelectedTime()
+subscribeToAgent()
+pollCharts()
+pollApplicationDetails()

@@ -6,7 +6,7 @@ import {
   charts,
   failures,
   isDown,
-  isFound,
+  matchesSearch,
   lastFailedMs,
   minute,
   past,
@@ -61,7 +61,7 @@ export const openPool = computed(() => {
  * Returns a pool's traffic, with the request and failure rates averaged over the last ten seconds.
  * Returns undefined if there are no samples for the pool.
  */
-export function metricsOfPool(name: string): TrafficMetrics | undefined {
+export function computePoolMetrics(name: string): TrafficMetrics | undefined {
   const all = newSamples.value.flatMap(({ pools }) => pools[name] ?? [])
   const newest = all.at(-1)
   const mean = (part: 'requests' | 'failed') =>
@@ -96,7 +96,7 @@ export function isFailing(id: string): boolean {
  * instead, because its servers include replicas that are stopping or have been replaced, so a total
  * would contradict the number of replicas.
  */
-export function inTrafficText(pools: readonly ReportPool[]): string {
+export function formatInRotationCount(pools: readonly ReportPool[]): string {
   const servers = pools.flatMap(pool => pool.servers)
   const ready = isDown.value ? 0 : servers.filter(({ state }) => state === 'ready').length
   const isScaled = report.value?.scale?.some(({ pool }) => pools.some(({ name }) => name === pool))
@@ -106,11 +106,11 @@ export function inTrafficText(pools: readonly ReportPool[]): string {
     : `${ready} of ${servers.length} in rotation`
 }
 
-export function titleOf(pool: string): string {
+export function findPoolTitle(pool: string): string {
   return report.value?.pools.find(({ name }) => name === pool)?.title ?? pool
 }
 
-export function nameOf({ container, name }: ReportServer): string {
+export function serverDisplayName({ container, name }: ReportServer): string {
   return container?.name ?? name
 }
 
@@ -118,11 +118,11 @@ export function nameOf({ container, name }: ReportServer): string {
  * Returns the pool's servers that match the search term. If the pool's title or one of its domains
  * matches, all of its servers are returned.
  */
-export function foundIn({ name, title, servers }: ReportPool): readonly ReportServer[] {
+export function listMatchingServers({ name, title, servers }: ReportPool): readonly ReportServer[] {
   const hosts =
     search.value === '' ? [] : (report.value?.routes.filter(({ pool }) => pool === name) ?? [])
-  if (isFound(title, ...hosts.map(({ host }) => host))) return servers
+  if (matchesSearch(title, ...hosts.map(({ host }) => host))) return servers
   return servers.filter(({ name, address, note, member, container: box }) =>
-    isFound(name, address, note, member, box?.name, box?.project, box?.service, box?.image),
+    matchesSearch(name, address, note, member, box?.name, box?.project, box?.service, box?.image),
   )
 }

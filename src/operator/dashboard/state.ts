@@ -31,7 +31,7 @@ export const login = signal<Login>()
  * Why the dashboard isn't logged in. It is an empty string if there never was a login key, and
  * undefined while the dashboard is logged in or logging in.
  */
-export const refusal = signal<string>()
+export const loginError = signal<string>()
 export const contact = signal<Contact>('connecting')
 /** The time of the agent's last event. */
 export const nowMs = signal(0)
@@ -43,7 +43,7 @@ export const seconds = signal<TrafficHistory['seconds']>([])
 export const hour = signal<TrafficHistory['hour']>([])
 
 /** The time in the past that the user has selected, or undefined to show live data. */
-export const wantedMs = signal<number>()
+export const selectedTimeMs = signal<number>()
 /** The agent's report for the selected time in the past, or an error if it couldn't be loaded. */
 export const past = signal<Partial<ReportMoment> & { readonly atMs: number; readonly error?: string }>()
 
@@ -106,7 +106,7 @@ export const traffic = computed((): TrafficSample | undefined => {
 export const shownMs = computed(() => past.value?.atMs ?? nowMs.value)
 /** `shownMs` rounded up to a whole minute, for views that don't need to update every second. */
 export const shownMinuteMs = computed(() => Math.ceil(shownMs.value / MINUTE_MS) * MINUTE_MS)
-export const isLive = computed(() => wantedMs.value === undefined && contact.value === 'live')
+export const isLive = computed(() => selectedTimeMs.value === undefined && contact.value === 'live')
 export const mayAct = computed(() => isLive.value && login.value?.role === 'operator')
 
 /**
@@ -122,7 +122,7 @@ export const range = computed(() => {
  * Returns true if any of the strings contains the search term, ignoring case. An empty search term
  * matches every string.
  */
-export function isFound(...texts: readonly (string | undefined)[]): boolean {
+export function matchesSearch(...texts: readonly (string | undefined)[]): boolean {
   const wanted = search.value.trim().toLowerCase()
   return texts.some(text => text?.toLowerCase().includes(wanted))
 }

@@ -1,6 +1,6 @@
 import { computed } from '@preact/signals'
 import type { Summary } from '../../cluster/api/index.ts'
-import { summaryOf } from '../../cluster/api/summary.ts'
+import { summarizeReport } from '../../cluster/api/summary.ts'
 import { openEntry } from './entries.ts'
 import {
   contact,
@@ -10,43 +10,46 @@ import {
   liveTraffic,
   nowMs,
   past,
-  refusal,
+  loginError,
   report,
   sample,
 } from './state.ts'
-import { clock } from './words.ts'
+import { formatClockTime } from './words.ts'
 
 /**
  * A summary as the dashboard displays it. `detail` is an explanation that the dashboard adds when the
  * status is unknown.
  */
-type Shown = Summary & { readonly detail?: string }
+type DisplayedSummary = Summary & { readonly detail?: string }
 
 /**
  * The current summary of the whole cluster. If contact with the agent is lost, a message saying so
  * replaces the summary, so that an outdated but reassuring headline doesn't stay on the screen.
  */
-export const liveSummary = computed((): Shown => {
+export const liveSummary = computed((): DisplayedSummary => {
   const live = liveReport.value
-  if (refusal.value !== undefined)
-    return unknown('You need a key to open the dashboard.', refusal.value)
-  const last = live && summaryOf({ ...live, recent: liveTraffic.value?.recent })
+  if (loginError.value !== undefined)
+    return createUnknownSummary('You need a key to open the dashboard.', loginError.value)
+  const last = live && summarizeReport({ ...live, recent: liveTraffic.value?.recent })
   if (contact.value === 'live' && last) return last
-  const [headline, advice] = lossOf(contact.value, live?.node ?? 'the load balancer')
-  if (last === undefined) return unknown(headline, advice)
-  return unknown(
+  const [headline, advice] = describeContactLoss(contact.value, live?.node ?? 'the load balancer')
+  if (last === undefined) return createUnknownSummary(headline, advice)
+  return createUnknownSummary(
     `${headline} This page is out of date.`,
-    `At ${clock(nowMs.value)} the status was: “${last.headline}” ${advice}`,
+    `At ${formatClockTime(nowMs.value)} the status was: “${last.headline}” ${advice}`,
   )
 })
 
 /** The summary for the time and the application that are currently shown. */
-export const summary = computed((): Shown => {
+export const summary = computed((): DisplayedSummary => {
   const then = past.value
-  if (refusal.value !== undefined || (!then && contact.value !== 'live')) return liveSummary.value
+  if (loginError.value !== undefined || (!then && contact.value !== 'live')) return liveSummary.value
   if (report.value === undefined)
-    return unknown(`There is no data for ${clock(then?.atMs ?? 0, nowMs.peek())}.`, then?.error ?? '')
-  return summaryOf({ ...report.value, recent: sample.value?.recent }, openEntry.value?.scope)
+    return createUnknownSummary(
+      `There is no data for ${formatClockTime(then?.atMs ?? 0, nowMs.peek())}.`,
+      then?.error ?? '',
+    )
+  return summarizeReport({ ...report.value, recent: sample.value?.recent }, openEntry.value?.scope)
 })
 
 /**
@@ -62,10 +65,10 @@ export const runState = computed((): string | undefined => {
   if (status === 'outage') return `${name} has an outage.`
   if (alerts.some(({ code }) => code === 'maintenance')) return `${name} is in maintenance.`
   const { services = [], asleep = [] } = details.value.response ?? {}
-  const lasting = services.filter(({ schedule }) => schedule === undefined)
-  const placed = lasting.filter(({ replicas }) => replicas.length > 0)
+  const longRunning = services.filter(({ schedule }) => schedule === undefined)
+  const placed = longRunning.filter(({ replicas }) => replicas.length > 0)
   const down = placed.filter(({ replicas }) => replicas.every(({ state }) => state !== 'ready'))
-  if (lasting.length > 0 && down.length === placed.length)
+  if (longRunning.length > 0 && down.length === placed.length)
     return asleep.length > 0 && down.length === 0
       ? `${name} is scaled to zero until the next request.`
       : `${name} has no ready replicas.`
@@ -77,11 +80,11 @@ export const runState = computed((): string | undefined => {
 /** The CSS class for the numbers of failed or waiting requests. */
 export const badClass = computed(() => (summary.value.status === 'outage' ? 'hurt' : 'look'))
 
-function unknown(headline: string, detail: string): Shown {
+function createUnknownSummary(headline: string, detail: string): DisplayedSummary {
   return { status: 'unknown', headline, detail }
 }
 
-function lossOf(contact: Contact, node: string): [title: string, advice: string] {
+function describeContactLoss(contact: Contact, node: string): [title: string, advice: string] {
   switch (contact) {
     case 'connecting':
       return ['Connecting…', '']

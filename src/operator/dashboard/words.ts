@@ -16,7 +16,7 @@ const CHARACTERS_MAX = 1_000
  * Makes untrusted text safe to display. Truncates it, removes terminal color codes, and replaces
  * characters that could hide or reverse other text.
  */
-export function printable(text: string): string {
+export function toDisplayText(text: string): string {
   return shorten(text, CHARACTERS_MAX)
     .replace(/\p{Cc}\[[\d;]*m/gu, '')
     .replace(/[\t\r\n]/g, ' ')
@@ -27,7 +27,7 @@ export function printable(text: string): string {
  * Removes the markers that attribute parts of a message to other agents, and names those agents once at
  * the end instead, as in `… (says web-1)`.
  */
-export function withOneSource(marked: string): string {
+export function moveSourcesToEnd(marked: string): string {
   const { text, sources } = unquoteAgents(marked)
   return sources.length === 0
     ? text
@@ -38,21 +38,21 @@ export function withOneSource(marked: string): string {
  * Formats a time as `14:02:11` in the browser's time zone, or as `Dec 18` if it is more than a day
  * before `nowMs`.
  */
-export function clock(atMs: number, nowMs = atMs): string {
+export function formatClockTime(atMs: number, nowMs = atMs): string {
   const date = new Date(atMs)
   return nowMs - atMs > DAY_MS ? date.toDateString().slice(4, 10) : date.toTimeString().slice(0, 8)
 }
 
 /** Formats a time as `14:02:11`, or as `Fri 14:02` if `hasDay` is true. */
-export function moment(atMs: number, hasDay: boolean): string {
+export function formatMoment(atMs: number, hasDay: boolean): string {
   const day = new Date(atMs).toDateString().slice(0, 3)
-  return hasDay ? `${day} ${clock(atMs).slice(0, 5)}` : clock(atMs)
+  return hasDay ? `${day} ${formatClockTime(atMs).slice(0, 5)}` : formatClockTime(atMs)
 }
 
 /** Formats a response time, and returns the number and its unit separately. */
-export function timeParts(ms: number): [number: string, unit: string] {
+export function formatDurationParts(ms: number): [number: string, unit: string] {
   return ms < 1000
-    ? [ms < 1 ? '<1' : amount(ms), ' ms']
+    ? [ms < 1 ? '<1' : formatAmount(ms), ' ms']
     : [String(Number((ms / 1000).toFixed(1))), ' s']
 }
 
@@ -60,7 +60,7 @@ export function timeParts(ms: number): [number: string, unit: string] {
  * Formats a number in rounded form, such as `0.3`, `42` or `12k`. A small positive number is never
  * shown as `0`.
  */
-export function amount(value: number | undefined): string {
+export function formatAmount(value: number | undefined): string {
   if (value === undefined) return '–'
   if (value >= 10_000) return `${Math.round(value / 1000)}k`
   return String(value > 0 && value < 1 ? Math.max(0.1, Number(value.toFixed(1))) : Math.round(value))
@@ -71,6 +71,6 @@ export function percent(share: number): string {
 }
 
 /** Appends a period, unless the text is empty or already ends like a sentence. */
-export function sentence(text: string): string {
+export function withFinalPeriod(text: string): string {
   return /[.!?…]$|^$/.test(text) ? text : `${text}.`
 }

@@ -18,13 +18,13 @@
 export { logWithSentences, reasonFields, toSentence } from './alerts/to-sentence.ts'
 export type { RaisedAlert } from './alerts/facts.ts'
 export { askForSummary } from './report/other-balancers.ts'
-export { recentFailureOf, replacementOf } from './why/local-facts.ts'
+export { findRecentFailure, findReplacementReason } from './why/local-facts.ts'
 export { OtherAgents } from './why/other-agents.ts'
-export { answerFacts } from './why/own-facts.ts'
-export { scaleList } from './why/scale.ts'
+export { createFactsHandler } from './why/own-facts.ts'
+export { buildScaleList } from './why/scale.ts'
 export { findRoutes } from './why/site-search.ts'
-export { SinkWatch } from './why/sinks.ts'
-export { quickReport, whyReport } from './why/why.ts'
+export { SinkMonitor } from './why/sinks.ts'
+export { buildQuickReport, buildWhyReport } from './why/why.ts'
 export type { Sources } from './why/sources.ts'
 
 /** Loads the code that builds the report, which only load balancers need. */

@@ -40,7 +40,7 @@ export function differencesText(differences: readonly ImportDifference[]): strin
   const byEffect = groupBy(differences, ({ effect }) => effect)
   const parts = Object.entries(HEADINGS).flatMap(([effect, heading]) => {
     const groups = groupBy(byEffect.get(effect as ImportEffect) ?? [], ({ advice }) => advice)
-    const texts = [...groups].map(([advice, group]) => `${linesOf(group)}\n    ${advice}`)
+    const texts = [...groups].map(([advice, group]) => `${formatDifferenceLines(group)}\n    ${advice}`)
     return texts.length === 0 ? [] : [`${heading}\n${texts.join('\n')}\n`]
   })
   return parts.join('\n')
@@ -51,7 +51,7 @@ export function differencesText(differences: readonly ImportDifference[]): strin
  * can continue.
  * @param isAccepted whether the user passed `--accept-differences`
  */
-export function obstacleIn(
+export function findImportBlocker(
   differences: readonly ImportDifference[],
   isAccepted: boolean,
 ): string | undefined {
@@ -64,15 +64,15 @@ export function obstacleIn(
 }
 
 /** Formats the location of a line, such as `supervisord.conf:7`. */
-export function placeOf({ path, line }: Pick<ImportDifference, 'path' | 'line'>): string {
+export function formatLocation({ path, line }: Pick<ImportDifference, 'path' | 'line'>): string {
   return line === undefined ? path : `${path}:${line}`
 }
 
-function linesOf(group: readonly ImportDifference[]): string {
+function formatDifferenceLines(group: readonly ImportDifference[]): string {
   const lines = group.map(difference => {
     const { text } = difference
     const short = text.length > TEXT_CHARS_MAX ? `${text.slice(0, TEXT_CHARS_MAX)}…` : text
-    return `  ${placeOf(difference)}${short === '' ? '' : `: ${short}`}`
+    return `  ${formatLocation(difference)}${short === '' ? '' : `: ${short}`}`
   })
   return [...new Set(lines)].join('\n')
 }

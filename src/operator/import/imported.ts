@@ -26,7 +26,7 @@ export interface ImportHost {
    * the path itself. An `undefined` entry stands for a group, for all users, or for a user ID without
    * an account. The list is empty if the import isn't running as root.
    */
-  writersOf(path: string): readonly (string | undefined)[]
+  listWriters(path: string): readonly (string | undefined)[]
 }
 
 /** Settings of one pool or service, as they are written in `muster.yaml`. */

@@ -8,7 +8,7 @@ import { importHaproxy } from './haproxy/template.ts'
 import { ImportError, type ImportHost, type Imported, type SourceFile } from './imported.ts'
 import { importSupervisord } from './services/supervisord.ts'
 
-export { type ImportDifference, differencesText, obstacleIn } from './differences.ts'
+export { type ImportDifference, differencesText, findImportBlocker } from './differences.ts'
 export { type ImportHost, ImportError, type Imported, type SourceFile } from './imported.ts'
 export { addToMusterYaml, yamlWithoutSecrets } from './muster-yaml.ts'
 

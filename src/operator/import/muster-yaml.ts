@@ -1,6 +1,6 @@
 import { type Document, isCollection, isMap, isPair, isSeq, parseDocument, visit } from 'yaml'
 import { hideSecrets, isSecretSetting, toOneLine } from '../../base/tools/index.ts'
-import { type ImportDifference, placeOf } from './differences.ts'
+import { type ImportDifference, formatLocation } from './differences.ts'
 import { ImportError, type Imported, type ImportedSettings } from './imported.ts'
 
 export interface YamlOptions {
@@ -31,7 +31,7 @@ export interface YamlOptions {
  *   such as a service with the same name, and `force` isn't set
  */
 export function addToMusterYaml(imported: readonly Imported[], options: YamlOptions): string {
-  const document: Document = parseDocument(options.text ?? newFile(options))
+  const document: Document = parseDocument(options.text ?? buildInitialYaml(options))
   if (document.errors[0] !== undefined)
     throw new ImportError(`${options.path}: ${document.errors[0].message}`)
   const add = (section: string, name: string, value: unknown, comment = ''): void => {
@@ -59,7 +59,12 @@ export function addToMusterYaml(imported: readonly Imported[], options: YamlOpti
     for (const [index, [name, settings]] of [...services].entries()) {
       const pool = settings['port'] === undefined ? undefined : options.pool
       const service = pool === undefined ? settings : { ...settings, pool }
-      add('services', name, withoutEmpty(service), commentFor(service, index === 0 ? differences : []))
+      add(
+        'services',
+        name,
+        withoutEmpty(service),
+        buildServiceComment(service, index === 0 ? differences : []),
+      )
     }
   }
   return document.toString({ lineWidth: 0 })
@@ -94,7 +99,7 @@ export function yamlWithoutSecrets(text: string, imported: readonly Imported[]):
  */
 const FLOW_CHARS_MAX = 80
 
-function newFile({ join, newKey }: YamlOptions): string {
+function buildInitialYaml({ join, newKey }: YamlOptions): string {
   const example = join === undefined ? '\n  # join: 10.0.0.1 # a host that already runs Muster' : ''
   return `# What Muster does on this host. After a change: muster plan, then muster apply
 cluster:${example}
@@ -102,14 +107,17 @@ cluster:${example}
 `
 }
 
-function commentFor(settings: ImportedSettings, differences: readonly ImportDifference[]): string {
+function buildServiceComment(
+  settings: ImportedSettings,
+  differences: readonly ImportDifference[],
+): string {
   const hasNoPool = settings['port'] !== undefined && settings['pool'] === undefined
   return [
     ...differences
       .filter(({ effect }) => effect === 'behaviour')
       .map(
         difference =>
-          ` changed by the import: ${toOneLine(`${placeOf(difference)}: ${difference.text}`)}`,
+          ` changed by the import: ${toOneLine(`${formatLocation(difference)}: ${difference.text}`)}`,
       ),
     ...(hasNoPool
       ? [' pool: web # uncomment this line so that load balancers send requests to this service']

@@ -63,7 +63,7 @@ test('a host that is slow to switch releases says so, keeps its lease, and repor
   await application.offer(next)
   const request = { ...next, application: 'shop', job: 'lb', stage: 'servers' } as const
   for (let seconds = 0; seconds < 60; seconds++) {
-    const response = application.follow(request)
+    const response = application.handleLeaseRequest(request)
     await setImmediate()
     clock.step(clock.nowMs() + 1_000)
     expect(await response).toBe(false)
@@ -71,7 +71,7 @@ test('a host that is slow to switch releases says so, keeps its lease, and repor
   reload.reject(new Error('HAProxy refuses it'))
   await application.pass().catch(() => undefined)
   expect(application.hasLease).toBe(true)
-  await expect(application.follow(request)).rejects.toThrow('HAProxy refuses it')
+  await expect(application.handleLeaseRequest(request)).rejects.toThrow('HAProxy refuses it')
 })
 
 test("a host that rolls back keeps announcing the failed deploy until that deploy's servers are gone", async () => {
@@ -79,7 +79,7 @@ test("a host that rolls back keeps announcing the failed deploy until that deplo
   const { application, next } = booted({ hasOldServers: () => hasOldServers })
   await application.offer(next)
   for (const stage of ['servers', 'closed'] as const)
-    await application.follow({ ...next, application: 'shop', job: 'web-1', stage })
+    await application.handleLeaseRequest({ ...next, application: 'shop', job: 'web-1', stage })
   expect(application.announced).toBe(next.number)
   hasOldServers = false
   await application.pass()
@@ -89,6 +89,11 @@ test("a host that rolls back keeps announcing the failed deploy until that deplo
 test('a member cannot complete a deploy that only runs databases for a build', async () => {
   const { application, next } = booted()
   await application.offer({ ...next, isForBuild: true })
-  await application.follow({ ...next, application: 'shop', job: 'web-1', stage: 'complete' })
+  await application.handleLeaseRequest({
+    ...next,
+    application: 'shop',
+    job: 'web-1',
+    stage: 'complete',
+  })
   expect(application.saved.complete).toEqual([OLD])
 })

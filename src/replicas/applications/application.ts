@@ -6,7 +6,7 @@ import {
   type RequestOf,
   type Stage,
 } from '../../cluster/api/index.ts'
-import { hasReached, type ReleaseSet } from './release-set.ts'
+import { hasReachedStage, type ReleaseSet } from './release-set.ts'
 import { type Deploy, EMPTY_RELEASE, releaseNameOf, type SavedApplication } from './schema.ts'
 
 export type LeaseRequest = RequestOf<'POST /internal/lease'>
@@ -22,16 +22,16 @@ export const LEASE_MS = 30_000
  * How long a lease request waits for its step to finish before it responds that the step is still
  * running. A step can take much longer, because an HAProxy reload alone can take 18 s.
  */
-const RESPONSE_MS = 1_000
+const RESPONSE_DEADLINE_MS = 1_000
 /** The maximum age of an offer for which a lease can still be opened. */
-const OFFER_MS = 3_600_000
+const OFFER_MAX_AGE_MS = 3_600_000
 const OFFERS_MAX = 8
-const COMPLETE_MAX = 5
+const COMPLETED_DEPLOYS_MAX = 5
 /**
  * After a boot, the maximum time that an application's workers wait for contact with another of its
  * hosts before they start.
  */
-const ALONE_MS = 10_000
+const CLUSTER_WAIT_MS = 10_000
 
 /** The interface through which an `Application` accesses the cluster and this host. */
 export interface ApplicationDeps {
@@ -162,7 +162,7 @@ export class Application {
     const inCluster = this.#deps.completeInCluster()
     // The shared state shows a deploy as complete shortly before this host has saved that fact. Don't
     // report the host as outdated in the meantime.
-    const isCompleting = inCluster && this.#offerOf(inCluster) && this.#problem === undefined
+    const isCompleting = inCluster && this.#findOffer(inCluster) && this.#problem === undefined
     const isOutdated = this.#isOutdated() && !isCompleting
     const { isFenced } = this.#active ?? {}
     return {
@@ -211,7 +211,7 @@ export class Application {
    * @throws RefusedError if root hasn't offered the deploy, or if another deploy is in progress
    * @throws any error from `pass`
    */
-  async follow(request: LeaseRequest): Promise<boolean> {
+  async handleLeaseRequest(request: LeaseRequest): Promise<boolean> {
     const { clock } = this.#deps
     const { number, stage } = request
     if (this.#lease?.deploy.number === number)
@@ -220,11 +220,11 @@ export class Application {
     const step =
       running !== undefined && isDeepStrictEqual(running.request, request)
         ? running
-        : { request, end: this.#queue.run(() => this.#follow(request)) }
+        : { request, end: this.#queue.run(() => this.#applyLeaseRequest(request)) }
     this.#steps.set(stage, step)
     const forget = () => this.#steps.get(stage) === step && this.#steps.delete(stage)
     const late = deferred<boolean>()
-    const timer = clock.after(RESPONSE_MS, () => late.resolve(false))
+    const timer = clock.after(RESPONSE_DEADLINE_MS, () => late.resolve(false))
     try {
       return await Promise.race([step.end.then(forget).then(() => true), late.promise])
     } catch (failure) {
@@ -255,16 +255,16 @@ export class Application {
     return this.#queue.run(() => this.#pass())
   }
 
-  async #follow(request: LeaseRequest): Promise<void> {
+  async #applyLeaseRequest(request: LeaseRequest): Promise<void> {
     const { number, release, stage } = request
     this.#endExpiredLease()
-    const offer = this.#offerOf({ number, release })
-    if (stage === 'closed') await this.#withdraw(offer)
+    const offer = this.#findOffer({ number, release })
+    if (stage === 'closed') await this.#withdrawOffer(offer)
     else if (this.#saved.complete[0]?.number !== number) {
       if (offer === undefined)
         throw new RefusedError(`deploy ${number} has not been prepared on this host`)
-      if (stage === 'complete') await this.#complete(offer)
-      else this.#try(offer, stage, request)
+      if (stage === 'complete') await this.#completeDeploy(offer)
+      else this.#openOrAdvanceLease(offer, stage, request)
     }
     // Once the completion of a deploy is saved, it is final. Ignore errors at that stage, so that the
     // job doesn't treat the deploy as failed. Later passes retry the activation.
@@ -278,17 +278,19 @@ export class Application {
     try {
       this.#endExpiredLease()
       const inCluster = completeInCluster()
-      const offer = inCluster && this.#offerOf(inCluster)
-      if (offer !== undefined) await this.#complete(offer)
-      const [own] = this.#saved.complete
+      const offer = inCluster && this.#findOffer(inCluster)
+      if (offer !== undefined) await this.#completeDeploy(offer)
+      const [localDeploy] = this.#saved.complete
       // Restore the shared state's entry if it is behind this host, which happens after a key change,
       // or if a member deleted or lowered the entry. Ignore errors, because a member could fill up the
       // shared state, and that must not stop this host from running the right release.
-      if (own !== undefined && own.number > (inCluster?.number ?? 0))
-        await setCompleteInCluster({ number: own.number, release: own.release }).catch(() => undefined)
-      const releaseSet = this.#wantedReleaseSet()
+      if (localDeploy !== undefined && localDeploy.number > (inCluster?.number ?? 0))
+        await setCompleteInCluster({ number: localDeploy.number, release: localDeploy.release }).catch(
+          () => undefined,
+        )
+      const releaseSet = this.#computeReleaseSet()
       if (!isDeepStrictEqual(releaseSet, this.#active))
-        await apply(releaseSet, (this.#lease?.deploy ?? own)?.user ?? 'deploy')
+        await apply(releaseSet, (this.#lease?.deploy ?? localDeploy)?.user ?? 'deploy')
       this.#active = releaseSet
       this.#announce()
       this.#problem = undefined
@@ -298,16 +300,20 @@ export class Application {
     }
   }
 
-  #try(deploy: Deploy, wanted: Stage, { job: node, tries: asked = [] }: LeaseRequest): void {
+  #openOrAdvanceLease(
+    deploy: Deploy,
+    wanted: Stage,
+    { job: node, tries: asked = [] }: LeaseRequest,
+  ): void {
     const { clock } = this.#deps
     const open = this.#lease
     if (open !== undefined && open.deploy.number !== deploy.number)
       throw new RefusedError(`a deploy by ${open.deploy.user} is in progress on this host`)
-    if (open === undefined && clock.wallMs() > deploy.atMs + OFFER_MS)
+    if (open === undefined && clock.wallMs() > deploy.atMs + OFFER_MAX_AGE_MS)
       throw new RefusedError(
         `deploy ${deploy.number} has expired, because it was prepared on this host more than an hour ago`,
       )
-    const stage = open !== undefined && hasReached(open.stage, wanted) ? open.stage : wanted
+    const stage = open !== undefined && hasReachedStage(open.stage, wanted) ? open.stage : wanted
     // A job only ever adds to its list of services to test, so a shorter list comes from a delayed
     // request.
     const tries = open !== undefined && open.tries.length > asked.length ? open.tries : asked
@@ -315,12 +321,15 @@ export class Application {
     this.#hasCheckedCluster = true // the job's request proves that this host is in contact with the cluster
   }
 
-  async #complete(deploy: Deploy): Promise<void> {
+  async #completeDeploy(deploy: Deploy): Promise<void> {
     if (deploy.isForBuild) return // only a forged message would complete a build-only deploy
     await this.#save({
-      complete: [deploy, ...historyBefore(deploy, this.#saved.complete)].slice(0, COMPLETE_MAX),
+      complete: [deploy, ...computeEarlierDeploys(deploy, this.#saved.complete)].slice(
+        0,
+        COMPLETED_DEPLOYS_MAX,
+      ),
       offers: this.#saved.offers.filter(({ number }) => number > deploy.number),
-      ...(bringsDatabases(deploy, this.#saved) && {
+      ...(changesDatabaseRelease(deploy, this.#saved) && {
         databases: deploy.databases ?? deploy.release,
       }),
     })
@@ -333,7 +342,7 @@ export class Application {
    * Removes a rejected deploy's offer and lease, so that neither a delayed request nor a forged entry
    * in the shared state can start its release.
    */
-  async #withdraw(offer: Deploy | undefined): Promise<void> {
+  async #withdrawOffer(offer: Deploy | undefined): Promise<void> {
     if (this.#lease?.deploy.number === offer?.number) this.#lease = undefined
     const offers = this.#saved.offers.filter(other => other !== offer)
     // Drop the offer from memory even if saving fails, because a full disk must not block the rollback.
@@ -345,11 +354,11 @@ export class Application {
     if (this.#deps.clock.nowMs() >= (this.#lease?.untilMs ?? 0)) this.#lease = undefined
   }
 
-  #offerOf({ number, release }: DeployId): Deploy | undefined {
+  #findOffer({ number, release }: DeployId): Deploy | undefined {
     return this.#saved.offers.find(offer => offer.number === number && offer.release === release)
   }
 
-  #wantedReleaseSet(): ReleaseSet | undefined {
+  #computeReleaseSet(): ReleaseSet | undefined {
     const { complete, databases } = this.#saved
     const { deploy, stage, tries = [] } = this.#lease ?? {}
     const tried =
@@ -357,7 +366,7 @@ export class Application {
         ? { release: deploy.release, stage, tries, keepsDatabases: deploy.keepsDatabases }
         : undefined
     if (complete[0] === undefined && tried === undefined) return undefined
-    const hasWorkers = hasReached(stage, 'all') || this.#mayRunWorkers()
+    const hasWorkers = hasReachedStage(stage, 'all') || this.#mayRunWorkers()
     return {
       complete: complete[0]?.release,
       tried,
@@ -374,7 +383,7 @@ export class Application {
    */
   #mayRunWorkers(): boolean {
     const { clock, knowsCluster, numbersOfOthers, completeInCluster } = this.#deps
-    this.#hasCheckedCluster ||= knowsCluster() || clock.nowMs() >= this.#startedAtMs + ALONE_MS
+    this.#hasCheckedCluster ||= knowsCluster() || clock.nowMs() >= this.#startedAtMs + CLUSTER_WAIT_MS
     const isReplaced =
       this.#isOutdated() && numbersOfOthers().includes(completeInCluster()?.number ?? 0)
     return this.#hasCheckedCluster && !isReplaced
@@ -392,12 +401,12 @@ export class Application {
    */
   #announce(): void {
     const { completeInCluster, hasOldServers, announce } = this.#deps
-    const tried = hasReached(this.#lease?.stage, 'servers') ? this.#lease?.deploy : undefined
+    const tried = hasReachedStage(this.#lease?.stage, 'servers') ? this.#lease?.deploy : undefined
     const numbers = [this.#saved.complete[0]?.number, tried?.number] as const
     const isCatchingUp = this.announced < (completeInCluster()?.number ?? 0)
-    const isGoingBack = this.announced > (numbers[1] ?? numbers[0] ?? 0)
+    const isRollingBack = this.announced > (numbers[1] ?? numbers[0] ?? 0)
     if (isDeepStrictEqual(numbers, this.#announced)) return
-    if ((isCatchingUp || isGoingBack) && hasOldServers()) return
+    if ((isCatchingUp || isRollingBack) && hasOldServers()) return
     this.#announced = numbers
     announce(...numbers)
   }
@@ -414,7 +423,7 @@ export class Application {
  * true for a rollback after the application was removed, because there are no running databases to
  * keep.
  */
-export function bringsDatabases(
+export function changesDatabaseRelease(
   deploy: Deploy,
   { databases = EMPTY_RELEASE }: Pick<SavedApplication, 'databases'>,
 ): boolean {
@@ -428,7 +437,7 @@ export function bringsDatabases(
  * A rollback marks all deploys after its target with `isLeft`, so that the next rollback goes further
  * back. Returning to a release that has this mark undoes a rollback, and marks nothing.
  */
-export function historyBefore(deploy: Deploy, complete: readonly Deploy[]): Deploy[] {
+export function computeEarlierDeploys(deploy: Deploy, complete: readonly Deploy[]): Deploy[] {
   const isTarget = ({ release }: Deploy) => releaseNameOf(release) === releaseNameOf(deploy.release)
   const target = complete.find(isTarget)
   const isRollback =

@@ -9,71 +9,76 @@
 export { Application, LEASE_MS } from './application.ts'
 export { announceFirstDeploys, Applications, CompleteReleases } from './drivers/applications.ts'
 export {
-  applicationsIn,
+  listApplications,
   readCompleteReleases,
   readPublicIps,
   readRelease,
   readReleaseIfAny,
-  readRunning,
-  readSaved,
+  readRunningRelease,
+  readSavedApplication,
   readVolumes,
-  savedReleaseSetOf,
+  readSavedReleaseSet,
 } from './drivers/files.ts'
 export { DataReports } from './drivers/data-reports.ts'
-export { findStoredVolumes, servicesOn } from './drivers/stored-volumes.ts'
+export { findStoredVolumes, listServicesUsingVolume } from './drivers/stored-volumes.ts'
 export { DiskWatch } from './drivers/disk-watch.ts'
 export { UsageMeter } from './drivers/usage.ts'
 export { gidsInUse, killInLayers } from './drivers/leftovers.ts'
-export { singlePointsOf } from './single-points.ts'
+export { describeSinglePointsOfFailure } from './single-points.ts'
 export type { Topology } from './topology.ts'
 export {
-  domainsOf,
-  hasReached,
+  listDomainChanges,
+  hasReachedStage,
   isSameService,
-  OWN_IMAGES,
+  BUILT_IMAGE_REGISTRY,
   type ReleaseSet,
   runsDatabase,
-  servicesOf,
-  settingsOf,
+  listServiceChanges,
+  computeReleaseSetSettings,
   splitReleasedKeys,
-  touchedDatabases,
+  listAffectedDatabases,
   withDatabases,
   withoutServices,
 } from './release-set.ts'
-export { containersOf, type DataPlace, dataPlaceOf, findRunningServer } from './drivers/data-place.ts'
 export {
-  dataOfLayer,
+  listReplicaContainers,
+  type DataPlace,
+  createDataPlace,
+  findRunningServer,
+} from './drivers/data-place.ts'
+export {
+  findLayerData,
   findWrittenFiles,
-  lastLayerOf,
-  lastReleaseOf,
-  layerDirectoriesOf,
-  releasedFilesOf,
+  findLastLayer,
+  findLastRelease,
+  listLayerDirectories,
+  createReleaseFileMatcher,
   withLayerPaths,
 } from './drivers/written-files.ts'
 export {
-  dataPathsOf,
-  domainNamesOf,
+  listDataPaths,
+  listDomainNames,
   isContainer,
   isDatabase,
   isSameVolume,
-  joinUses,
+  mergeVolumeUses,
   NO_VOLUMES,
-  pathInCode,
-  serverOn,
-  usesOf,
+  resolvePathInCode,
+  findDatabaseServer,
+  listVolumeUses,
   type VolumeUse,
-  writableMountsOf,
+  listWritableMounts,
 } from './volumes.ts'
 export {
-  type Advice,
-  adviceFor,
+  type DataAdvice,
+  suggestDataSettings,
   isWrittenVolume,
-  type NamedByService,
-  namedPathsIn,
-  namedPathsOf,
+  type DeclaredPathsByService,
+  listDeclaredPathsInRelease,
+  listDeclaredPaths,
   NO_PATHS,
   PROCESSES,
   serviceOfReplica,
-  writtenVolumeOf,
-  yamlList,
+  toWrittenVolumeName,
+  formatYamlList,
 } from './written-files.ts'

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { type ReleaseSet, settingsOf, touchedDatabases } from './release-set.ts'
+import { type ReleaseSet, computeReleaseSetSettings, listAffectedDatabases } from './release-set.ts'
 import type { Release } from './schema.ts'
 
 function releaseOf(v: number, ip: string, more: object = {}): Release {
@@ -18,7 +18,7 @@ const RELEASES: Record<string, Release> = {
   next: releaseOf(2, 'b'),
 }
 const settings = (releaseSet: Partial<ReleaseSet>) =>
-  settingsOf(
+  computeReleaseSetSettings(
     { complete: 'old', databases: 'old', hasWorkers: true, ...releaseSet },
     id => RELEASES[id] as Release,
   )
@@ -40,7 +40,7 @@ test('a deploy in progress neither adds nor changes a scheduled service', () => 
     releaseOf(2, 'a', { mail: scheduled(2), backup: scheduled(2) }),
   ]
   const tried = { release: 'next', stage: 'all', tries: [] } as const
-  const { services } = settingsOf({ complete: 'old', tried, hasWorkers: false }, id =>
+  const { services } = computeReleaseSetSettings({ complete: 'old', tried, hasWorkers: false }, id =>
     id === 'old' ? old : next,
   )
   expect([services['mail'], services['backup']]).toEqual([scheduled(1), undefined])
@@ -53,7 +53,7 @@ test('a renamed service takes over its domain in the last stage, while the old s
     settings: { services: { front: { pool: 'front' } }, balancer: { pools } },
   }
   const at = (stage: 'all' | 'domains') =>
-    settingsOf(
+    computeReleaseSetSettings(
       { complete: 'old', tried: { release: 'renamed', stage, tries: [] }, hasWorkers: true },
       id => RELEASES[id] ?? renamed,
     )
@@ -79,7 +79,7 @@ test('a redirect stays with its domain while a service is renamed', () => {
       tried: { release: 'front', stage, tries: [] },
       hasWorkers: true,
     }
-    const pools = settingsOf(releaseSet, read).balancer?.pools
+    const pools = computeReleaseSetSettings(releaseSet, read).balancer?.pools
     return ['web', 'front'].map(name => pools?.[name]?.['redirect_from'] ?? [])
   }
   expect(redirectsAt('all')).toEqual([['www.a.org'], []])
@@ -99,7 +99,7 @@ test.each([
   const read = (id: string) =>
     releaseOf(1, 'a', { web: { pool: 'web', id, scale: id === 'old' ? before : after } })
   const webAt = (stage: 'servers' | 'all') =>
-    settingsOf(
+    computeReleaseSetSettings(
       { complete: 'old', tried: { release: 'next', stage, tries: [] }, hasWorkers: true },
       read,
     ).services['web']
@@ -122,10 +122,10 @@ test('an outdated host stops a worker with scale.per_host, and leaves shared rep
   const services = { fixed: { scale: { per_host: 2 } }, shared: { scale: 2 } }
   const release = { ...releaseOf(1, 'a'), databases: [], settings: { services } } as Release
   const releaseSet = { complete: 'old', databases: 'old', hasWorkers: false } as const
-  expect(Object.keys(settingsOf(releaseSet, () => release).services)).toEqual(['shared'])
+  expect(Object.keys(computeReleaseSetSettings(releaseSet, () => release).services)).toEqual(['shared'])
 })
 
 test('adding a host does not restart a database, but changing its image does', () => {
-  expect(touchedDatabases(releaseOf(1, 'a'), releaseOf(1, 'b'))).toEqual([])
-  expect(touchedDatabases(releaseOf(1, 'a'), releaseOf(2, 'a'))).toEqual(['db'])
+  expect(listAffectedDatabases(releaseOf(1, 'a'), releaseOf(1, 'b'))).toEqual([])
+  expect(listAffectedDatabases(releaseOf(1, 'a'), releaseOf(2, 'a'))).toEqual(['db'])
 })

@@ -2,8 +2,8 @@
 import { isDeepStrictEqual } from 'node:util'
 import { splitDomain } from '../../base/tools/index.ts'
 import { STAGES, type Stage } from '../../cluster/api/index.ts'
-import { shortNameOf } from '../../cluster/tags/tags.ts'
-import { writable } from '../../host/volumes/index.ts'
+import { toShortName } from '../../cluster/tags/tags.ts'
+import { filterWritableMounts } from '../../host/volumes/index.ts'
 import type { Domain, LeaseReport } from './responses.ts'
 import { EMPTY_RELEASE, type Release, type WrittenPool } from './schema.ts'
 
@@ -36,7 +36,7 @@ export interface ReleaseSet {
 
 type Settings = Release['settings']
 type Service = Settings['services'][string]
-type Read = (id: string) => Release
+type ReadRelease = (id: string) => Release
 
 const NO_RELEASE: Release = { databases: [], settings: { services: {} } }
 
@@ -48,27 +48,32 @@ const NO_RELEASE: Release = { databases: [], settings: { services: {} } }
  * last stage, a domain can move to another pool while the old pool still has its servers.
  * @param read returns the release with the given ID
  */
-export function settingsOf(releaseSet: ReleaseSet, read: Read): Settings {
-  const { old: complete, next } = releasesOf(releaseSet, read)
+export function computeReleaseSetSettings(releaseSet: ReleaseSet, read: ReadRelease): Settings {
+  const { old: complete, next } = resolveReleases(releaseSet, read)
   const old = releaseSet.isFenced
     ? { ...complete, settings: withoutServices(complete.settings) }
     : complete
   const services = { ...old.settings.services }
   const { stage, tries = [] } = releaseSet.tried ?? {}
   for (const [name, service] of Object.entries(next.settings.services)) {
-    if (isScheduled(service) || !(hasReached(stage, stageOf(name, next, old)) || tries.includes(name)))
+    if (
+      isScheduled(service) ||
+      !(hasReachedStage(stage, chooseSwitchStage(name, next, old)) || tries.includes(name))
+    )
       continue
-    for (const other of replacedBy(name, next, old))
+    for (const other of listReplacedServices(name, next, old))
       if (services[other] === old.settings.services[other]) delete services[other]
-    services[name] = hasReached(stage, 'all') ? service : withFormerSharing(service, services[name])
+    services[name] = hasReachedStage(stage, 'all')
+      ? service
+      : withPreviousScaleMode(service, services[name])
   }
   const running = Object.entries(services).filter(
     ([name, service]) => releaseSet.hasWorkers || tries.includes(name) || !isWorker(service),
   )
-  const balancer = balancerOf(
+  const balancer = mergeBalancerSettings(
     old,
     next,
-    hasReached(stage, renamesWriter(next, old) ? 'servers' : 'domains'),
+    hasReachedStage(stage, renamesWriter(next, old) ? 'servers' : 'domains'),
   )
   return {
     ...next.settings,
@@ -97,9 +102,9 @@ export function withoutServices(settings: Settings | undefined): Settings {
  * Returns the release of the last completed deploy (`old`) and the release being tested (`next`), each
  * combined with the databases that run alongside it.
  */
-export function releasesOf(
+export function resolveReleases(
   releaseSet: Omit<ReleaseSet, 'hasWorkers'>,
-  read: Read,
+  read: ReadRelease,
 ): { old: Release; next: Release } {
   const { complete, tried, databases } = releaseSet
   const releaseOf = (id: string | undefined, keepsDatabases = false) => {
@@ -117,8 +122,9 @@ export function releasesOf(
  */
 export function withDatabases(release: Release, newer: Release): Release {
   const services = { ...release.settings.services }
-  const kept = newer.databases.filter(name => !hasMoved(shortNameOf(name), newer, release))
-  for (const name of kept.flatMap(each => replacedBy(each, newer, release))) delete services[name]
+  const kept = newer.databases.filter(name => !hasDataMoved(toShortName(name), newer, release))
+  for (const name of kept.flatMap(each => listReplacedServices(each, newer, release)))
+    delete services[name]
   for (const name of kept) services[name] = newer.settings.services[name] ?? {}
   const databases = [...new Set([...release.databases, ...kept])].filter(name => name in services)
   return { ...release, databases, settings: { ...release.settings, services } }
@@ -144,7 +150,7 @@ export function splitReleasedKeys(settings: Settings) {
 /**
  * Lists the services of a release, each with the stage in which a deploy switches it to that release.
  */
-export function servicesOf(
+export function listServiceChanges(
   next: Release,
   old: Release | undefined = NO_RELEASE,
   replicasOf: (service: string) => number,
@@ -152,12 +158,12 @@ export function servicesOf(
   return Object.entries(next.settings.services).map(([name, service]) => ({
     name,
     pool: service.pool,
-    stage: stageOf(name, next, old),
+    stage: chooseSwitchStage(name, next, old),
     hasPreDeploy: service.pre_deploy !== undefined,
     isScheduled: isScheduled(service),
     isNew: !Object.hasOwn(old.settings.services, name),
     isChanged: !isSameService(service, old.settings.services[name]),
-    replaces: replacedBy(name, next, old),
+    replaces: listReplacedServices(name, next, old),
     replicas: replicasOf(name),
   }))
 }
@@ -165,9 +171,9 @@ export function servicesOf(
 /**
  * Lists the domains of the `next` release, each with the pool that serves it in `next` and in `old`.
  */
-export function domainsOf(next: Release, old: Release = NO_RELEASE): Domain[] {
-  const before = claimsOf(old)
-  return claimsOf(next).map(({ name, host, pool, isHttps }) => {
+export function listDomainChanges(next: Release, old: Release = NO_RELEASE): Domain[] {
+  const before = listPoolDomains(old)
+  return listPoolDomains(next).map(({ name, host, pool, isHttps }) => {
     const ownerOf = (wanted: string) => before.find(claim => claim.name === wanted)?.pool
     const samePool = old.settings.balancer?.pools[pool] && pool
     const oldPool = ownerOf(name) ?? samePool ?? ownerOf(host) ?? ownerOf('*')
@@ -176,7 +182,7 @@ export function domainsOf(next: Release, old: Release = NO_RELEASE): Domain[] {
 }
 
 /** Returns the databases that would be restarted or stopped if `next` replaced `running`. */
-export function touchedDatabases(
+export function listAffectedDatabases(
   running: Pick<Release, 'databases' | 'settings'>,
   next: Release,
 ): string[] {
@@ -186,7 +192,7 @@ export function touchedDatabases(
 }
 
 /** Returns true if `stage` is the same as or later than `wanted`. */
-export function hasReached(stage: Stage | undefined, wanted: Stage): boolean {
+export function hasReachedStage(stage: Stage | undefined, wanted: Stage): boolean {
   return stage !== undefined && STAGES.indexOf(stage) >= STAGES.indexOf(wanted)
 }
 
@@ -196,37 +202,44 @@ export function hasReached(stage: Stage | undefined, wanted: Stage): boolean {
  * switch last, because there is no traffic to judge them by, although one host tests each worker
  * earlier.
  */
-function stageOf(name: string, next: Release, old: Release): Stage {
+function chooseSwitchStage(name: string, next: Release, old: Release): Stage {
   const service = next.settings.services[name] ?? {}
   if (service.pool !== undefined) return 'servers'
-  const isNewImage = !Object.hasOwn(old.settings.services, name) && isPulled(service)
+  const isNewImage = !Object.hasOwn(old.settings.services, name) && runsPulledImage(service)
   if (isNewImage || next.databases.includes(name)) return 'prepared'
-  return replacedBy(name, next, old).length > 0 ? 'servers' : 'all'
+  return listReplacedServices(name, next, old).length > 0 ? 'servers' : 'all'
 }
 
 /**
  * Returns the old services that give up a volume that the service `name` takes over. They must exit
  * before that service starts.
  */
-function replacedBy(name: string, { settings: next }: Release, { settings: old }: Release): string[] {
+function listReplacedServices(
+  name: string,
+  { settings: next }: Release,
+  { settings: old }: Release,
+): string[] {
   const service = next.services[name] ?? {}
   return Object.entries(old.services).flatMap(([other, former]) => {
-    const comes = sharesVolume(service, former) && !sharesVolume(old.services[name] ?? {}, former)
-    return comes && !isScheduled(former) && !sharesVolume(service, next.services[other] ?? {})
+    const takesOverVolume =
+      sharesVolume(service, former) && !sharesVolume(old.services[name] ?? {}, former)
+    return takesOverVolume && !isScheduled(former) && !sharesVolume(service, next.services[other] ?? {})
       ? other
       : []
   })
 }
 
 function sharesVolume(a: Service, b: Service): boolean {
-  return writable(a.mounts).some(own => writable(b.mounts).some(({ volume }) => volume === own.volume))
+  return filterWritableMounts(a.mounts).some(own =>
+    filterWritableMounts(b.mounts).some(({ volume }) => volume === own.volume),
+  )
 }
 
 /**
  * Returns true if the second release has one of the service's volumes on another host, with a higher
  * generation than in the first release.
  */
-function hasMoved(
+function hasDataMoved(
   service: string,
   { volumes: before = [] }: Release,
   { volumes: after = [] }: Release,
@@ -255,18 +268,20 @@ function renamesWriter(next: Release, old: Release): boolean {
  * The registry host in the names of the images that `muster deploy` builds. No real registry can have
  * this name (RFC 2606).
  */
-export const OWN_IMAGES = 'muster.invalid'
+export const BUILT_IMAGE_REGISTRY = 'muster.invalid'
 
 /**
  * Returns true if a service counts as a database: it runs a pulled image, writes to a volume, and isn't
  * scheduled.
  */
 export function runsDatabase(service: Service): boolean {
-  return isPulled(service) && !isScheduled(service) && writable(service.mounts).length > 0
+  return (
+    runsPulledImage(service) && !isScheduled(service) && filterWritableMounts(service.mounts).length > 0
+  )
 }
 
-function isPulled({ image }: Service): boolean {
-  return typeof image === 'string' && !image.startsWith(`${OWN_IMAGES}/`)
+function runsPulledImage({ image }: Service): boolean {
+  return typeof image === 'string' && !image.startsWith(`${BUILT_IMAGE_REGISTRY}/`)
 }
 
 /**
@@ -275,7 +290,7 @@ function isPulled({ image }: Service): boolean {
  * stops outdated replicas.
  */
 function isWorker(service: Service): boolean {
-  if (isPulled(service) || isScheduled(service)) return false
+  if (runsPulledImage(service) || isScheduled(service)) return false
   return service.pool === undefined && sharedMaxOf(service) === undefined
 }
 
@@ -291,7 +306,7 @@ function isScheduled({ schedule }: Service): boolean {
  * The old setting isn't kept if the port changes, because it may not work with the new port, or if the
  * maximum is 0, because nothing would be tested.
  */
-function withFormerSharing(service: Service, old: Service | undefined): Service {
+function withPreviousScaleMode(service: Service, old: Service | undefined): Service {
   const [max, oldMax] = [sharedMaxOf(service), sharedMaxOf(old ?? {})]
   const fits = max !== 0 && oldMax !== 0 && (old ?? service).port === service.port
   if ((max === undefined) === (oldMax === undefined) || !fits) return service
@@ -322,28 +337,34 @@ export function isSameService(a: Service | undefined, b: Service | undefined): b
  * Merges the load balancer settings of the old and the new release for a deploy that is in progress.
  * Domains stay in their old pools unless `movesDomains` is true.
  */
-function balancerOf(before: Release, after: Release, movesDomains: boolean): Settings['balancer'] {
+function mergeBalancerSettings(
+  before: Release,
+  after: Release,
+  movesDomains: boolean,
+): Settings['balancer'] {
   const [old, next] = [before.settings.balancer, after.settings.balancer]
   if (next === undefined) return old
   const pools = { ...old?.pools }
   for (const [name, pool] of Object.entries(next.pools))
-    pools[name] = withServersOfBoth(
+    pools[name] = mergeAllowedServers(
       pools[name] ?? { ...pool, domains: [], ...(!!pool['redirect_from'] && { redirect_from: [] }) },
       pool,
     )
   if (movesDomains) {
-    const owners = new Map(claimsOf(after).map(({ name, pool }) => [name, pool]))
-    const claims = claimsOf(before)
+    const owners = new Map(listPoolDomains(after).map(({ name, pool }) => [name, pool]))
+    const claims = listPoolDomains(before)
     for (const [name, pool] of Object.entries(pools)) {
-      const own = claims.filter(claim => (owners.get(claim.name) ?? claim.pool) === name)
+      const poolDomains = claims.filter(claim => (owners.get(claim.name) ?? claim.pool) === name)
       // A redirect moves to the new pool together with the domain that it points to.
       const redirects = Object.entries(old?.pools ?? {}).flatMap(([former, { redirect_from = [] }]) =>
-        own.length > 0 && own[0] === claims.find(claim => claim.pool === former) ? redirect_from : [],
+        poolDomains.length > 0 && poolDomains[0] === claims.find(claim => claim.pool === former)
+          ? redirect_from
+          : [],
       )
       const { redirect_from: _, ...others } = pool
       pools[name] = {
         ...others,
-        domains: own.map(({ written }) => written),
+        domains: poolDomains.map(({ written }) => written),
         ...(redirects.length > 0 && { redirect_from: redirects }),
       }
     }
@@ -356,7 +377,7 @@ function balancerOf(before: Release, after: Release, movesDomains: boolean): Set
 }
 
 /** Lists the entries of the `domains` setting of all of the release's pools. */
-function claimsOf({ settings }: Release) {
+function listPoolDomains({ settings }: Release) {
   return Object.entries(settings.balancer?.pools ?? {}).flatMap(([pool, { domains }]) =>
     [domains ?? []].flat().map(written => {
       const { host, path, isHttps } = splitDomain(written)
@@ -369,7 +390,7 @@ function claimsOf({ settings }: Release) {
  * Returns `pool` with the `allow_servers` entries of both pools, because a release can add and remove
  * hosts.
  */
-function withServersOfBoth(pool: WrittenPool, other: WrittenPool): WrittenPool {
+function mergeAllowedServers(pool: WrittenPool, other: WrittenPool): WrittenPool {
   const key = 'allow_servers'
   const both = [pool[key] ?? [], other[key] ?? []].flat()
   return pool[key] === undefined ? pool : { ...pool, [key]: [...new Set(both)] }

@@ -95,7 +95,7 @@ export const PublicIps = z.object({
 })
 export type PublicIps = z.output<typeof PublicIps>
 
-export function publicIpsFileOf(stateDir: string): string {
+export function publicIpsPath(stateDir: string): string {
   return `${stateDir}/public-ips.json`
 }
 
@@ -303,7 +303,7 @@ export type WrittenFiles = z.output<typeof WrittenFiles>
 
 /**
  * The contents of `releases/ID.json`, which is this host's part of a release and contains secrets. The
- * file is only ever replaced if it is incomplete (see `isPartial`).
+ * file is only ever replaced if it is incomplete (see `isPartialRelease`).
  */
 export const Release = z.object({
   /** The trees that this host needs. */
@@ -344,7 +344,7 @@ export const Release = z.object({
 export type Release = z.output<typeof Release>
 
 /** Returns true if a host's copy of a release is incomplete and must be replaced. */
-export function isPartial(release: Release | null | undefined, isBalancer: boolean): boolean {
+export function isPartialRelease(release: Release | null | undefined, isBalancer: boolean): boolean {
   return (
     release?.lacks !== undefined || (isBalancer && release?.origin !== undefined && !hasRoutes(release))
   )
@@ -359,8 +359,8 @@ export function hasRoutes(release: Release | null | undefined): boolean {
 }
 
 /** Returns the paths of an application's files. */
-export function pathsOf(stateDir: string, application: string) {
-  const folder = `${applicationsFolderOf(stateDir)}/${application}`
+export function applicationPaths(stateDir: string, application: string) {
+  const folder = `${applicationsDirectory(stateDir)}/${application}`
   return {
     folder,
     state: `${folder}/state.json`,
@@ -391,7 +391,7 @@ export function pathsOf(stateDir: string, application: string) {
   }
 }
 
-export function applicationsFolderOf(stateDir: string): string {
+export function applicationsDirectory(stateDir: string): string {
   return `${stateDir}/apps`
 }
 
@@ -400,16 +400,16 @@ export function applicationsFolderOf(stateDir: string): string {
  * gone after a reboot or after the agent was stopped. The workers then wait until the agent knows that
  * it hasn't missed a deploy.
  */
-export function workersFileOf(runDir: string, application: string): string {
+export function workersMarkerPath(runDir: string, application: string): string {
   return `${runDir}/${application}.workers`
 }
 
 /** Returns the name of the user that runs an application's processes. */
-export function userOf(application: string): string {
+export function applicationUserName(application: string): string {
   return `muster-${application}`
 }
 
-export function buildUserOf(application: string): string {
+export function builderUserName(application: string): string {
   return `mbuild-${application}`
 }
 

@@ -1,5 +1,5 @@
 /** The alerts about the applications of this host, and their messages. */
-import { type AlertTypes, say, shell, USUAL_START_MS } from '../../base/tools/index.ts'
+import { type AlertTypes, say, shell, NORMAL_START_MS } from '../../base/tools/index.ts'
 
 export type ApplicationAlert =
   /** The cluster completed a deploy that this host missed. */
@@ -19,7 +19,7 @@ export const APPLICATION_ALERTS: AlertTypes<ApplicationAlert> = {
     summary: ({ node, application }) => say`${node} missed a deploy of ${application}`,
     description: ({ node, application, release }) =>
       say`${node} missed a deploy of ${application}, and still has release ${release}. Its servers get requests only if no other server is available, and its workers are on hold`,
-    next: ({ application }) => deployAgain(application),
+    next: ({ application }) => deployAgainText(application),
   },
   fenced: {
     topic: 'host',
@@ -45,7 +45,7 @@ export const APPLICATION_ALERTS: AlertTypes<ApplicationAlert> = {
   'release-not-applied': {
     topic: 'host',
     severity: 'warning',
-    forMs: USUAL_START_MS,
+    forMs: NORMAL_START_MS,
     summary: ({ node, application }) =>
       say`${node} cannot switch ${application} to the correct release`,
     description: ({ application, problem }) =>
@@ -59,6 +59,6 @@ export const APPLICATION_ALERTS: AlertTypes<ApplicationAlert> = {
  * to copy, because the host doesn't know whether the command needs an option such as `-f staging.yaml`,
  * and without that option it would deploy to production.
  */
-export function deployAgain(application: string): string {
+export function deployAgainText(application: string): string {
   return say`Repeat the last deploy of ${application}, without --skip`
 }

@@ -14,7 +14,7 @@ interface Loss {
   readonly effect: string
 }
 
-interface Copies {
+interface BackupState {
   readonly volumes: readonly VolumeReport[]
   readonly nowMs: number
 }
@@ -30,16 +30,16 @@ const EFFECTS = {
  * @param releases maps each application to its active release
  * @param hasFailover true if the load balancers have a virtual IP or a failover hook
  */
-export function singlePointsOf(
+export function describeSinglePointsOfFailure(
   releases: ReadonlyMap<string, Release>,
   hasFailover: boolean,
-  copies: Copies,
+  copies: BackupState,
 ): string[] {
   const losses = [...releases].flatMap(([name, release]) =>
-    lossesOf(name, release, hasFailover, copies),
+    listLosses(name, release, hasFailover, copies),
   )
-  return [...groupBy(losses, ({ host }) => host)].map(([host, own]) => {
-    const parts = [...groupBy(own, ({ effect }) => effect)].map(([effect, same]) => {
+  return [...groupBy(losses, ({ host }) => host)].map(([host, hostLosses]) => {
+    const parts = [...groupBy(hostLosses, ({ effect }) => effect)].map(([effect, same]) => {
       const names = same.map(({ what }) => what)
       const shown = names.length > NAMED_MAX ? [...names.slice(0, NAMED_MAX - 1), 'others'] : names
       return `${joinNames(shown)} ${names.length > 1 ? 'are' : 'is'} ${effect}`
@@ -48,24 +48,24 @@ export function singlePointsOf(
   })
 }
 
-function lossesOf(
+function listLosses(
   application: string,
   release: Release,
   hasFailover: boolean,
-  { volumes, nowMs }: Copies,
+  { volumes, nowMs }: BackupState,
 ): Loss[] {
   const { origin, hosts: ips = {}, balancers = [] } = release
   const all = Object.keys(ips)
   const { services = [] } = origin ?? {}
   if (services.length === 0) return []
-  const alone = services.flatMap(({ name, hosts = all, hasVolumes }): Loss[] => {
+  const singleHostLosses = services.flatMap(({ name, hosts = all, hasVolumes }): Loss[] => {
     const [host, ...others] = hosts
     if (host === undefined || others.length > 0 || (all.length === 1 && !hasVolumes)) return []
     return [
       {
         host,
         what: `${name} of ${application}`,
-        effect: costOf(
+        effect: describeServiceLoss(
           name,
           release,
           volumes.filter(each => each.application === application),
@@ -75,20 +75,21 @@ function lossesOf(
     ]
   })
   if (all.length === 1)
-    return [{ host: all[0] ?? '', what: application, effect: EFFECTS.down }, ...alone]
+    return [{ host: all[0] ?? '', what: application, effect: EFFECTS.down }, ...singleHostLosses]
   const [domain] = services.flatMap(({ written }) => written.domains ?? [])
   const name = domain && hostOf(domain)
   const what = name === '*' ? application : name
-  const entries = all.filter(host => balancers.includes(ips[host] ?? ''))
-  if (what === undefined || entries.length === 0 || (entries.length > 1 && hasFailover)) return alone
-  const entry: Loss =
-    entries.length === 1
-      ? { host: entries[0] ?? '', what, effect: EFFECTS.entry }
+  const balancerHosts = all.filter(host => balancers.includes(ips[host] ?? ''))
+  if (what === undefined || balancerHosts.length === 0 || (balancerHosts.length > 1 && hasFailover))
+    return singleHostLosses
+  const balancerLoss: Loss =
+    balancerHosts.length === 1
+      ? { host: balancerHosts[0] ?? '', what, effect: EFFECTS.entry }
       : { host: 'the load balancer that DNS points to', what, effect: EFFECTS.dns }
-  return [entry, ...alone]
+  return [balancerLoss, ...singleHostLosses]
 }
 
-function costOf(
+function describeServiceLoss(
   service: string,
   { volumes = [] }: Release,
   reports: readonly VolumeReport[],

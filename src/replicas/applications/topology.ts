@@ -1,6 +1,6 @@
 /** Determines which hosts an application's requests depend on. This file is pure. */
 import { groupBy } from '../../base/tools/index.ts'
-import { fullNameOf } from '../../cluster/tags/tags.ts'
+import { toFullName } from '../../cluster/tags/tags.ts'
 import type { Release } from './schema.ts'
 
 /** The hosts of a release, by their addresses in the cluster. */
@@ -22,7 +22,7 @@ export interface Topology {
  * dependencies, so every pool is assumed to need all backing services, unless it only serves static
  * files.
  */
-export function topologyOf(
+export function computeTopology(
   application: string,
   { origin, hosts: ips = {}, balancers = [] }: Release,
 ): Topology {
@@ -33,11 +33,11 @@ export function topologyOf(
     services.filter(({ name, hasAddress }) => hasAddress ?? Object.hasOwn(ports, name)),
   )
   const byPool = groupBy(services, ({ name, written }) =>
-    fullNameOf(application, written.settings.pool ?? name),
+    toFullName(application, written.settings.pool ?? name),
   )
-  const pools = [...byPool].map(([pool, own]) => {
-    const isStatic = own.every(({ written }) => written.static !== undefined)
-    return [pool, { hosts: ipsOf(own), backing: isStatic ? [] : backing }] as const
+  const pools = [...byPool].map(([pool, poolServices]) => {
+    const isStatic = poolServices.every(({ written }) => written.static !== undefined)
+    return [pool, { hosts: ipsOf(poolServices), backing: isStatic ? [] : backing }] as const
   })
   return { hosts: Object.values(ips), balancers, pools: new Map(pools) }
 }

@@ -10,8 +10,8 @@ import {
   detectDataMounts,
   envOf,
   isServerMount,
-  plainPath,
-  writable,
+  normalizePath,
+  filterWritableMounts,
 } from '../../host/volumes/index.ts'
 import type { Engine } from '../../host/volumes/schema.ts'
 import { runsDatabase } from './release-set.ts'
@@ -31,12 +31,12 @@ export function isContainer({ build, settings }: DeclaredService): boolean {
 }
 
 export function isDatabase(service: DeclaredService): boolean {
-  return runsDatabase({ ...service.settings, mounts: writableMountsOf(service) })
+  return runsDatabase({ ...service.settings, mounts: listWritableMounts(service) })
 }
 
 /** Returns the volumes that a service writes to. */
-export function writableMountsOf(service: DeclaredService): DataMount[] {
-  if (isContainer(service)) return writable(detectDataMounts(service.settings))
+export function listWritableMounts(service: DeclaredService): DataMount[] {
+  if (isContainer(service)) return filterWritableMounts(detectDataMounts(service.settings))
   return service.data ? [{ volume: DATA_DIR, target: '', isReadOnly: false, engine: 'files' }] : []
 }
 
@@ -44,7 +44,7 @@ export function writableMountsOf(service: DeclaredService): DataMount[] {
  * Finds the database server that stores its data on a volume. Returns the service and its database
  * engine, or undefined if the release has no such service.
  */
-export function serverOn(
+export function findDatabaseServer(
   volume: string,
   release: Pick<Release, 'settings'> | undefined,
 ): { name: string; service: ReleasedService; engine: Engine } | undefined {
@@ -59,15 +59,17 @@ export function serverOn(
  * Returns the paths in a service's `data` setting, relative to the root of the code. Paths in the
  * process's home directory begin with `~/`.
  */
-export function dataPathsOf(service: DeclaredService): string[] {
-  return typeof service.data === 'object' ? service.data.map(path => pathInCode(service, path)) : []
+export function listDataPaths(service: DeclaredService): string[] {
+  return typeof service.data === 'object'
+    ? service.data.map(path => resolvePathInCode(service, path))
+    : []
 }
 
 /**
  * Converts a path that is relative to the service's `cwd` to a path relative to the root of the code.
  * Paths that begin with `~/` are returned unchanged.
  */
-export function pathInCode({ settings }: DeclaredService, path: string): string {
+export function resolvePathInCode({ settings }: DeclaredService, path: string): string {
   return /^~(\/|$)/.test(path) ? path : posix.join(settings.cwd ?? '.', path)
 }
 
@@ -75,13 +77,13 @@ export function pathInCode({ settings }: DeclaredService, path: string): string 
  * Lists the volumes that the services declare, with one entry per volume and host.
  * @param services the services, each with the labels of its hosts
  */
-export function usesOf(
+export function listVolumeUses(
   services: readonly (DeclaredService & { readonly hosts: readonly string[] })[],
 ): VolumeUse[] {
-  return joinUses(
+  return mergeVolumeUses(
     services.flatMap(service =>
       service.hosts.flatMap(host =>
-        usersOf(service).map(([name, user]) => ({ name, host, users: [user] })),
+        listVolumeUsers(service).map(([name, user]) => ({ name, host, users: [user] })),
       ),
     ),
   )
@@ -95,7 +97,7 @@ export function isSameVolume(a: VolumeUse, b: VolumeUse): boolean {
  * Merges the entries that refer to the same volume on the same host. The result is sorted, so that it
  * doesn't depend on the order in `muster.yaml`.
  */
-export function joinUses(uses: readonly VolumeUse[]): VolumeUse[] {
+export function mergeVolumeUses(uses: readonly VolumeUse[]): VolumeUse[] {
   return [...groupBy(uses, ({ name, host }) => `${name} ${host}`)]
     .sort(([a], [b]) => (a < b ? -1 : 1))
     .map(([, same]) => {
@@ -112,7 +114,7 @@ export function joinUses(uses: readonly VolumeUse[]): VolumeUse[] {
  * Returns the volume table updated with a completed deploy. Removing the application leaves the table
  * unchanged, so that the next deploy has to continue with the same volumes.
  */
-export function withDeploy(
+export function addDeployToVolumeTable(
   table: VolumeTable,
   deploy: number,
   release: Release | undefined,
@@ -128,27 +130,27 @@ export function withDeploy(
   const services = release?.origin?.services.map(({ written }) => written)
   return {
     deploy,
-    domains: services ? domainNamesOf(services) : table.domains,
+    domains: services ? listDomainNames(services) : table.domains,
     volumes: [...used.map(volume => ({ ...volume, deploy })), ...unused].slice(0, VOLUMES_MAX),
   }
 }
 
-export function domainNamesOf(services: readonly DeclaredService[]): string[] {
+export function listDomainNames(services: readonly DeclaredService[]): string[] {
   return services
     .flatMap(({ domains = [] }) => domains.map(splitDomain))
     .map(({ host, path }) => host + path)
 }
 
-function usersOf(declared: DeclaredService): [volume: string, user: Volume['users'][number]][] {
+function listVolumeUsers(declared: DeclaredService): [volume: string, user: Volume['users'][number]][] {
   const { name: service, data, publicData, executableData, settings } = declared
   if (!isContainer(declared))
     return data
-      ? [[DATA_DIR, { service, paths: dataPathsOf(declared), publicData, executableData }]]
+      ? [[DATA_DIR, { service, paths: listDataPaths(declared), publicData, executableData }]]
       : []
-  return [...groupBy(writableMountsOf(declared), ({ volume }) => volume)].map(([volume, mounts]) => {
+  return [...groupBy(listWritableMounts(declared), ({ volume }) => volume)].map(([volume, mounts]) => {
     const paths = mounts.map(({ target }) => target)
     const { PGDATA } = mounts.some(isServerMount) ? envOf(settings) : {}
-    const pgData = PGDATA && !paths.includes(plainPath(PGDATA)) ? plainPath(PGDATA) : undefined
+    const pgData = PGDATA && !paths.includes(normalizePath(PGDATA)) ? normalizePath(PGDATA) : undefined
     return [volume, { service, paths, pgData, isDatabase: isDatabase(declared) || undefined }]
   })
 }

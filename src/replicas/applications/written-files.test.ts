@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { readApplication } from '../../application/index.ts'
-import { adviceFor } from './written-files.ts'
+import { suggestDataSettings } from './written-files.ts'
 
 test('two directories with similar names get separate volumes', () => {
   const text = 'name: shop\nhosts: [a]\nservices: { web: { image: shop } }'
@@ -10,7 +10,7 @@ test('two directories with similar names get separate volumes', () => {
     example: `${path}/a`,
     kind: 'folder' as const,
   }))
-  expect(adviceFor(services, [], 'web', paths)?.keep).toEqual([
+  expect(suggestDataSettings(services, [], 'web', paths)?.keep).toEqual([
     'web-app-data:/app/data',
     'web-app-data-2:/app/.data',
   ])

@@ -3,9 +3,9 @@
  * for data that was written elsewhere. This file is pure.
  */
 import { posix } from 'node:path'
-import { isWithin, type NamedPaths, plainPath, type WrittenPath } from '../../host/volumes/index.ts'
+import { isWithin, type NamedPaths, normalizePath, type WrittenPath } from '../../host/volumes/index.ts'
 import type { DeclaredService, Release } from './schema.ts'
-import { dataPathsOf, isContainer, pathInCode, writableMountsOf } from './volumes.ts'
+import { listDataPaths, isContainer, resolvePathInCode, listWritableMounts } from './volumes.ts'
 
 /**
  * A placeholder for a replica or service name that stands for all of an application's processes,
@@ -15,12 +15,12 @@ export const PROCESSES = ''
 
 export const NO_PATHS: NamedPaths = { kept: [], ephemeral: [] }
 
-export type NamedByService = Readonly<Record<string, NamedPaths>>
+export type DeclaredPathsByService = Readonly<Record<string, NamedPaths>>
 
 /**
  * The settings to add to a service in `muster.yaml`, for the data that it wrote outside its volumes.
  */
-export interface Advice {
+export interface DataAdvice {
   readonly service: string
   /**
    * The complete new value of `data` or `volumes`. Empty if none of the paths can be kept in a volume.
@@ -41,12 +41,12 @@ export interface Advice {
  * Returns the paths that each service declares as kept or ephemeral, keyed by service name. All
  * processes share the key `PROCESSES`.
  */
-export function namedPathsOf(services: readonly DeclaredService[]): NamedByService {
+export function listDeclaredPaths(services: readonly DeclaredService[]): DeclaredPathsByService {
   const processes = services.filter(service => !isContainer(service))
   const ofContainers = services.filter(isContainer).map(service => [
     service.name,
     {
-      kept: writableMountsOf(service)
+      kept: listWritableMounts(service)
         .map(({ target }) => target)
         .sort()
         .reverse(),
@@ -56,18 +56,18 @@ export function namedPathsOf(services: readonly DeclaredService[]): NamedByServi
   return {
     ...Object.fromEntries(ofContainers),
     [PROCESSES]: {
-      kept: processes.flatMap(dataPathsOf).map(plainPath).sort(),
+      kept: processes.flatMap(listDataPaths).map(normalizePath).sort(),
       ephemeral: processes.flatMap(service =>
         (service.settings.ephemeral ?? []).map(path =>
-          isWithin('/tmp', path) ? path : pathInCode(service, path),
+          isWithin('/tmp', path) ? path : resolvePathInCode(service, path),
         ),
       ),
     },
   }
 }
 
-export function namedPathsIn(release: Release | undefined): NamedByService {
-  return namedPathsOf(release?.origin?.services.map(({ written }) => written) ?? [])
+export function listDeclaredPathsInRelease(release: Release | undefined): DeclaredPathsByService {
+  return listDeclaredPaths(release?.origin?.services.map(({ written }) => written) ?? [])
 }
 
 /** Returns the service name for a replica name, for example `web` for `web.2`. */
@@ -81,12 +81,12 @@ export function serviceOfReplica(replica: string): string {
  * @param running the names of the services on the replica's host. Any of the processes may have written
  *   the files, so this helps to choose the most likely service.
  */
-export function adviceFor(
+export function suggestDataSettings(
   services: readonly DeclaredService[],
   running: readonly string[],
   replica: string,
   paths: readonly WrittenPath[],
-): Advice | undefined {
+): DataAdvice | undefined {
   const rank = ({ name, settings, data, static: site }: DeclaredService) =>
     8 * Number(running.includes(name)) +
     4 * Number(!site) +
@@ -104,7 +104,7 @@ export function adviceFor(
   const keep =
     replica === PROCESSES
       ? [...(typeof data === 'object' ? data : []), ...others.map(asWritten)]
-      : [...(settings.volumes ?? []), ...mountsFor(services, name, others)]
+      : [...(settings.volumes ?? []), ...suggestMounts(services, name, others)]
   return {
     service: name,
     keep: others.length > 0 ? [...new Set(keep)] : [],
@@ -119,7 +119,7 @@ export function adviceFor(
  * Returns a `volumes` entry with a new volume for each path. Paths can't share a volume, because they
  * would see each other's files.
  */
-function mountsFor(
+function suggestMounts(
   services: readonly DeclaredService[],
   service: string,
   paths: readonly WrittenPath[],
@@ -139,7 +139,7 @@ function mountsFor(
  * Returns the pseudo-volume name for snapshots of the files that a replica wrote outside its volumes,
  * such as `written:web.2`.
  */
-export function writtenVolumeOf(replica: string): string {
+export function toWrittenVolumeName(replica: string): string {
   return `written:${replica === PROCESSES ? 'processes' : replica}`
 }
 
@@ -151,6 +151,6 @@ export function isWrittenVolume(name: string): boolean {
  * Formats a list as YAML for `muster.yaml`. Unusual items are quoted, because they can be arbitrary
  * file names that the application chose.
  */
-export function yamlList(items: readonly string[]): string {
+export function formatYamlList(items: readonly string[]): string {
   return `[${items.map(item => (/^[a-z./][\w./:-]*\w$/i.test(item) ? item : JSON.stringify(item))).join(', ')}]`
 }

@@ -3,8 +3,8 @@
  * log.
  */
 import { type Handlers, NotFoundError, RefusedError } from '../../cluster/api/index.ts'
-import { hintFor, messageOf, quote, say, shell } from '../../base/tools/index.ts'
-import { poolsIn } from '../../cluster/tags/index.ts'
+import { formatSpellingHint, messageOf, quote, say, shell } from '../../base/tools/index.ts'
+import { listAnnouncedPools } from '../../cluster/tags/index.ts'
 import type { SharedState } from '../../cluster/state/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
@@ -35,7 +35,7 @@ interface ScaleRequest {
 }
 
 /** Returns the API handlers that set and remove a manual replica count. */
-export function scaleCommands(deps: CommandDeps): Partial<Handlers> {
+export function createScaleHandlers(deps: CommandDeps): Partial<Handlers> {
   return {
     'POST /v1/scale': request => runAndRecord(request, deps),
     'DELETE /v1/scale': request => runAndRecord(request, deps),
@@ -63,11 +63,11 @@ export function requireReplicas(
   const others = names.length === 0 ? '' : say`. You can scale: ${names}`
   const exists =
     supervisor.services().some(service => service.name === name) ||
-    serf.members().some(member => poolsIn(member).includes(name))
+    serf.members().some(member => listAnnouncedPools(member).includes(name))
   throw new NotFoundError(
     exists
       ? say`${name} has no cluster-wide \`scale\` setting, so its replica count is set separately on each host. To scale it across the cluster, add \`scale: 3\` to the service on its hosts, and run ${shell`muster apply`} there${others}`
-      : say`no host or load balancer in the cluster has a \`scale\` setting for ${quote(name)}${hintFor(name, names) || others}`,
+      : say`no host or load balancer in the cluster has a \`scale\` setting for ${quote(name)}${formatSpellingHint(name, names) || others}`,
   )
 }
 

@@ -4,9 +4,9 @@ import type { Replicas } from './replicas.ts'
 import { toSentence } from './sentences.ts'
 
 /** Writes each change of the desired replicas to the event log, with its reason. */
-export class NumberHistory {
+export class DesiredReplicasHistory {
   readonly #eventLog: Pick<EventLog, 'append'>
-  #numbers = new Map<string, number>()
+  #lastDesired = new Map<string, number>()
 
   constructor(eventLog: Pick<EventLog, 'append'>) {
     this.#eventLog = eventLog
@@ -16,9 +16,9 @@ export class NumberHistory {
    * Records each change of the desired replicas. The first value of a service is not recorded, because
    * there is no earlier one to compare it with.
    */
-  note(all: readonly Replicas[]): void {
+  recordChanges(all: readonly Replicas[]): void {
     for (const { name: service, pool, desired: after, why } of all) {
-      const before = this.#numbers.get(service) ?? after
+      const before = this.#lastDesired.get(service) ?? after
       if (before === after) continue
       const what = say`${service}: ${before} → ${count(after, 'replica')}`
       this.#eventLog.append({
@@ -32,6 +32,6 @@ export class NumberHistory {
         why,
       })
     }
-    this.#numbers = new Map(all.map(({ name, desired }) => [name, desired]))
+    this.#lastDesired = new Map(all.map(({ name, desired }) => [name, desired]))
   }
 }

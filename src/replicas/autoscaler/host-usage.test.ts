@@ -3,8 +3,8 @@ import { once } from 'node:events'
 import { connect } from 'node:net'
 import { expect, onTestFinished, test } from 'vitest'
 import { eventually } from '../../../test/harness/wait.ts'
-import { readBacklog, readTimes } from './drivers/cpu.ts'
-import { loadOf } from './host-usage.ts'
+import { readBacklog, readCpuTimes } from './drivers/cpu.ts'
+import { computeLoad } from './host-usage.ts'
 
 test.each([
   ['uses half of its core', 1, 500, [0], { cpu: 0.5, cpuWait: 0 }],
@@ -18,7 +18,9 @@ test.each([
     waitsMs: new Map(waits.map((ms, thread) => [String(thread), ms])),
     isComplete: true,
   })
-  expect(loadOf({ cores, times: timesOf(runMs, waitsMs) }, timesOf(0, [0, 0]), 1_000)).toEqual(load)
+  expect(computeLoad({ cores, times: timesOf(runMs, waitsMs) }, timesOf(0, [0, 0]), 1_000)).toEqual(
+    load,
+  )
 })
 
 test('the CPU time and the backlog of unaccepted connections can be read from a real process', async () => {
@@ -34,10 +36,10 @@ test('the CPU time and the backlog of unaccepted connections can be read from a 
   const clients = [1, 2, 3].map(() => connect(port, '127.0.0.1').on('error', () => undefined))
   onTestFinished(() => clients.forEach(client => void client.destroy()))
   await eventually(
-    () => ({ backlog: readBacklog(pid, port), ...readTimes([pid]) }),
+    () => ({ backlog: readBacklog(pid, port), ...readCpuTimes([pid]) }),
     ({ backlog, runMs }) => backlog === 3 && runMs >= 90,
   )
   child.kill()
   await once(child, 'exit')
-  expect(readTimes([pid])).toMatchObject({ runMs: 0, isComplete: false })
+  expect(readCpuTimes([pid])).toMatchObject({ runMs: 0, isComplete: false })
 })

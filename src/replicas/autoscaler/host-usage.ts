@@ -2,7 +2,7 @@ import { NotFoundError, type RequestOf } from '../../cluster/api/index.ts'
 import type { ReplicaUsage } from './responses.ts'
 import { type Clock, sumOf } from '../../base/tools/index.ts'
 import type { ServiceSpec, ServiceStatus, Supervisor } from '../../host/supervisor/index.ts'
-import { type CpuTimes, readBacklog, readLimit, readTimes } from './drivers/cpu.ts'
+import { type CpuTimes, readBacklog, readCpuLimit, readCpuTimes } from './drivers/cpu.ts'
 
 interface UsageDeps {
   readonly clock: Clock
@@ -32,7 +32,7 @@ type Measurement = Omit<ReplicaUsage, 'downAfterMs' | 'concurrency'>
 /**
  * How long a measurement is cached. All load balancers that ask during this time get the same response.
  */
-const SHARED_MS = 1_500
+const CACHE_MS = 1_500
 /**
  * The maximum age of the previous sample for it to be used as the baseline of a measurement. An average
  * over a longer period would hide traffic that has only just started.
@@ -49,7 +49,7 @@ export class HostUsage {
   readonly #deps: UsageDeps
   /** The last sample of each service, keyed by service name. */
   readonly #samples = new Map<string, Sample>()
-  readonly #shared = new Map<
+  readonly #cache = new Map<
     string,
     { readonly atMs: number; readonly response: Promise<Measurement> }
   >()
@@ -62,21 +62,22 @@ export class HostUsage {
    * Returns the current load on a service's replicas, together with its scaling settings.
    * @throws NotFoundError if the service has no `scale` setting on this host
    */
-  answer(request: RequestOf<'GET /internal/usage'>): Promise<ReplicaUsage> {
+  reportUsage(request: RequestOf<'GET /internal/usage'>): Promise<ReplicaUsage> {
     const { clock, specs } = this.#deps
     const scaleOf = (service: string) => specs().find(({ name }) => name === service)?.scale
     const scale = scaleOf(request.service)
     if (scale === undefined)
       throw new NotFoundError(`this host has no \`scale\` setting for ${request.service}`)
-    for (const known of [this.#shared, this.#samples])
-      for (const service of known.keys()) if (scaleOf(service) === undefined) known.delete(service)
-    let shared = this.#shared.get(request.service)
-    if (shared === undefined || clock.nowMs() - shared.atMs >= SHARED_MS) {
-      shared = { atMs: clock.nowMs(), response: this.#measure(request) }
-      this.#shared.set(request.service, shared)
+    for (const byService of [this.#cache, this.#samples])
+      for (const service of byService.keys())
+        if (scaleOf(service) === undefined) byService.delete(service)
+    let cached = this.#cache.get(request.service)
+    if (cached === undefined || clock.nowMs() - cached.atMs >= CACHE_MS) {
+      cached = { atMs: clock.nowMs(), response: this.#measure(request) }
+      this.#cache.set(request.service, cached)
     }
     const settings = { downAfterMs: scale.down_after, concurrency: scale.concurrency }
-    return shared.response.then(measurement => ({ ...settings, ...measurement }))
+    return cached.response.then(measurement => ({ ...settings, ...measurement }))
   }
 
   /**
@@ -96,7 +97,7 @@ export class HostUsage {
     const loads = [...now.replicas].flatMap(([id, replica]) => {
       const earlier = before?.replicas.get(id)?.times
       const isKnown = earlier !== undefined && elapsedMs <= SAMPLE_AGE_MS_MAX
-      return isKnown ? loadOf(replica, earlier, elapsedMs) : []
+      return isKnown ? computeLoad(replica, earlier, elapsedMs) : []
     })
     const backlogs = (withBacklog ? serving : []).map(({ instance, spec, endpoint }) => {
       const [pid] = now.replicas.get(instance?.id ?? '')?.pids ?? []
@@ -116,24 +117,26 @@ export class HostUsage {
     const { clock, findProcesses } = this.#deps
     const idOf = ({ instance }: ServiceStatus) => instance?.id ?? ''
     if (before !== undefined && clock.nowMs() - before.searchedAtMs < SEARCH_EVERY_MS) {
-      const known = serving.flatMap(status => {
+      const refreshed = serving.flatMap(status => {
         const replica = before.replicas.get(idOf(status))
-        return replica ? [[idOf(status), { ...replica, times: readTimes(replica.pids) }] as const] : []
+        return replica
+          ? [[idOf(status), { ...replica, times: readCpuTimes(replica.pids) }] as const]
+          : []
       })
-      if (known.length === serving.length && known.every(([, { times }]) => times.isComplete))
-        return { ...before, atMs: clock.nowMs(), replicas: new Map(known) }
+      if (refreshed.length === serving.length && refreshed.every(([, { times }]) => times.isComplete))
+        return { ...before, atMs: clock.nowMs(), replicas: new Map(refreshed) }
     }
-    const found = serving.length === 0 ? undefined : await findProcesses(serving)
+    const pidsByService = serving.length === 0 ? undefined : await findProcesses(serving)
     const limited = serving.map(status => {
-      const pids = found?.get(status.name) ?? []
-      return { status, pids, limit: pids[0] === undefined ? undefined : readLimit(pids[0]) }
+      const pids = pidsByService?.get(status.name) ?? []
+      return { status, pids, limit: pids[0] === undefined ? undefined : readCpuLimit(pids[0]) }
     })
     const replicas = limited.map(({ status, pids, limit }) => {
       // Only use a CPU limit that applies to this replica alone. A limit that several replicas share is
       // effectively the size of their host, and shows up as CPU wait time.
-      const isOwn = limited.filter(other => other.limit?.cgroup === limit?.cgroup).length === 1
-      const cores = status.spec.cpus ?? (isOwn ? limit?.cores : undefined) ?? 1
-      return [idOf(status), { pids, cores, times: readTimes(pids) }] as const
+      const hasOwnLimit = limited.filter(other => other.limit?.cgroup === limit?.cgroup).length === 1
+      const cores = status.spec.cpus ?? (hasOwnLimit ? limit?.cores : undefined) ?? 1
+      return [idOf(status), { pids, cores, times: readCpuTimes(pids) }] as const
     })
     return { atMs: clock.nowMs(), searchedAtMs: clock.nowMs(), replicas: new Map(replicas) }
   }
@@ -143,7 +146,11 @@ export class HostUsage {
  * Computes a replica's load, from 0 to 1, split into CPU use and CPU wait. Waiting counts as load
  * because, on a busy host, even a fully loaded replica never gets all of its cores.
  */
-export function loadOf({ cores, times }: Omit<Replica, 'pids'>, earlier: CpuTimes, elapsedMs: number) {
+export function computeLoad(
+  { cores, times }: Omit<Replica, 'pids'>,
+  earlier: CpuTimes,
+  elapsedMs: number,
+) {
   const run = Math.max(0, times.runMs - earlier.runMs) / elapsedMs
   // Threads wait concurrently, so use the longest wait rather than the sum.
   const waitsMs = [...times.waitsMs].map(([thread, ms]) => ms - (earlier.waitsMs.get(thread) ?? ms))

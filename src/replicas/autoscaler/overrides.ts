@@ -1,6 +1,6 @@
 import * as z from 'zod'
 import { type Clock, REPLICAS_MAX, type Scope } from '../../base/tools/index.ts'
-import { peerOf } from '../../cluster/tags/index.ts'
+import { toPeer } from '../../cluster/tags/index.ts'
 import type { SharedState, Table } from '../../cluster/state/index.ts'
 import type { BalancerSettings } from '../../balancer/haproxy/index.ts'
 import type { ServiceSpec } from '../../host/supervisor/index.ts'
@@ -35,7 +35,7 @@ export class Overrides {
 
   /**
    * @param ownNames the services and pools that have `scale` on this node, as returned by
-   *   `scaledNamesIn`
+   *   `listScaledNames`
    */
   constructor(ownNames: readonly string[], deps: OverridesDeps, scope: Scope) {
     this.#ownNames = ownNames
@@ -86,7 +86,7 @@ export class Overrides {
   #isScaledElsewhere(name: string): boolean {
     const { serf } = this.#deps
     const others = serf.members().filter(member => member.name !== serf.local().name)
-    return others.map(peerOf).some(({ locals, balancer }) => {
+    return others.map(toPeer).some(({ locals, balancer }) => {
       // A load balancer also announces a desired count for a service's pool, but only as long as some
       // host still scales the service.
       return locals.has(name) || balancer?.wanted.has(name) === true
@@ -95,7 +95,7 @@ export class Overrides {
 }
 
 /** Returns the names of the services and pools that have `scale` on this node. */
-export function scaledNamesIn({
+export function listScaledNames({
   services,
   balancer,
 }: {

@@ -1,9 +1,9 @@
 import type { Demand, OwnScale } from './responses.ts'
-import { peerOf } from '../../cluster/tags/index.ts'
+import { toPeer } from '../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../cluster/peers/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import type { Overrides } from './overrides.ts'
-import { type Replicas, type ReplicaSources, replicasIn } from './replicas.ts'
+import { type Replicas, type ReplicaSources, listReplicas } from './replicas.ts'
 
 interface OverviewDeps {
   readonly serf: Pick<Serf, 'members' | 'local'>
@@ -24,7 +24,7 @@ interface Problem {
  * The timeout for responses from other agents. It is short because a user is waiting, and because the
  * replica counts are available from the tags anyway.
  */
-const RESPONSE_MS_MAX = 1_500
+const RESPONSE_TIMEOUT_MS = 1_500
 
 /**
  * Reports how many replicas there are, where they run, and why. It works on any node: it reads the
@@ -49,7 +49,7 @@ export class Overview {
 
   /** Lists the replicas of all scaled services, using only what this node already knows. */
   known(): Replicas[] {
-    return replicasIn(this.#sources())
+    return listReplicas(this.#sources())
   }
 
   /**
@@ -58,31 +58,33 @@ export class Overview {
    * @param name the service or pool to ask about. Defaults to all of them.
    */
   async ask(name = ''): Promise<Replicas[]> {
-    const options = { timeoutMs: RESPONSE_MS_MAX, purpose: 'scale' } as const
+    const options = { timeoutMs: RESPONSE_TIMEOUT_MS, purpose: 'scale' } as const
     const { responses } = await this.#deps.peers.askEach(
       this.#nodesToAsk(name),
       'GET /internal/own-scale',
       {},
       options,
     )
-    const own = this.#sources()
+    const localSources = this.#sources()
     const others = [...responses.values()].flatMap(({ demands }) => demands)
-    return replicasIn({
-      ...own,
+    return listReplicas({
+      ...localSources,
       demands: this.#deps.demands?.() ?? others,
       detailOf: (host, service) =>
-        own.detailOf(host, service) ?? detailIn(responses.get(host)?.problems, service),
+        localSources.detailOf(host, service) ??
+        findProblemDetail(responses.get(host)?.problems, service),
     })
   }
 
   #sources(): ReplicaSources {
     const { serf, overrides, demands, problems } = this.#deps
-    const [self, own] = [serf.local().name, problems()]
+    const [self, localProblems] = [serf.local().name, problems()]
     return {
-      members: serf.members().map(peerOf),
+      members: serf.members().map(toPeer),
       demands: demands?.() ?? [],
       overrideOf: name => overrides.get(name),
-      detailOf: (host, service) => (host === self ? detailIn(own, service) : undefined),
+      detailOf: (host, service) =>
+        host === self ? findProblemDetail(localProblems, service) : undefined,
     }
   }
 
@@ -103,6 +105,9 @@ export class Overview {
   }
 }
 
-function detailIn(problems: readonly Problem[] | undefined, service: string): string | undefined {
+function findProblemDetail(
+  problems: readonly Problem[] | undefined,
+  service: string,
+): string | undefined {
   return problems?.find(problem => problem.service === service)?.detail
 }

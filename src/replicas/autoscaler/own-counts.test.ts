@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { NO_REQUESTS, type PoolSample } from '../../balancer/metrics/index.ts'
-import { ownCountsOf } from './own-counts.ts'
+import { computePoolCounts } from './own-counts.ts'
 
 const countsOf = (pool: Partial<PoolSample>, servers: { open: number; tunnels: number }[] = []) =>
-  ownCountsOf({ ...NO_REQUESTS, ...pool }, servers, { spanMs: 2_000, concurrency: 4 })
+  computePoolCounts({ ...NO_REQUESTS, ...pool }, servers, { spanMs: 2_000, concurrency: 4 })
 
 test('tunnels do not count as in flight, and a request that the client aborted counts as failed', () => {
   const pool = {
@@ -47,6 +47,6 @@ test('requests refused because of a password, a limit or maintenance mode do not
     denied: 90,
     deniedErrors: 30,
   }
-  const counts = ownCountsOf(pool, [], { spanMs: 1_000, concurrency: 4 })
+  const counts = computePoolCounts(pool, [], { spanMs: 1_000, concurrency: 4 })
   expect(counts).toMatchObject({ requests: 10, good: 8, lost: 2 })
 })

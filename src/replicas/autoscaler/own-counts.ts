@@ -8,7 +8,7 @@ export type PoolCounts = Load & { readonly requests: number }
  * Converts the samples of a pool and its servers to per-second counts. Denied requests are excluded,
  * because they never reach a server.
  */
-export function ownCountsOf(
+export function computePoolCounts(
   pool: PoolSample,
   servers: readonly Pick<ServerSample, 'open' | 'tunnels'>[],
   { spanMs, concurrency }: { spanMs: number; concurrency: number | undefined },

@@ -15,7 +15,7 @@ export class Peaks {
   }
 
   /** Advances the time by one second, and drops the peaks that are older than `keptMs`. */
-  age(keptMs: number): void {
+  advanceOneSecond(keptMs: number): void {
     this.#nowMs += 1_000
     this.#peaks = this.#peaks.filter(({ atMs }) => this.#nowMs - atMs <= keptMs)
   }
@@ -25,7 +25,7 @@ export class Peaks {
   }
 
   /** Returns how long ago the traffic last needed at least this many replicas. */
-  ageMsOf(replicas: number): number {
+  timeSinceNeededMs(replicas: number): number {
     return this.#nowMs - (this.#peaks.findLast(peak => peak.replicas >= replicas)?.atMs ?? this.#nowMs)
   }
 }

@@ -3,7 +3,7 @@ import { emptyLocalReplicas, type LocalReplicas } from '../../cluster/tags/local
 import type { ReplicaUsage } from './responses.ts'
 import type { PoolCounts } from './own-counts.ts'
 import { PoolScaler } from './pool-scaler.ts'
-import { type ScaledPool, scaledPoolsOf, type ScaledSettings } from './scaled-pools.ts'
+import { type ScaledPool, listScaledPools, type ScaledSettings } from './scaled-pools.ts'
 import { recordTags } from '../../../test/simulator/record-tags.ts'
 
 const WEB: ScaledSettings = { scale: null, max_connections: null, mode: 'http', sticky: null }
@@ -32,7 +32,7 @@ function host(
 }
 
 function scalerOf(members = [host('a'), host('b')], settings = WEB): PoolScaler {
-  return new PoolScaler(scaledPoolsOf({ web: settings }, members)[0] as ScaledPool)
+  return new PoolScaler(listScaledPools({ web: settings }, members)[0] as ScaledPool)
 }
 
 function run(
@@ -50,7 +50,7 @@ function run(
 
 test('a load balancer scales only its own pools, and only services with a range of replicas', () => {
   const members = [host('a', { pool: 'other' }), host('b', { min: 3, max: 3 }, 'fixed')]
-  expect(scaledPoolsOf({ web: WEB }, members)).toEqual([])
+  expect(listScaledPools({ web: WEB }, members)).toEqual([])
 })
 
 test('a pool skips the scaling rule only after it has been idle at its minimum for a long time', () => {
@@ -66,8 +66,8 @@ test('a pool skips the scaling rule only after it has been idle at its minimum f
 test('the highest limits among live hosts apply, and those of failed hosts only if no host is alive', () => {
   const failed = host('c', { min: 9, max: 30 }, 'web', 'failed')
   const members = [host('a', { min: 3, max: 4 }), host('b'), failed]
-  expect(scaledPoolsOf({ web: WEB }, members)).toMatchObject([{ min: 3, max: 12 }])
-  expect(scaledPoolsOf({ web: WEB }, [failed])).toMatchObject([{ min: 9, max: 30 }])
+  expect(listScaledPools({ web: WEB }, members)).toMatchObject([{ min: 3, max: 12 }])
+  expect(listScaledPools({ web: WEB }, [failed])).toMatchObject([{ min: 9, max: 30 }])
 })
 
 test('two scale settings for the same pool raise an alert', () => {
@@ -88,7 +88,7 @@ test("concurrency defaults to the pool's max_connections", () => {
 
 test('replicas on a host that reports no usage are assumed to be as busy as the others', () => {
   const scaler = scalerOf()
-  const hear = () => scaler.hearUsage(new Map([['a', { ...USAGE, cpu: 0.5 }]]))
+  const hear = () => scaler.recordUsage(new Map([['a', { ...USAGE, cpu: 0.5 }]]))
   expect(run(scaler, 20, { requests: 10, good: 10 }, hear)?.need).toBeCloseTo(1.1)
 })
 
@@ -96,7 +96,7 @@ test('the hosts count as busy only if every host with spare capacity is busy', (
   const busy = { ...USAGE, cpu: 0.4, cpuWait: 0.6 }
   const alertsWith = (third: Partial<LocalReplicas>) => {
     const scaler = scalerOf([host('a'), host('b'), host('c', { serving: 0, ...third })])
-    const hear = () => scaler.hearUsage(new Map(Object.entries({ a: busy, b: busy })))
+    const hear = () => scaler.recordUsage(new Map(Object.entries({ a: busy, b: busy })))
     return run(scaler, 20, { requests: 10, good: 10, inFlight: 50 }, hear)?.alerts
   }
   expect(alertsWith({ capacity: 5 })).toEqual([])
@@ -105,8 +105,8 @@ test('the hosts count as busy only if every host with spare capacity is busy', (
 
 test("a member's replica count is adopted only once, so repeating it does not keep the count high", () => {
   const scaler = scalerOf()
-  scaler.hearUsage(new Map([['a', USAGE]]))
-  const echo = () => scaler.takeOver(new Map([['a', 8]]))
+  scaler.recordUsage(new Map([['a', USAGE]]))
+  const echo = () => scaler.adoptReplicaCounts(new Map([['a', 8]]))
   expect(run(scaler, 19, {}, echo)?.wanted).toBe(8)
   expect(run(scaler, 2, {}, echo)?.wanted).toBe(1)
 })

@@ -4,7 +4,7 @@ import { DOWN_AFTER_MS, sumOf } from '../../base/tools/index.ts'
 import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import { STICKY_SESSION_MS } from '../../balancer/pool/index.ts'
 import type { PoolCounts } from './own-counts.ts'
-import { type Recommendation, ScalingRule, type Second } from './rule.ts'
+import { type Recommendation, ScalingRule, type PoolSecond } from './rule.ts'
 import type { ScaledPool } from './scaled-pools.ts'
 import type { ScalingAlert } from './sentences.ts'
 
@@ -15,7 +15,7 @@ const USAGE_SECONDS_MAX = 5
  * needed for the hosts' settings, so they are rarer. They are rarest for a quiet pool that is at its
  * `min`, because it doesn't need the settings until traffic returns.
  */
-const ASK_SECONDS = { busy: 2, quiet: 30, quietAtMin: 600 }
+const POLL_INTERVAL_SECONDS = { busy: 2, quiet: 30, quietAtMin: 600 }
 /** A pool is quiet after this many seconds without traffic. */
 const QUIET_SECONDS = 10
 /**
@@ -36,15 +36,15 @@ export class PoolScaler {
   pool: ScaledPool
   readonly #rule = new ScalingRule()
   /** The latest result of the scaling rule. Undefined before the first call of `step`. */
-  #advice: Recommendation | undefined
+  #recommendation: Recommendation | undefined
   #seconds = 0
   #usedAt = Number.NEGATIVE_INFINITY
   #askedAt = Number.NEGATIVE_INFINITY
   #isCrowded = false
   /** The last response of each host. */
   readonly #usages = new Map<string, { readonly usage: ReplicaUsage; readonly at: number }>()
-  /** The members whose replica count `takeOver` has already adopted. */
-  #known: ReadonlySet<string> = new Set()
+  /** The members whose replica count `adoptReplicaCounts` has already adopted. */
+  #adoptedMembers: ReadonlySet<string> = new Set()
   /**
    * The second in which the pool started to scale up from zero replicas. Reset to undefined as soon as
    * a server is up.
@@ -56,7 +56,13 @@ export class PoolScaler {
   }
 
   demand(): Demand | undefined {
-    return this.#advice && { pool: this.pool.name, service: this.pool.service, ...this.#advice }
+    return (
+      this.#recommendation && {
+        pool: this.pool.name,
+        service: this.pool.service,
+        ...this.#recommendation,
+      }
+    )
   }
 
   concurrency(): number | undefined {
@@ -98,14 +104,14 @@ export class PoolScaler {
    * because the load balancers would otherwise keep each other's counts high forever.
    * @param numbers the replica counts, keyed by member name
    */
-  takeOver(numbers: ReadonlyMap<string, number>): void {
-    for (const [member, number] of numbers) if (!this.#known.has(member)) this.raiseTo(number)
-    this.#known = new Set([...this.#known, ...numbers.keys()])
+  adoptReplicaCounts(numbers: ReadonlyMap<string, number>): void {
+    for (const [member, number] of numbers) if (!this.#adoptedMembers.has(member)) this.raiseTo(number)
+    this.#adoptedMembers = new Set([...this.#adoptedMembers, ...numbers.keys()])
   }
 
   /** Forgets the members that aren't in `names`, because they are no longer in the cluster. */
   keepMembers(names: ReadonlySet<string>): void {
-    this.#known = new Set([...this.#known].filter(name => names.has(name)))
+    this.#adoptedMembers = new Set([...this.#adoptedMembers].filter(name => names.has(name)))
   }
 
   /**
@@ -113,15 +119,15 @@ export class PoolScaler {
    * @returns false if the pool wasn't at zero, or if its `max` is 0
    */
   wake(): boolean {
-    if (this.#advice?.wanted !== 0 || this.pool.max === 0) return false
+    if (this.#recommendation?.wanted !== 0 || this.pool.max === 0) return false
     this.raiseTo(1)
     // The waiting request hasn't been counted as traffic yet.
-    this.#advice = { ...this.#advice, reason: { code: 'woken' } }
+    this.#recommendation = { ...this.#recommendation, reason: { code: 'woken' } }
     this.#wokenAt = this.#seconds
     return true
   }
 
-  hearUsage(byHost: ReadonlyMap<string, ReplicaUsage>): void {
+  recordUsage(byHost: ReadonlyMap<string, ReplicaUsage>): void {
     const { locals } = this.pool
     for (const [host, usage] of byHost) this.#usages.set(host, { usage, at: this.#seconds })
     // Drop the reports of hosts that are gone. If no host is alive, keep the reports so that the last
@@ -131,11 +137,12 @@ export class PoolScaler {
   }
 
   /** Returns the usage request to send to the hosts. Undefined if no request is due. */
-  nextQuestion(): RequestOf<'GET /internal/usage'> | undefined {
+  nextUsageRequest(): RequestOf<'GET /internal/usage'> | undefined {
     const { service } = this.pool
     const isQuiet = this.#usages.size > 0 && this.#seconds - this.#usedAt > QUIET_SECONDS
-    const quietSeconds = ASK_SECONDS[this.#advice?.wanted === this.pool.min ? 'quietAtMin' : 'quiet']
-    const isDue = this.#seconds - this.#askedAt >= (isQuiet ? quietSeconds : ASK_SECONDS.busy)
+    const quietSeconds =
+      POLL_INTERVAL_SECONDS[this.#recommendation?.wanted === this.pool.min ? 'quietAtMin' : 'quiet']
+    const isDue = this.#seconds - this.#askedAt >= (isQuiet ? quietSeconds : POLL_INTERVAL_SECONDS.busy)
     if (service === undefined || !isDue) return undefined
     this.#askedAt = this.#seconds
     return { service, withBacklog: this.#isCrowded && this.concurrency() === undefined }
@@ -148,12 +155,12 @@ export class PoolScaler {
    */
   skipIdleSecond(ready: number): boolean {
     const { min, max } = this.pool
-    const advice = this.#advice
+    const advice = this.#recommendation
     const isSame =
       advice?.min === min && advice.max === max && advice.wanted === min && advice.ready === ready
     if (!isSame || this.#seconds - Math.max(0, this.#usedAt) <= REST_SECONDS) return false
     this.#seconds++
-    this.#rule.age(this.#settings())
+    this.#rule.skipIdleSecond(this.#settings())
     return true
   }
 
@@ -166,12 +173,12 @@ export class PoolScaler {
   step(counts: PoolCounts, state: { ready: number; isDeploying: boolean; running?: number }): void {
     this.#seconds++
     const ready = Math.max(state.ready, state.running ?? 0)
-    if (isUsed(counts) || state.isDeploying) this.#usedAt = this.#seconds
+    if (hasTraffic(counts) || state.isDeploying) this.#usedAt = this.#seconds
     if (counts.inFlight > ready) this.#isCrowded = true
-    else if (this.#seconds - this.#askedAt >= ASK_SECONDS.busy) this.#isCrowded = false
+    else if (this.#seconds - this.#askedAt >= POLL_INTERVAL_SECONDS.busy) this.#isCrowded = false
     const fresh = [...this.#usages].filter(([, { at }]) => this.#seconds - at <= USAGE_SECONDS_MAX)
     const byHost = new Map(fresh.map(([host, { usage }]) => [host, usage]))
-    const { backlog, ...cpus } = cpusOf(byHost, this.pool.locals)
+    const { backlog, ...cpus } = sumCpuUsage(byHost, this.pool.locals)
     const second = {
       ...counts,
       arrived: counts.requests,
@@ -181,10 +188,10 @@ export class PoolScaler {
       queued: counts.queued + backlog,
       isDeploying: state.isDeploying,
     }
-    const wasAsleep = this.#advice?.wanted === 0
-    this.#advice = this.#rule.step(second, this.#settings())
-    if (wasAsleep && this.#advice.wanted > 0) this.#wokenAt = this.#seconds
-    if (state.ready > 0 || this.#advice.wanted === 0) this.#wokenAt = undefined
+    const wasAsleep = this.#recommendation?.wanted === 0
+    this.#recommendation = this.#rule.step(second, this.#settings())
+    if (wasAsleep && this.#recommendation.wanted > 0) this.#wokenAt = this.#seconds
+    if (state.ready > 0 || this.#recommendation.wanted === 0) this.#wokenAt = undefined
   }
 
   /**
@@ -194,8 +201,8 @@ export class PoolScaler {
   raiseTo(replicas: number): void {
     const wanted = Math.min(replicas, this.pool.max)
     this.#rule.raiseTo(wanted)
-    if (this.#advice !== undefined && wanted > this.#advice.wanted)
-      this.#advice = { ...this.#advice, wanted, reason: { code: 'traffic' } }
+    if (this.#recommendation !== undefined && wanted > this.#recommendation.wanted)
+      this.#recommendation = { ...this.#recommendation, wanted, reason: { code: 'traffic' } }
   }
 
   /**
@@ -218,7 +225,7 @@ export class PoolScaler {
   }
 }
 
-export function isUsed({ requests, good, lost, inFlight, tunnels }: PoolCounts): boolean {
+export function hasTraffic({ requests, good, lost, inFlight, tunnels }: PoolCounts): boolean {
   return requests + good + lost + inFlight + tunnels > 0
 }
 
@@ -226,10 +233,10 @@ export function isUsed({ requests, good, lost, inFlight, tunnels }: PoolCounts):
  * Adds up the CPU usage that the hosts report. The replicas of a host that didn't respond are assumed
  * to have the average usage of the measured replicas.
  */
-function cpusOf(
+function sumCpuUsage(
   byHost: ReadonlyMap<string, ReplicaUsage>,
   locals: ReadonlyMap<string, LocalReplicas>,
-): Pick<Second, 'cpu' | 'cpuWait' | 'areHostsBusy'> & { readonly backlog: number } {
+): Pick<PoolSecond, 'cpu' | 'cpuWait' | 'areHostsBusy'> & { readonly backlog: number } {
   const responses = [...byHost.values()]
   const [measured, backlog] = [sumOf(responses, 'measured'), sumOf(responses, 'backlog')]
   if (measured === 0) return { cpu: undefined, backlog }

@@ -3,7 +3,7 @@
  * pure.
  */
 import { count, ifKnown, memoize, say, sumOf } from '../../base/tools/index.ts'
-import { desiredReplicas } from '../placement/index.ts'
+import { computeDesiredReplicas } from '../placement/index.ts'
 import type { Peer, LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import type { Demand } from './responses.ts'
 import { type ScaleReason, toSentence } from './sentences.ts'
@@ -56,7 +56,7 @@ const balancersOf = memoize((members: readonly Peer[]) =>
 )
 
 /** Lists the replicas of all services and pools that have `scale`, sorted by name. */
-export function replicasIn(sources: ReplicaSources): Replicas[] {
+export function listReplicas(sources: ReplicaSources): Replicas[] {
   const members = sources.members.filter(({ status }) => status !== 'left').sort(byName)
   // Index the members by service instead of scanning all members for each service, because a malicious
   // member can invent thousands of both.
@@ -65,13 +65,15 @@ export function replicasIn(sources: ReplicaSources): Replicas[] {
     for (const name of member.locals.keys())
       if (services.get(name)?.push(member) === undefined) services.set(name, [member])
   const balancers = members.filter(({ status, balancer }) => status === 'alive' && balancer)
-  const own = { ...sources, members: balancers.slice(0, BALANCERS_MAX) }
+  const balancerSources = { ...sources, members: balancers.slice(0, BALANCERS_MAX) }
   const pools = new Set(
     sources.demands.flatMap(({ pool, service }) => (service === undefined ? pool : [])),
   )
   return [
-    ...[...services].map(([name, hosts]) => ofService(name, hosts, own)),
-    ...[...pools].filter(pool => !services.has(pool)).flatMap(pool => ofPool(pool, own) ?? []),
+    ...[...services].map(([name, hosts]) => buildServiceReplicas(name, hosts, balancerSources)),
+    ...[...pools]
+      .filter(pool => !services.has(pool))
+      .flatMap(pool => buildPoolReplicas(pool, balancerSources) ?? []),
   ].sort(byName)
 }
 
@@ -99,12 +101,16 @@ export function replicasSentence({
  * @param members the hosts of the service
  * @param sources its `members` are only the load balancers
  */
-function ofService(name: string, members: readonly Peer[], sources: ReplicaSources): Replicas {
+function buildServiceReplicas(
+  name: string,
+  members: readonly Peer[],
+  sources: ReplicaSources,
+): Replicas {
   const { detailOf } = sources
   const balancers = balancersOf(sources.members)
   const [hosts, lostHosts]: [ReplicaHost[], ReplicaHost[]] = [[], []]
   for (const { name: node, status, locals: own } of members) {
-    const host = named(own.get(name) as LocalReplicas, node)
+    const host = withHostName(own.get(name) as LocalReplicas, node)
     // Use the load balancers' view too, because they notice a failed host a few seconds before gossip
     // does.
     const isDown =
@@ -121,31 +127,31 @@ function ofService(name: string, members: readonly Peer[], sources: ReplicaSourc
     pool,
     min: Math.max(...locals.map(({ min }) => min)),
     max: Math.max(...locals.map(({ max }) => max)),
-    desired: desiredReplicas({ override, locals, balancers }),
-    demand: highestDemand(sources, pool),
+    desired: computeDesiredReplicas({ override, locals, balancers }),
+    demand: findHighestDemand(sources, pool),
     serving: sumOf(hosts, 'serving'),
     starting: sumOf(hosts, 'starting'),
     hosts,
     lostHosts,
   }
-  return Object.assign(known, { why: reasonOf(known, sources) })
+  return Object.assign(known, { why: determineScaleReason(known, sources) })
 }
 
 /**
- * Caches the objects that `named` creates. With 200 hosts there are 10,000 entries, and copying them
+ * Caches the objects that `withHostName` creates. With 200 hosts there are 10,000 entries, and copying them
  * took nearly all the time of a pass.
  */
-const namedBefore = new WeakMap<LocalReplicas, ReplicaHost>()
+const replicaHostCache = new WeakMap<LocalReplicas, ReplicaHost>()
 
-function named(local: LocalReplicas, name: string): ReplicaHost {
-  const known = namedBefore.get(local)
+function withHostName(local: LocalReplicas, name: string): ReplicaHost {
+  const known = replicaHostCache.get(local)
   const host = known?.name === name ? known : { name, ...local }
-  if (host !== known) namedBefore.set(local, host)
+  if (host !== known) replicaHostCache.set(local, host)
   return host
 }
 
-function ofPool(pool: string, sources: ReplicaSources): Replicas | undefined {
-  const demand = highestDemand(sources, pool)
+function buildPoolReplicas(pool: string, sources: ReplicaSources): Replicas | undefined {
+  const demand = findHighestDemand(sources, pool)
   if (demand === undefined) return undefined
   const { min, max, ready } = demand
   const wanted = Math.max(
@@ -166,11 +172,11 @@ function ofPool(pool: string, sources: ReplicaSources): Replicas | undefined {
     starting: 0,
     hosts: [],
     lostHosts: [],
-    why: reasonOf(known, sources),
+    why: determineScaleReason(known, sources),
   }
 }
 
-function reasonOf(
+function determineScaleReason(
   {
     name,
     pool = '',
@@ -199,7 +205,7 @@ function reasonOf(
   }
 }
 
-function highestDemand({ demands }: ReplicaSources, pool: string | undefined): Demand | undefined {
+function findHighestDemand({ demands }: ReplicaSources, pool: string | undefined): Demand | undefined {
   return demands.filter(demand => demand.pool === pool).sort((a, b) => b.wanted - a.wanted)[0]
 }
 

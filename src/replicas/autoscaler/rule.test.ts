@@ -1,11 +1,11 @@
 import { describe, expect, test } from 'vitest'
 import { seededRandom } from '../../base/tools/index.ts'
 import {
-  duringDeploy,
+  withDeployReason,
   type Recommendation,
   type RuleSettings,
   ScalingRule,
-  type Second,
+  type PoolSecond,
 } from './rule.ts'
 
 const START_SECONDS = 10
@@ -39,7 +39,7 @@ class Site {
   hosts: { count: number; cores: number } | undefined
   /** How long a new replica uses a whole core while it warms up. */
   burnSeconds = 0
-  more: Partial<Second> = {}
+  more: Partial<PoolSecond> = {}
   settings: RuleSettings
   advice!: Recommendation
   readonly rule = new ScalingRule()
@@ -76,7 +76,7 @@ class Site {
     })
   }
 
-  #serve(): Second {
+  #serve(): PoolSecond {
     const ready = this.#ages.filter(age => age >= 0).length
     const cpuSeconds = this.#hasWorkers ? 0.005 : 0.05 * this.weight
     const seconds = 0.2 * this.database.slowness * (this.#hasWorkers ? this.weight : 1)
@@ -191,7 +191,7 @@ describe.each(['node', 'workers'] as const)('%s', kind => {
     const site = settled(kind, { downAfterMs: 30_000 })
     Object.assign(site, { rate: 20, weight: 3, more: { isDeploying: true } })
     expect(new Set(site.run(300))).toEqual(new Set([5]))
-    expect(duringDeploy(site.advice).reason).toEqual({ code: 'deploy' })
+    expect(withDeployReason(site.advice).reason).toEqual({ code: 'deploy' })
     expect(site.advice.reason.code, 'the reason ends with the deploy').not.toBe('deploy')
     Object.assign(site, { rate: 80, weight: 1, more: {} })
     expect(new Set(site.run(100))).toEqual(new Set([5]))
@@ -213,7 +213,7 @@ describe.each(['node', 'workers'] as const)('%s', kind => {
 test("a client's short burst causes at most one scale-up step, and a trickle of errors cannot keep the count high", () => {
   const rule = new ScalingRule()
   const settings = { min: 2, max: 50, downAfterMs: 10_000, concurrency: 4 }
-  const run = (seconds: number, second: Partial<Second>) =>
+  const run = (seconds: number, second: Partial<PoolSecond>) =>
     Array.from(
       { length: seconds },
       () =>
@@ -284,7 +284,7 @@ test.each([50, 58, 62, 90])(
 describe('with min: 0', () => {
   const settings = { min: 0, max: 20, downAfterMs: 600_000, concurrency: undefined }
   const quiet = { arrived: 0, good: 0, failed: 0, inFlight: 0, ready: 1, cpu: 0.2 }
-  const run = (rule: ScalingRule, seconds: number, second: (index: number) => Partial<Second>) =>
+  const run = (rule: ScalingRule, seconds: number, second: (index: number) => Partial<PoolSecond>) =>
     Array.from(
       { length: seconds },
       (_, index) => rule.step({ ...quiet, ...second(index) }, settings).wanted,

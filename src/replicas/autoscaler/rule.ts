@@ -19,7 +19,7 @@ export interface RuleSettings {
 }
 
 /** The measurements of one pool during one second, summed over all load balancers and hosts. */
-export interface Second {
+export interface PoolSecond {
   /** The number of new requests. In contrast, `good` and `failed` count the requests that finished. */
   readonly arrived: number
   readonly good: number
@@ -76,7 +76,7 @@ const COST_SECONDS = 60
  * The factor that adds 10 % of spare capacity. It can be this small because the rule also keeps the
  * peak of the last `down_after` period, which adds more spare capacity when traffic is bursty.
  */
-const SPARE = 1.1
+const HEADROOM_FACTOR = 1.1
 /**
  * The margin for scaling down. A replica is only removed once the traffic needs 5 % less than the next
  * lower count. Otherwise, a need of about 3.0 would flap between 3 and 4 replicas.
@@ -159,15 +159,15 @@ export class ScalingRule {
   }
 
   /** Advances the time by one second during which the pool had no traffic. */
-  age({ downAfterMs }: RuleSettings): void {
-    this.#peaks.age(downAfterMs)
+  skipIdleSecond({ downAfterMs }: RuleSettings): void {
+    this.#peaks.advanceOneSecond(downAfterMs)
     this.#unusedMs += 1_000
   }
 
-  step(second: Second, settings: RuleSettings): Recommendation {
-    const sample = sampleOf(second, settings)
+  step(second: PoolSecond, settings: RuleSettings): Recommendation {
+    const sample = toSample(second, settings)
     this.#samples = [...this.#samples, sample].slice(-FULL_SECONDS)
-    const mean = meanOf(this.#samples, RATE_SECONDS)
+    const mean = averageSamples(this.#samples, RATE_SECONDS)
     const isFull = second.ready > 0 && this.#wasFull()
     const isFailing = mean.failed > mean.good
     const isDeploying = second.isDeploying === true
@@ -179,16 +179,16 @@ export class ScalingRule {
     // distorted.
     if (isMeasured && !isOverloaded && !isFailing && !isDeploying) this.#learnCost(sample, second)
     if (isDeploying || (!isStrained && !isOverloaded && !isFailing)) this.#trial = undefined
-    else if (isStrained) this.#continueTrial(mean, this.#countedOn(second))
+    else if (isStrained) this.#continueTrial(mean, this.#countEffectiveReplicas(second))
 
-    const need = this.#needOf(mean, second, settings, isFull)
+    const need = this.#computeNeed(mean, second, settings, isFull)
     const reachable = Math.min(
       need,
-      Math.max(RISE.always, RISE.timesMax * this.#countedOn(second), this.#wanted),
+      Math.max(RISE.always, RISE.timesMax * this.#countEffectiveReplicas(second), this.#wanted),
     )
-    const isOutage = isFailing && this.#wouldNeedHalf(mean)
+    const isOutage = isFailing && this.#needsHalfOfReplicas(mean)
     const inUse = second.arrived + second.inFlight + (second.tunnels ?? 0) > 0 ? 1 : 0
-    if (!isOutage && !isDeploying) this.#peaks.age(settings.downAfterMs)
+    if (!isOutage && !isDeploying) this.#peaks.advanceOneSecond(settings.downAfterMs)
     // During a deploy, only scale up if the replicas are fully loaded.
     const rise = isDeploying && !isFull ? 0 : Math.ceil(reachable)
     this.#peaks.add(
@@ -200,9 +200,9 @@ export class ScalingRule {
     const { min, max } = settings
     this.#wanted = Math.min(max, Math.max(min, inUse, rise, kept))
 
-    this.#waitSeconds = this.#doRequestsWait(mean, second, settings) ? this.#waitSeconds + 1 : 0
-    const alerts = this.#alerts(second, settings, isFull)
-    const reason = this.#reason(Math.max(need, inUse), settings, isOutage, alerts)
+    this.#waitSeconds = this.#detectQueuing(mean, second, settings) ? this.#waitSeconds + 1 : 0
+    const alerts = this.#listAlerts(second, settings, isFull)
+    const reason = this.#chooseReason(Math.max(need, inUse), settings, isOutage, alerts)
     const metrics = { need, ready: second.ready, requestsPerSecond: mean.arrived }
     return { min, max, wanted: this.#wanted, ...metrics, reason, alerts }
   }
@@ -211,7 +211,7 @@ export class ScalingRule {
    * Returns the number of ready replicas, capped at the desired count and at least 1. The cap ignores
    * the extra replicas that hosts can briefly run.
    */
-  #countedOn({ ready }: Second): number {
+  #countEffectiveReplicas({ ready }: PoolSecond): number {
     return Math.max(1, Math.min(ready, this.#wanted))
   }
 
@@ -220,13 +220,13 @@ export class ScalingRule {
    * desired replicas. Failures only count as an outage in that case, so that a few errors don't prevent
    * scaling down.
    */
-  #wouldNeedHalf({ arrived }: Sample): boolean {
+  #needsHalfOfReplicas({ arrived }: Sample): boolean {
     const { busy, good } = this.#cost
-    return good === 0 || (2 * SPARE * arrived * busy) / Math.max(1, good) >= this.#wanted
+    return good === 0 || (2 * HEADROOM_FACTOR * arrived * busy) / Math.max(1, good) >= this.#wanted
   }
 
   #wasFull(): boolean {
-    const { busy, ready } = meanOf(this.#samples, FULL_SECONDS)
+    const { busy, ready } = averageSamples(this.#samples, FULL_SECONDS)
     return this.#samples.length === FULL_SECONDS && busy >= FULL_SHARE * ready
   }
 
@@ -234,7 +234,7 @@ export class ScalingRule {
    * Updates the average cost of a request. Seconds without requests are skipped, because the idle load
    * of a quiet night would otherwise be attributed to the first request.
    */
-  #learnCost({ busy }: Sample, { good, inFlight, tunnels = 0, ready }: Second): void {
+  #learnCost({ busy }: Sample, { good, inFlight, tunnels = 0, ready }: PoolSecond): void {
     if (ready === 0 || good + inFlight + tunnels === 0) return
     this.#cost.open += inFlight + tunnels - this.#cost.open / COST_SECONDS
     this.#cost.busy += busy - this.#cost.busy / COST_SECONDS
@@ -252,33 +252,37 @@ export class ScalingRule {
     this.#trial = trial
   }
 
-  #needByCost(mean: Sample, second: Second, { concurrency }: RuleSettings): number {
+  #computeNeedFromCost(mean: Sample, second: PoolSecond, { concurrency }: RuleSettings): number {
     // Subtract the failed requests, because clients may retry them, and retries aren't additional
     // demand.
     const rate = Math.max(0, mean.arrived - mean.failed)
     const good = Math.max(1, this.#cost.good)
-    const need = (SPARE * rate * this.#cost.busy) / good
-    const cpu = cpuOf(second)
+    const need = (HEADROOM_FACTOR * rate * this.#cost.busy) / good
+    const cpu = totalCpuLoad(second)
     if (this.#cost.open / good <= RATE_SECONDS || cpu >= FULL_SHARE * Math.max(1, second.ready))
       return need
     // Streams rarely finish, so their cost per request appears to be unlimited. Because all of them are
     // still open, the current load already shows how many replicas they need.
     return Math.min(
       need,
-      SPARE * Math.max(cpu, second.inFlight / (concurrency ?? Number.POSITIVE_INFINITY)),
+      HEADROOM_FACTOR * Math.max(cpu, second.inFlight / (concurrency ?? Number.POSITIVE_INFINITY)),
     )
   }
 
-  #needOf(mean: Sample, second: Second, settings: RuleSettings, isFull: boolean): number {
-    const byCost = this.#needByCost(mean, second, settings)
+  #computeNeed(mean: Sample, second: PoolSecond, settings: RuleSettings, isFull: boolean): number {
+    const byCost = this.#computeNeedFromCost(mean, second, settings)
     // An upper bound for the estimate: the replicas can handle at least their current throughput. The
     // bound matters in light traffic, where the measured cost is mostly the replicas' idle load.
     const byResponses =
-      mean.good > 0 ? (SPARE * Math.max(1, mean.ready) * mean.arrived) / mean.good : Number.MAX_VALUE
+      mean.good > 0
+        ? (HEADROOM_FACTOR * Math.max(1, mean.ready) * mean.arrived) / mean.good
+        : Number.MAX_VALUE
     // WebSockets and other long-lived connections cause work even when no new requests arrive. Keep the
     // replicas that this work needs.
     const areLasting = (second.tunnels ?? 0) > 0 || mean.inFlight > RATE_SECONDS * mean.arrived
-    const byWork = areLasting ? Math.min(SPARE * mean.busy, this.#countedOn(second) / FALL_MARGIN) : 0
+    const byWork = areLasting
+      ? Math.min(HEADROOM_FACTOR * mean.busy, this.#countEffectiveReplicas(second) / FALL_MARGIN)
+      : 0
     const need = Math.max(Math.min(byCost, byResponses), byWork)
     if (this.#trial === undefined) return need
     const trialMax = TRIAL.growthMax * this.#trial.ready
@@ -290,7 +294,7 @@ export class ScalingRule {
     return Math.max(Math.min(need, needMax), Math.min(byTrial, trialMax))
   }
 
-  #doRequestsWait(mean: Sample, second: Second, { min, max, concurrency }: RuleSettings): boolean {
+  #detectQueuing(mean: Sample, second: PoolSecond, { min, max, concurrency }: RuleSettings): boolean {
     const isCrowded = second.ready > 0 && mean.inFlight > (concurrency ?? 2) * mean.ready
     // Requests are queuing inside a server if more of them arrive than finish. The queue lasts until
     // the number in flight drops below the level at which it started.
@@ -304,9 +308,9 @@ export class ScalingRule {
     return isCrowded && (isLimitKnown || (min < max && this.#pileStart !== undefined))
   }
 
-  #alerts(second: Second, settings: RuleSettings, isFull: boolean): DemandAlert[] {
+  #listAlerts(second: PoolSecond, settings: RuleSettings, isFull: boolean): DemandAlert[] {
     const doWait = this.#waitSeconds >= WAIT_SECONDS
-    const isIdle = meanOf(this.#samples, WAIT_SECONDS).idle === 1
+    const isIdle = averageSamples(this.#samples, WAIT_SECONDS).idle === 1
     if (doWait && second.areHostsBusy === true) return ['hosts-busy']
     if (isFull && settings.min < settings.max && (this.#trial?.secondsInVain ?? 0) >= FULL_SECONDS)
       return ['no-help']
@@ -314,7 +318,7 @@ export class ScalingRule {
     return doWait && isIdle && settings.concurrency === undefined ? ['needs-concurrency'] : []
   }
 
-  #reason(
+  #chooseReason(
     need: number,
     { min, max, downAfterMs, sleepAfterMs = 0 }: RuleSettings,
     isOutage: boolean,
@@ -330,25 +334,25 @@ export class ScalingRule {
     if (this.#wanted <= Math.ceil(need * FALL_MARGIN)) return { code: 'traffic' }
     if (this.#wanted === 1 && sleepAfterMs > Math.max(downAfterMs, this.#unusedMs))
       return { code: 'earlier-peak', agoMs: this.#unusedMs, fallsInMs: sleepAfterMs - this.#unusedMs }
-    const agoMs = this.#peaks.ageMsOf(this.#wanted)
+    const agoMs = this.#peaks.timeSinceNeededMs(this.#wanted)
     return { code: 'earlier-peak', agoMs, fallsInMs: Math.max(0, downAfterMs - agoMs) }
   }
 }
 
-function sampleOf(second: Second, { concurrency }: RuleSettings): Sample {
+function toSample(second: PoolSecond, { concurrency }: RuleSettings): Sample {
   const { arrived, good, failed, inFlight, ready } = second
-  const cpu = cpuOf(second)
+  const cpu = totalCpuLoad(second)
   const working = Math.max(0, inFlight - (second.excess ?? 0))
   const busy = Math.min(ready, Math.max(cpu, concurrency === undefined ? 0 : working / concurrency))
   const idle = second.cpu !== undefined && cpu < IDLE_SHARE * ready ? 1 : 0
   return { arrived, good, failed, inFlight, ready, busy, idle }
 }
 
-function cpuOf({ cpu = 0, cpuWait = 0 }: Second): number {
+function totalCpuLoad({ cpu = 0, cpuWait = 0 }: PoolSecond): number {
   return cpu + cpuWait
 }
 
-function meanOf(samples: readonly Sample[], seconds: number): Sample {
+function averageSamples(samples: readonly Sample[], seconds: number): Sample {
   const last = samples.slice(-seconds)
   const mean = (name: keyof Sample) => sumOf(last, name) / last.length
   return {
@@ -367,7 +371,7 @@ function meanOf(samples: readonly Sample[], seconds: number): Sample {
  * Call this while a deploy is in progress. The rule doesn't set this reason itself, because the deploy
  * may have finished since the rule's last step.
  */
-export function duringDeploy<T extends Pick<Demand, 'reason'>>(demand: T): T {
+export function withDeployReason<T extends Pick<Demand, 'reason'>>(demand: T): T {
   const { code } = demand.reason
   return code === 'fixed' || code === 'asleep' ? demand : { ...demand, reason: { code: 'deploy' } }
 }

@@ -1,6 +1,6 @@
 /** Finds the pools that a load balancer scales, based on its settings and the members' tags. */
 import { groupBy } from '../../base/tools/index.ts'
-import { localReplicasIn } from '../../cluster/tags/index.ts'
+import { getLocalReplicas } from '../../cluster/tags/index.ts'
 import type { PoolSettings } from '../../balancer/haproxy/index.ts'
 import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
@@ -27,14 +27,14 @@ interface HostService {
   readonly local: LocalReplicas
 }
 
-export function scaledPoolsOf(
+export function listScaledPools(
   pools: Readonly<Record<string, ScaledSettings>>,
   members: readonly Pick<SerfMember, 'name' | 'status' | 'tags'>[],
 ): ScaledPool[] {
   const locals = members
     .filter(({ status }) => status === 'alive' || status === 'failed')
     .flatMap(({ name: host, status, ...member }) =>
-      [...localReplicasIn(member)].map(([service, local]) => ({
+      [...getLocalReplicas(member)].map(([service, local]) => ({
         host,
         isAlive: status === 'alive',
         service,
@@ -44,7 +44,7 @@ export function scaledPoolsOf(
   const byPool = groupBy(locals, ({ local }) => local.pool)
   return Object.entries(pools).flatMap(([name, settings]): ScaledPool | [] => {
     const services = [...groupBy(byPool.get(name) ?? [], ({ service }) => service)]
-      .map(([service, all]) => serviceOf(service, all))
+      .map(([service, all]) => mergeServiceHosts(service, all))
       .sort((a, b) => (a.service < b.service ? -1 : 1))
     const conflictOf = (first: string | undefined, others: typeof services) =>
       others.length === 0
@@ -81,7 +81,7 @@ export function scaledPoolsOf(
  * Merges what the hosts of a service announce. `min` and `max` come from the live hosts. If no host is
  * alive, they come from the failed hosts instead, so that the replica count survives a network failure.
  */
-function serviceOf(service: string, all: readonly HostService[]) {
+function mergeServiceHosts(service: string, all: readonly HostService[]) {
   const alive = all.filter(({ isAlive }) => isAlive)
   const limits = (alive.length > 0 ? alive : all).map(({ local }) => local)
   return {

@@ -6,7 +6,11 @@ import {
   messageOf,
   type Scope,
 } from '../../base/tools/index.ts'
-import { balancerViewIn, hostsOf, otherBalancers } from '../../cluster/tags/index.ts'
+import {
+  toBalancerAnnouncement,
+  listHostsWithService,
+  listOtherBalancers,
+} from '../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../cluster/peers/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
 import { AwaitedPools } from '../../balancer/drain/index.ts'
@@ -19,20 +23,20 @@ import {
   NO_REQUESTS,
   type Sample,
   type ServerSample,
-  sumOfBalancers,
+  sumAcrossBalancers,
 } from '../../balancer/metrics/index.ts'
 import type { Serf, SerfMember } from '../../gossip/serf/index.ts'
 import type { Demand } from './responses.ts'
 import type { Overrides } from './overrides.ts'
-import { ownCountsOf, type PoolCounts } from './own-counts.ts'
-import { isUsed, PoolScaler } from './pool-scaler.ts'
-import { duringDeploy } from './rule.ts'
-import { type ScaledPool, scaledPoolsOf, type ScaledSettings } from './scaled-pools.ts'
+import { computePoolCounts, type PoolCounts } from './own-counts.ts'
+import { hasTraffic, PoolScaler } from './pool-scaler.ts'
+import { withDeployReason } from './rule.ts'
+import { type ScaledPool, listScaledPools, type ScaledSettings } from './scaled-pools.ts'
 import type { ScalingAlert } from './sentences.ts'
 
 interface ScalingDeps {
   readonly metrics: Pick<Metrics, 'onSample'>
-  readonly counts: Pick<CountsExchange, 'loads' | 'ask' | 'ofOthers'>
+  readonly counts: Pick<CountsExchange, 'loads' | 'ask' | 'latestFromOthers'>
   readonly clock: Clock
   readonly log: Log
   readonly serf: Pick<Serf, 'members' | 'local' | 'onChange'>
@@ -50,7 +54,7 @@ interface ScalingDeps {
  * The options for usage requests to other agents. A response that arrives after the timeout would be
  * useless, because the next request is already on its way.
  */
-const ASKING = { timeoutMs: 2_000, purpose: 'scale' } as const
+const USAGE_REQUEST_OPTIONS = { timeoutMs: 2_000, purpose: 'scale' } as const
 
 /**
  * Runs the scaling rule on a load balancer, and announces the desired replica counts in the load
@@ -77,14 +81,14 @@ export class Scaling {
       deps.log.error({ reason: messageOf(failure) }, 'autoscaling failed')
     scope.defer(() => scaling.#scalers.clear())
     scope.defer(deps.metrics.onSample(sample => void scaling.#runSecond(sample).catch(logFailure)))
-    scope.defer(deps.serf.onChange(() => scaling.#findPools()))
-    scope.defer(deps.onSettings(() => scaling.#findPools()))
+    scope.defer(deps.serf.onChange(() => scaling.#updateScalers()))
+    scope.defer(deps.onSettings(() => scaling.#updateScalers()))
     scope.defer(
       deps.balancer.onWait(pool => {
         if (scaling.#scalers.get(pool)?.wake() === true) scaling.#announce()
       }),
     )
-    scaling.#findPools()
+    scaling.#updateScalers()
     return scaling
   }
 
@@ -96,7 +100,7 @@ export class Scaling {
     return [...this.#scalers.values()]
       .flatMap(scaler => scaler.demand() ?? [])
       .map(demand =>
-        this.#deps.isDeploying(demand.service ?? demand.pool) ? duringDeploy(demand) : demand,
+        this.#deps.isDeploying(demand.service ?? demand.pool) ? withDeployReason(demand) : demand,
       )
   }
 
@@ -123,9 +127,9 @@ export class Scaling {
     return pools.flatMap(({ name, holdMs }) => this.#scalers.get(name)?.alerts(holdMs) ?? [])
   }
 
-  #findPools(): void {
+  #updateScalers(): void {
     const members = this.#deps.serf.members()
-    const pools = scaledPoolsOf(this.#deps.pools(), members)
+    const pools = listScaledPools(this.#deps.pools(), members)
     for (const [name, { pool: before }] of this.#scalers)
       if (!pools.some(pool => pool.name === name && pool.service === before.service))
         this.#scalers.delete(name)
@@ -134,7 +138,7 @@ export class Scaling {
       this.#scalers.set(pool.name, scaler)
       scaler.pool = pool
       scaler.keepMembers(new Set(members.map(({ name }) => name)))
-      scaler.takeOver(this.#numbersOf(pool, members))
+      scaler.adoptReplicaCounts(this.#readAnnouncedCounts(pool, members))
     }
     this.#announce()
   }
@@ -144,24 +148,26 @@ export class Scaling {
    * member name. While the count is set with `muster scale`, the hosts' counts are treated as 0,
    * because they say nothing about the traffic.
    */
-  #numbersOf(pool: ScaledPool, members: readonly SerfMember[]): Map<string, number> {
+  #readAnnouncedCounts(pool: ScaledPool, members: readonly SerfMember[]): Map<string, number> {
     const self = this.#deps.serf.local().name
-    const isForced = this.#isForced(pool)
+    const isSetManually = this.#isSetManually(pool)
     // A host that has just booted still has an old replica count, so only use its count if no other
     // host has a current one.
     const settled = [...pool.locals].filter(([, { isSettling }]) => !isSettling)
     const locals = settled.length > 0 ? settled : [...pool.locals]
-    const numbers = new Map(locals.map(([host, { desired }]) => [host, isForced ? 0 : desired]))
+    const numbers = new Map(locals.map(([host, { desired }]) => [host, isSetManually ? 0 : desired]))
     for (const member of members) {
       const { name, status } = member
       const wanted =
-        status === 'alive' && name !== self ? balancerViewIn(member)?.wanted.get(pool.name) : undefined
+        status === 'alive' && name !== self
+          ? toBalancerAnnouncement(member)?.wanted.get(pool.name)
+          : undefined
       if (wanted !== undefined) numbers.set(name, Math.max(wanted, numbers.get(name) ?? 0))
     }
     return numbers
   }
 
-  #isForced({ name, service }: ScaledPool): boolean {
+  #isSetManually({ name, service }: ScaledPool): boolean {
     return this.#deps.overrides.get(service ?? name) !== undefined
   }
 
@@ -169,33 +175,36 @@ export class Scaling {
     const { balancer, counts, serf } = this.#deps
     if (serverSpanMs > 0) this.#servers = servers
     const serversOf = groupBy(this.#servers, ({ pool }) => pool)
-    const own = new Map<string, PoolCounts>()
+    const localCounts = new Map<string, PoolCounts>()
     for (const [name, scaler] of this.#scalers) {
       const options = { spanMs, concurrency: scaler.concurrency() }
-      own.set(name, ownCountsOf(pools.get(name) ?? NO_REQUESTS, serversOf.get(name) ?? [], options))
+      localCounts.set(
+        name,
+        computePoolCounts(pools.get(name) ?? NO_REQUESTS, serversOf.get(name) ?? [], options),
+      )
     }
-    counts.loads = own
-    if (own.size === 0) return this.#markStartingPools()
+    counts.loads = localCounts
+    if (localCounts.size === 0) return this.#markStartingPools()
     await counts.ask(false, 'scale')
     if (this.#scalers.size === 0) return // the agent stopped in the meantime
     let statuses: BalancerStatus['pools'] | undefined
-    const allowed = otherBalancers(serf)
-    const others = sumOfBalancers(
-      [...counts.ofOthers()].map(([name, heard]) =>
+    const allowed = listOtherBalancers(serf)
+    const others = sumAcrossBalancers(
+      [...counts.latestFromOthers()].map(([name, heard]) =>
         allowed.includes(name) && typeof heard === 'object' ? heard.second : undefined,
       ),
     )
     for (const [name, scaler] of this.#scalers) {
-      const [ours, theirs] = [own.get(name), others.get(name)]
+      const [ours, theirs] = [localCounts.get(name), others.get(name)]
       const ready = pools.get(name)?.ready ?? 0
       const isDeploying = this.#deps.isDeploying(scaler.pool.service ?? name)
       const isIdle =
-        !isDeploying && ![ours, theirs].some(each => each && (isUsed(each) || each.queued > 0))
+        !isDeploying && ![ours, theirs].some(each => each && (hasTraffic(each) || each.queued > 0))
       if (!isIdle || !scaler.skipIdleSecond(ready))
         scaler.step(addTally({ ...emptyTally(), ...ours }, theirs ?? emptyTally()), {
           ready,
           isDeploying,
-          running: runningIn(
+          running: countRunningServers(
             (statuses ??= balancer.status().pools).find(pool => pool.name === name)?.servers ?? [],
           ),
         })
@@ -205,12 +214,12 @@ export class Scaling {
   }
 
   #askHosts(scaler: PoolScaler): void {
-    const request = scaler.nextQuestion()
+    const request = scaler.nextUsageRequest()
     if (request === undefined) return
     const { serf, peers } = this.#deps
-    void peers.askEach(hostsOf(serf, request.service), 'GET /internal/usage', request, {
-      ...ASKING,
-      onResponse: (host, usage) => scaler.hearUsage(new Map([[host, usage]])),
+    void peers.askEach(listHostsWithService(serf, request.service), 'GET /internal/usage', request, {
+      ...USAGE_REQUEST_OPTIONS,
+      onResponse: (host, usage) => scaler.recordUsage(new Map([[host, usage]])),
     })
   }
 
@@ -246,7 +255,7 @@ export class Scaling {
  * Counts the running servers, including live servers whose health checks fail. During an overload,
  * health checks can fail merely because the server's connection backlog overflows.
  */
-function runningIn(servers: readonly ServerStatus[]): number {
+function countRunningServers(servers: readonly ServerStatus[]): number {
   const isOverloaded = ({ liveness, reason }: ServerStatus) =>
     liveness === 'alive' && (reason.also?.code === 'checks-fail' || reason.code === 'ejected-flapping')
   return servers.filter(server => server.state === 'ready' || isOverloaded(server)).length

@@ -3,9 +3,9 @@ import {
   age,
   type AlertTypes,
   count,
-  OF_POOL,
+  POOL_ALERT,
   say,
-  sentenceMaker,
+  createSentenceFormatter,
   type Sentences,
   shell,
 } from '../../base/tools/index.ts'
@@ -84,7 +84,7 @@ export type ScalingAlert =
   | { readonly code: 'cannot-hold'; readonly pool: string }
 
 const NOT_SCALED = {
-  ...OF_POOL,
+  ...POOL_ALERT,
   code: 'not-scaled',
   severity: 'warning',
   summary: ({ pool }: { readonly pool: string }) => say`Pool ${pool} is not being scaled`,
@@ -92,7 +92,7 @@ const NOT_SCALED = {
 
 export const SCALING_ALERTS: AlertTypes<ScalingAlert> = {
   'scale-conflict': {
-    ...OF_POOL,
+    ...POOL_ALERT,
     severity: 'info',
     summary: ({ pool }) => say`Pool ${pool} has more than one scale setting`,
     description: ({ pool, first, services }) =>
@@ -105,7 +105,7 @@ export const SCALING_ALERTS: AlertTypes<ScalingAlert> = {
         : 'Give each service its own pool, or a fixed number of replicas',
   },
   'cannot-hold': {
-    ...OF_POOL,
+    ...POOL_ALERT,
     severity: 'info',
     summary: ({ pool }) => say`Requests for pool ${pool} cannot wait for a replica to start`,
     description: ({ pool }) =>
@@ -177,7 +177,7 @@ export const SCALE_REASONS: Sentences<ScaleReason> = {
   'scale-no-help': 'Not scaling up any further, because adding replicas did not increase throughput',
 }
 
-export const toSentence = sentenceMaker<ScaleReason>({ code: { ...SCALE_REASONS } })
+export const toSentence = createSentenceFormatter<ScaleReason>({ code: { ...SCALE_REASONS } })
 
 /**
  * Describes what the traffic needs, for example `140 requests/s would need 4.6 replicas`. The need is

@@ -8,16 +8,16 @@
  */
 export { Backups } from './drivers/backups.ts'
 export { Repository } from './drivers/repository.ts'
-export { checkOffsite, listSnapshots } from './drivers/restic.ts'
+export { ensureOffsiteWritable, listSnapshots } from './drivers/restic.ts'
 export { readDump, restoreFiles } from './drivers/restore.ts'
 export {
   byNewest,
   type Copy,
-  idOf,
-  joinCopies,
+  originalIdOf,
+  mergeCopies,
   type ListedSnapshot,
   shortIdOf,
   SNAPSHOT_COLUMNS,
   snapshotRow,
 } from './listing.ts'
-export { intervalOf, isBackedUp, latestOf, SKEW_MS_MAX } from './rules.ts'
+export { resolveBackupIntervalMs, isBackedUp, findLatestBackup, SKEW_MS_MAX } from './rules.ts'

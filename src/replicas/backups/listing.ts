@@ -6,14 +6,14 @@ import { formatBytes } from '../../base/tools/index.ts'
 import type { Snapshot } from './schema.ts'
 
 /** The snapshots on one host, or those that a host has found in `backup.repository`. */
-export interface Place {
+export interface SnapshotSource {
   readonly host: string
   readonly isOffsite: boolean
   readonly snapshots: readonly Snapshot[]
 }
 
 /** One copy of a snapshot. restic gives each copy a different `id`. */
-export interface Copy extends Omit<Place, 'snapshots'> {
+export interface Copy extends Omit<SnapshotSource, 'snapshots'> {
   readonly id: string
 }
 
@@ -27,20 +27,20 @@ const SHORT_ID_LENGTH = 8
  * that claims to be a copy but doesn't match the original gets a separate entry.
  * @param places The snapshot locations, most trusted first. Each snapshot's copies keep that order.
  */
-export function joinCopies(places: readonly Place[]): ListedSnapshot[] {
+export function mergeCopies(places: readonly SnapshotSource[]): ListedSnapshot[] {
   const listed = new Map<string, ListedSnapshot>()
   for (const { host, isOffsite, snapshots } of places)
     for (const snapshot of snapshots) {
       const copy = { id: snapshot.id, host, isOffsite }
-      const known = listed.get(idOf(snapshot))
+      const known = listed.get(originalIdOf(snapshot))
       const here = known?.copies.find(each => (isOffsite ? each.isOffsite : each.host === host))
       if (here?.id === copy.id) continue // Two hosts listed the same bucket.
-      if (known && !here && isSame(known, snapshot)) {
+      if (known && !here && hasSameMetadata(known, snapshot)) {
         const untilMs = Math.max(known.untilMs, snapshot.untilMs)
         const isPinned = known.isPinned || snapshot.isPinned
         listed.set(known.id, { ...known, untilMs, isPinned, copies: [...known.copies, copy] })
       } else {
-        const id = known ? snapshot.id : idOf(snapshot)
+        const id = known ? snapshot.id : originalIdOf(snapshot)
         if (!listed.has(id)) listed.set(id, { ...snapshot, id, original: undefined, copies: [copy] })
       }
     }
@@ -56,7 +56,7 @@ export function byNewest(a: Snapshot, b: Snapshot): number {
 }
 
 /** Returns the ID that all copies of a snapshot share. */
-export function idOf({ id, original }: Snapshot): string {
+export function originalIdOf({ id, original }: Snapshot): string {
   return original ?? id
 }
 
@@ -80,7 +80,7 @@ export function snapshotRow(snapshot: ListedSnapshot): string[] {
 
 export const SNAPSHOT_COLUMNS = ['ID', 'VOLUME', 'NUMBER', 'TIME', 'SIZE', 'LOCATION', 'KIND']
 
-function isSame(a: Snapshot, b: Snapshot): boolean {
+function hasSameMetadata(a: Snapshot, b: Snapshot): boolean {
   const keys = ['volume', 'ip', 'generation', 'sequence', 'method', 'atMs', 'bytes'] as const
   return keys.every(key => a[key] === b[key])
 }

@@ -1,6 +1,12 @@
 import { expect, test } from 'vitest'
 import { sumOf } from '../../base/tools/index.ts'
-import { expiredBy, freeBytesMinOf, type Store, thinToBudget, USUAL } from './retention.ts'
+import {
+  findExpiredSnapshots,
+  computeMinFreeBytes,
+  type Store,
+  pruneToBudget,
+  DEFAULT_RETENTION,
+} from './retention.ts'
 import { DAY_MS, HOUR_MS, isDue, isLate } from './rules.ts'
 import type { Snapshot } from './schema.ts'
 
@@ -41,11 +47,11 @@ async function month(
     })
     for (const [index, store] of stores.entries()) {
       const [bytes = 0, last] = [sizes[index]?.(atMs / DAY_MS), store.snapshots[0]]
-      await store.forget(expiredBy(USUAL, store.snapshots))
+      await store.forget(findExpiredSnapshots(DEFAULT_RETENTION, store.snapshots))
       const others = stores.filter(each => each !== store)
-      await thinToBudget({ read: () => store, forget: expired => store.forget(expired) }, others, DISK)
+      await pruneToBudget({ read: () => store, forget: expired => store.forget(expired) }, others, DISK)
       expect(store.snapshots[0]).toBe(last)
-      if (disk().freeBytes - bytes < freeBytesMinOf(disk())) store.skipped++
+      if (disk().freeBytes - bytes < computeMinFreeBytes(disk())) store.skipped++
       else {
         store.snapshots.unshift({ volume: 'data', ip: '', storedMs: atMs, bytes, original } as Snapshot)
         expect(
@@ -89,7 +95,7 @@ test('hourly snapshots are kept for three days, and a pinned snapshot is kept fo
   expect([...hours].filter(hour => hour < 72)).toHaveLength(72)
   const pinned = { ...snapshots[1], isPinned: true } as Snapshot
   const fewest = { last: 1, hourly: 0, daily: 0, weekly: 0 }
-  expect(expiredBy(fewest, snapshots.with(1, pinned))).toEqual(snapshots.slice(2))
+  expect(findExpiredSnapshots(fewest, snapshots.with(1, pinned))).toEqual(snapshots.slice(2))
 })
 
 test.for([
@@ -98,7 +104,7 @@ test.for([
 ])(
   'a disk of %i bytes with %i free has room for a small snapshot (V26)',
   ([totalBytes = 0, freeBytes = 0]) => {
-    expect(freeBytes - freeBytesMinOf({ totalBytes, freeBytes })).toBeGreaterThan(100e6)
+    expect(freeBytes - computeMinFreeBytes({ totalBytes, freeBytes })).toBeGreaterThan(100e6)
   },
 )
 

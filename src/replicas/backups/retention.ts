@@ -13,13 +13,13 @@ import type { Snapshot } from './schema.ts'
 type Policy = Readonly<Record<keyof typeof PERIODS_MS, number>>
 
 const PERIODS_MS = { last: 1, hourly: HOUR_MS, daily: DAY_MS, weekly: 7 * DAY_MS }
-export const USUAL: Policy = { last: 12, hourly: 72, daily: 7, weekly: 5 }
+export const DEFAULT_RETENTION: Policy = { last: 12, hourly: 72, daily: 7, weekly: 5 }
 /**
  * Increasingly strict retention policies. They are applied in order until an application's backups fit
  * into its space budget.
  */
 const POLICIES: readonly Policy[] = [
-  USUAL,
+  DEFAULT_RETENTION,
   { last: 12, hourly: 24, daily: 7, weekly: 5 },
   { last: 4, hourly: 6, daily: 4, weekly: 3 },
   { last: 2, hourly: 2, daily: 3, weekly: 2 },
@@ -46,7 +46,7 @@ export interface Store {
  * Returns the amount of free space below which a running backup is aborted. This is half of the space
  * that was free when the backup began, but never less than the reserve.
  */
-export function freeBytesMinOf({ totalBytes, freeBytes }: Disk): number {
+export function computeMinFreeBytes({ totalBytes, freeBytes }: Disk): number {
   return Math.max(freeBytes / 2, Math.min(RESERVE.bytesMax, totalBytes * RESERVE.share))
 }
 
@@ -54,7 +54,7 @@ export function freeBytesMinOf({ totalBytes, freeBytes }: Disk): number {
  * Returns the snapshots that the retention policy doesn't keep. Pinned snapshots and the latest
  * snapshot of each volume are always kept.
  */
-export function expiredBy(policy: Policy, snapshots: readonly Snapshot[]): Snapshot[] {
+export function findExpiredSnapshots(policy: Policy, snapshots: readonly Snapshot[]): Snapshot[] {
   return [...groupBy(snapshots, ({ volume, ip }) => `${volume} ${ip}`).values()].flatMap(all => {
     const lastOfEach = (period: keyof Policy) =>
       [...groupBy(all, ({ storedMs }) => Math.floor(storedMs / PERIODS_MS[period])).values()].map(
@@ -78,18 +78,18 @@ export function expiredBy(policy: Policy, snapshots: readonly Snapshot[]): Snaps
  * applications' backups can't either, because every application is guaranteed an equal share.
  * @param others The backups of the other applications on this host.
  */
-export async function thinToBudget(
-  own: { read(): Store; forget(snapshots: readonly Snapshot[]): Promise<void> },
+export async function pruneToBudget(
+  backups: { read(): Store; forget(snapshots: readonly Snapshot[]): Promise<void> },
   others: readonly Store[],
   diskBytes: number,
 ): Promise<void> {
   const budget = diskBytes * BUDGET_SHARE
-  const unused = budget - others.reduce((sum, store) => sum + unpinnedBytesOf(store), 0)
+  const unused = budget - others.reduce((sum, store) => sum + estimateUnpinnedBytes(store), 0)
   const ownBudget = Math.max(unused, budget / (others.length + 1))
   for (const policy of POLICIES) {
-    if (unpinnedBytesOf(own.read()) <= ownBudget) return
-    const expired = expiredBy(policy, own.read().snapshots)
-    if (expired.length > 0) await own.forget(expired)
+    if (estimateUnpinnedBytes(backups.read()) <= ownBudget) return
+    const expired = findExpiredSnapshots(policy, backups.read().snapshots)
+    if (expired.length > 0) await backups.forget(expired)
   }
 }
 
@@ -97,7 +97,7 @@ export async function thinToBudget(
  * Estimates the disk space that the unpinned snapshots use. Snapshots share data, so a pinned
  * snapshot's size can only be approximated by the size of its volume.
  */
-function unpinnedBytesOf({ bytes, snapshots }: Store): number {
+function estimateUnpinnedBytes({ bytes, snapshots }: Store): number {
   const pinned = snapshots.filter(({ isPinned }) => isPinned)
   return Math.max(0, bytes - sumOf(pinned, 'bytes'))
 }

@@ -1,5 +1,5 @@
 /** Decides which volumes are backed up, how, and when. Does no I/O. */
-import { isBindMount, plainPath } from '../../host/volumes/index.ts'
+import { isBindMount, normalizePath } from '../../host/volumes/index.ts'
 import type { Engine } from '../../host/volumes/schema.ts'
 import type { Volume } from '../applications/schema.ts'
 import type { BackupSettings, Run, Snapshot } from './schema.ts'
@@ -34,7 +34,7 @@ export function isBackedUp(
   volume: string,
   { exclude, include }: Pick<BackupSettings, 'exclude' | 'include'>,
 ): boolean {
-  const isIn = (names: readonly string[]) => names.map(plainPath).includes(volume)
+  const isIn = (names: readonly string[]) => names.map(normalizePath).includes(volume)
   return !isIn(exclude) && (!isBindMount(volume) || isIn(include))
 }
 
@@ -42,7 +42,10 @@ export function isBackedUp(
  * Returns the time between two backups in milliseconds. It defaults to 15 minutes, or to one day for a
  * database that has to be paused.
  */
-export function intervalOf(engine: Engine, { interval }: Pick<BackupSettings, 'interval'>): number {
+export function resolveBackupIntervalMs(
+  engine: Engine,
+  { interval }: Pick<BackupSettings, 'interval'>,
+): number {
   return interval ?? (engine === 'paused' ? DAY_MS : INTERVAL_MS)
 }
 
@@ -81,7 +84,7 @@ export function isLate(
  * Returns the latest regular backup of the volume's current generation, or undefined if there is none.
  * @param snapshots Sorted newest first.
  */
-export function latestOf(
+export function findLatestBackup(
   snapshots: readonly Snapshot[],
   { name, ip, generation }: Pick<Volume, 'name' | 'ip' | 'generation'>,
 ): Snapshot | undefined {

@@ -5,7 +5,7 @@
 import * as z from 'zod'
 import { duration, line, listOf, section, text } from '../../base/tools/schema.ts'
 import { Engine, Reason } from '../../host/volumes/schema.ts'
-import { pathsOf } from '../applications/schema.ts'
+import { applicationPaths } from '../applications/schema.ts'
 
 const volumes = listOf('must be a volume', line).prefault([])
 
@@ -89,7 +89,7 @@ export const Snapshot = z.object({
   id: SnapshotId,
   /**
    * The volume's name. For files that were written outside the volumes, this is the name that
-   * `writtenVolumeOf` returns.
+   * `toWrittenVolumeName` returns.
    */
   volume: text.max(4_096),
   /** The address of the volume's host. */
@@ -164,8 +164,8 @@ export const Catalog = z.object({
 })
 export type Catalog = z.output<typeof Catalog>
 
-export function backupPathsOf(stateDir: string, application: string) {
-  const { backups: folder, repository } = pathsOf(stateDir, application)
+export function buildBackupPaths(stateDir: string, application: string) {
+  const { backups: folder, repository } = applicationPaths(stateDir, application)
   return {
     folder,
     repository,

@@ -1,10 +1,14 @@
 /** The alerts about backups. */
-import { type AlertTypes, say, shell, size, USUAL_START_MS } from '../../base/tools/index.ts'
+import { type AlertTypes, say, shell, size, NORMAL_START_MS } from '../../base/tools/index.ts'
 import { timeText } from '../cron/sentences.ts'
 
-type OfVolume = { readonly volume: string; readonly place: string; readonly atMs: number | undefined }
+type VolumeAlertFields = {
+  readonly volume: string
+  readonly place: string
+  readonly atMs: number | undefined
+}
 export type BackupAlert = { readonly application: string } & (
-  | ({ readonly code: 'backup-late' } & OfVolume)
+  | ({ readonly code: 'backup-late' } & VolumeAlertFields)
   | { readonly code: 'backup-failed'; readonly task: string; readonly problem: string }
   | { readonly code: 'backup-no-room' }
   | { readonly code: 'backup-damaged'; readonly problem: string }
@@ -32,7 +36,7 @@ export type BackupAlert = { readonly application: string } & (
 export const NO_ROOM =
   'there is not enough disk space. A backup uses at most half of the free space, and leaves 5% of the disk or 1 GiB free'
 
-const OF_BACKUP = {
+const BACKUP_ALERT_DEFAULTS = {
   topic: 'host',
   severity: 'warning',
   subject: ({ application }: BackupAlert) => application,
@@ -42,21 +46,21 @@ const tryNow = ({ application }: BackupAlert) =>
 
 export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
   'backup-late': {
-    ...OF_BACKUP,
+    ...BACKUP_ALERT_DEFAULTS,
     summary: ({ application }) => say`The backup of ${application} is overdue`,
     description: ({ application, volume, place, atMs }) =>
       say`the volume ${volume} of ${application} has not been backed up to ${place}${atMs ? say` since ${timeText(atMs)}` : ''}`,
     next: tryNow,
   },
   'backup-failed': {
-    ...OF_BACKUP,
+    ...BACKUP_ALERT_DEFAULTS,
     summary: ({ application }) => say`The backup of ${application} is failing`,
     description: ({ application, task, node, problem }) =>
       say`${application}: the ${task} on ${node} keeps failing: ${problem}`,
     next: tryNow,
   },
   'backup-no-room': {
-    ...OF_BACKUP,
+    ...BACKUP_ALERT_DEFAULTS,
     summary: ({ application, node }) =>
       say`${node} has too little disk space for the backup of ${application}`,
     description: ({ application, node }) =>
@@ -64,7 +68,7 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
     next: 'Free some space, or add a large volume to backup.exclude',
   },
   'backup-damaged': {
-    ...OF_BACKUP,
+    ...BACKUP_ALERT_DEFAULTS,
     summary: ({ application, node }) => say`The backups of ${application} on ${node} are damaged`,
     description: ({ application, node, problem }) =>
       say`the backup check for ${application} on ${node} failed: ${problem}`,
@@ -74,7 +78,7 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
     ],
   },
   'backup-missing': {
-    ...OF_BACKUP,
+    ...BACKUP_ALERT_DEFAULTS,
     summary: ({ application }) => say`Snapshots of ${application} are missing from backup.repository`,
     description: ({ application, node }) =>
       say`snapshots of ${application} that ${node} uploaded have disappeared from backup.repository within the last day. The latest one will be uploaded again`,
@@ -84,7 +88,7 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
     ],
   },
   'backup-in-future': {
-    ...OF_BACKUP,
+    ...BACKUP_ALERT_DEFAULTS,
     summary: ({ application }) => say`A snapshot of ${application} is dated in the future`,
     description: ({ application, node, id, atMs }) =>
       say`the snapshot ${id} of ${application} is dated ${timeText(atMs)}, which is in the future according to ${node}'s clock. Restores still choose the right snapshot, but the ages of backups may be wrong`,
@@ -94,7 +98,7 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
     ],
   },
   'snapshots-large': {
-    ...OF_BACKUP,
+    ...BACKUP_ALERT_DEFAULTS,
     summary: ({ application, node }) =>
       say`Pinned snapshots of ${application} are filling the disk on ${node}`,
     description: ({ application, node, bytes }) =>
@@ -105,7 +109,7 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
     ],
   },
   'volume-lost': {
-    ...OF_BACKUP,
+    ...BACKUP_ALERT_DEFAULTS,
     subject: ({ application, volume }) => `${application}/${volume}`,
     summary: ({ application, volume }) => say`The volume ${volume} of ${application} is lost`,
     description: ({ application, volume, node }) =>
@@ -116,7 +120,7 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
     ],
   },
   'data-outside-volume': {
-    ...OF_BACKUP,
+    ...BACKUP_ALERT_DEFAULTS,
     subject: ({ application, service }) => `${application}/${service}`,
     summary: ({ application }) => say`${application} has data that is not backed up`,
     description: ({ application, service, node, paths }) =>
@@ -132,8 +136,8 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
         : say`Add "data: true" to the service that writes them, probably ${service}, and deploy. That service then runs as one replica on one host`,
   },
   'data-host-silent': {
-    ...OF_BACKUP,
-    forMs: USUAL_START_MS,
+    ...BACKUP_ALERT_DEFAULTS,
+    forMs: NORMAL_START_MS,
     summary: ({ application, host }) =>
       say`${host} stores the data of ${application}, but is not responding`,
     description: ({ application, host, node, atMs }) =>

@@ -4,5 +4,5 @@
  * matter what another member writes to the shared state, a service never runs more often than its
  * schedule says.
  */
-export { releasesOfRuns } from './drivers/saved.ts'
+export { readReleasesUsedByRuns } from './drivers/saved.ts'
 export { Cron } from './drivers/cron.ts'

@@ -43,7 +43,7 @@ export interface Fault {
 }
 
 /** The state that a host saves on disk for one scheduled service. Other members can't change it. */
-export interface Memory {
+export interface ScheduleState {
   /** All scheduled times up to and including this time have been run or skipped. */
   readonly settledMs: number
   /** `running` is this host's current run, and `ended` is its most recently finished run. */
@@ -57,7 +57,7 @@ export interface Memory {
 export type Host = EntryOf<'schedules'> & { readonly name: string; readonly isAlive: boolean }
 
 /** What one host knows about a scheduled service across the cluster. */
-export interface View {
+export interface ScheduleView {
   readonly self: string
   readonly wallMs: number
   /** Sorted by name. */
@@ -67,7 +67,7 @@ export interface View {
 }
 
 export interface Decision {
-  readonly memory: Memory
+  readonly memory: ScheduleState
   /** The earliest scheduled time that hasn't been run or skipped yet. It can be in the past. */
   readonly dueMs: number | undefined
   /** The time at which it is this host's turn to start the run that is due at `dueMs`. */
@@ -80,20 +80,20 @@ export interface Decision {
  * scheduled times up to its start, so several missed times result in only one late run.
  * @param nextAfter Returns the first scheduled time after the given time.
  */
-export function decide(
-  before: Memory,
-  view: View,
+export function decideRun(
+  before: ScheduleState,
+  view: ScheduleView,
   nextAfter: (ms: number) => number | undefined,
 ): Decision {
   const { self, wallMs, hosts } = view
   const isCorrected = before.settledMs > wallMs + CORRECTION_MS
-  const own: Memory = isCorrected ? { settledMs: wallMs, running: before.running } : before
-  const last = lastRunOf(view, own)
+  const current: ScheduleState = isCorrected ? { settledMs: wallMs, running: before.running } : before
+  const last = findLastRun(view, current)
   const order = hosts.filter(({ isAlive, canRun }) => isAlive && canRun).map(({ name }) => name)
   const delayMs =
     Math.min(TURNS_MAX, order.includes(self) ? order.indexOf(self) : order.length) * TURN_MS
-  let settledMs = Math.max(own.settledMs, last?.startMs ?? 0)
-  let fault = faultAfter(own.fault, last)
+  let settledMs = Math.max(current.settledMs, last?.startMs ?? 0)
+  let fault = chooseNewerFault(current.fault, last)
   let dueMs = nextAfter(settledMs)
   const skip = (kind: Fault['kind'], untilMs: number) => {
     if (dueMs === undefined || dueMs > untilMs || dueMs + delayMs > wallMs) return
@@ -101,19 +101,25 @@ export function decide(
     settledMs = untilMs
     dueMs = nextAfter(settledMs)
   }
-  skip('overlap', runningHostOf(view, own) === undefined ? Math.min(wallMs, last?.endMs ?? 0) : wallMs)
+  skip(
+    'overlap',
+    findRunningHost(view, current) === undefined ? Math.min(wallMs, last?.endMs ?? 0) : wallMs,
+  )
   skip('missed', wallMs - LATE.maxMs)
   if (fault !== undefined && fault.atMs <= (last?.successMs ?? -1)) fault = undefined
   const turnMs = dueMs && dueMs + delayMs
   const mustStart = turnMs !== undefined && turnMs <= wallMs && order.includes(self)
-  return { memory: { ...own, settledMs, fault }, dueMs, turnMs, mustStart }
+  return { memory: { ...current, settledMs, fault }, dueMs, turnMs, mustStart }
 }
 
 /**
  * Returns the service's newest run, from either this host's memory or the shared state. An unfinished
  * run whose host is no longer alive is reported as failed.
  */
-export function lastRunOf({ wallMs, hosts, entry }: View, memory?: Memory): RunReport | undefined {
+export function findLastRun(
+  { wallMs, hosts, entry }: ScheduleView,
+  memory?: ScheduleState,
+): RunReport | undefined {
   const isBefore = (limitMs: number, { startMs, endMs = 0, successMs = 0 }: RunReport) =>
     Math.max(startMs, endMs, successMs) <= limitMs
   const mine = memory?.running ?? memory?.ended
@@ -129,9 +135,9 @@ export function lastRunOf({ wallMs, hosts, entry }: View, memory?: Memory): RunR
  * date. If the entry claims that this host has a run in progress that doesn't exist, the result marks
  * that run as failed.
  */
-export function runToPublish(
-  { self, wallMs, entry }: Omit<View, 'hosts'>,
-  { running, ended }: Memory,
+export function findRunToPublish(
+  { self, wallMs, entry }: Omit<ScheduleView, 'hosts'>,
+  { running, ended }: ScheduleState,
 ): RunReport | undefined {
   const run = running ?? ended
   if (entry === undefined) return run
@@ -148,9 +154,9 @@ export function runToPublish(
  * Returns the name of an alive host that has a run in progress, if any. Checks both the members'
  * records and the shared state, because either can arrive first.
  */
-export function runningHostOf(view: View, memory: Memory): string | undefined {
+export function findRunningHost(view: ScheduleView, memory: ScheduleState): string | undefined {
   if (memory.running !== undefined) return view.self
-  const last = lastRunOf(view, memory)
+  const last = findLastRun(view, memory)
   if (last?.state === 'running') return last.host
   return view.hosts.find(({ isAlive, startMs }) => isAlive && startMs > 0 && startMs !== last?.startMs)
     ?.name
@@ -160,15 +166,18 @@ export function runningHostOf(view: View, memory: Memory): string | undefined {
  * Returns the fault that this node should raise an alert for, if any.
  * @param memory Undefined if this node doesn't have the service.
  */
-export function faultToRaise(view: View, memory: Memory | undefined): Fault | undefined {
+export function findFaultToRaise(
+  view: ScheduleView,
+  memory: ScheduleState | undefined,
+): Fault | undefined {
   const { self, wallMs, hosts } = view
   const others = hosts.filter(({ name, isAlive }) => isAlive && name !== self)
   if (memory === undefined && others.length > 0) return undefined
-  const fault = memory ? memory.fault : faultAfter(undefined, lastRunOf(view))
+  const fault = memory ? memory.fault : chooseNewerFault(undefined, findLastRun(view))
   // Leave the alert to the host where the run failed if it is alive, because only that host has the
   // output.
   if (fault !== undefined) return others.some(({ name }) => name === fault.host) ? undefined : fault
-  const dueMs = dueTimeOf(view)
+  const dueMs = findNextRunMs(view)
   return dueMs !== undefined && dueMs + LATE.alertMs < wallMs
     ? { kind: 'missed', atMs: dueMs }
     : undefined
@@ -178,13 +187,16 @@ export function faultToRaise(view: View, memory: Memory | undefined): Fault | un
  * Returns the time of the next run as announced by this host. If this host doesn't have the service,
  * returns the latest time that another host announces, because a dead host's time is stale.
  */
-export function dueTimeOf({ self, hosts }: View): number | undefined {
+export function findNextRunMs({ self, hosts }: ScheduleView): number | undefined {
   const own = hosts.find(({ name }) => name === self)
   return (own?.nextMs ?? Math.max(0, ...hosts.map(({ nextMs }) => nextMs))) || undefined
 }
 
 /** Returns a fault for `run` if the run failed after the `known` fault. Otherwise, returns `known`. */
-export function faultAfter(known: Fault | undefined, run: RunReport | undefined): Fault | undefined {
+export function chooseNewerFault(
+  known: Fault | undefined,
+  run: RunReport | undefined,
+): Fault | undefined {
   if (run?.state !== 'failed') return known
   const { host, result, startMs, endMs: atMs = startMs } = run
   return known !== undefined && known.atMs >= atMs ? known : { kind: 'failed', atMs, host, result }

@@ -4,12 +4,16 @@ import {
   ifKnown,
   quoteLine,
   say,
-  sentenceMaker,
+  createSentenceFormatter,
   shell,
-  USUAL_START_MS,
+  NORMAL_START_MS,
   utc,
 } from '../../base/tools/index.ts'
-import { OF_SERVICE, SERVICE_REASONS, type ServiceMessage } from '../../host/supervisor/sentences.ts'
+import {
+  SERVICE_ALERT_FIELDS,
+  SERVICE_REASONS,
+  type ServiceMessage,
+} from '../../host/supervisor/sentences.ts'
 import type { Fault } from './rule.ts'
 
 export type ScheduleAlert = Fault & { readonly code: 'run-failed'; readonly service: string }
@@ -21,9 +25,9 @@ const MISSES = {
 
 export const SCHEDULE_ALERTS: AlertTypes<ScheduleAlert> = {
   'run-failed': {
-    ...OF_SERVICE,
+    ...SERVICE_ALERT_FIELDS,
     severity: 'warning',
-    forMs: USUAL_START_MS, // A host appears to be lost while its agent restarts.
+    forMs: NORMAL_START_MS, // A host appears to be lost while its agent restarts.
     summary: ({ service, kind }) =>
       say`A run of ${service} ${kind === 'failed' ? 'failed' : 'was missed'}`,
     description: ({ service, kind, atMs, host, result, line }) =>
@@ -40,7 +44,7 @@ export const SCHEDULE_ALERTS: AlertTypes<ScheduleAlert> = {
   },
 }
 
-export const toSentence = sentenceMaker<ServiceMessage>({ code: SERVICE_REASONS })
+export const toSentence = createSentenceFormatter<ServiceMessage>({ code: SERVICE_REASONS })
 
 export function timeText(ms: number): string | undefined {
   return Number.isFinite(ms) ? utc(new Date(ms).toJSON()) : undefined

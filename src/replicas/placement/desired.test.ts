@@ -1,13 +1,13 @@
 import { expect, test } from 'vitest'
 import { emptyLocalReplicas, type LocalReplicas } from '../../cluster/tags/local-replicas.ts'
-import { desiredReplicas } from './index.ts'
+import { computeDesiredReplicas } from './index.ts'
 
 const host = (fields: Partial<LocalReplicas> = {}) =>
   emptyLocalReplicas({ min: 3, max: 12, pool: 'web', ...fields })
 
 function desiredOf(locals: LocalReplicas[], wanted: number[], override?: number): number {
   const balancers = wanted.map(desired => ({ wanted: new Map([['web', desired]]) }))
-  return desiredReplicas({ override, locals, balancers })
+  return computeDesiredReplicas({ override, locals, balancers })
 }
 
 test('the highest replica count among the load balancers wins, within the limits', () => {

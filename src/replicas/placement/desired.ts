@@ -19,7 +19,7 @@ interface DesiredSources {
  * Except for the override, the result stays between the highest `min` and the highest `max` of the
  * hosts.
  */
-export function desiredReplicas({ override, locals, balancers }: DesiredSources): number {
+export function computeDesiredReplicas({ override, locals, balancers }: DesiredSources): number {
   if (override !== undefined) return Math.min(override, REPLICAS_MAX)
   const pools = [...new Set(locals.map(local => local.pool))].filter(pool => pool !== undefined)
   const wanted = pools.flatMap(pool =>

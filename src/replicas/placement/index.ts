@@ -3,7 +3,7 @@
  * is no leader, and each host decides only for itself. The module does no I/O, so the simulator runs
  * the same code.
  */
-export { desiredReplicas } from './desired.ts'
+export { computeDesiredReplicas } from './desired.ts'
 export { Placement } from './placement.ts'
-export { readSavedPlacement, type SavedPlacement } from './saved.ts'
-export type { ReplicaCause, PlacementEffect, OwnService, Replica, World } from './world.ts'
+export { parseSavedPlacement, type SavedPlacement } from './saved.ts'
+export type { ReplicaCause, PlacementEffect, OwnService, Replica, PlacementInput } from './world.ts'

@@ -17,7 +17,7 @@ export interface PlacementHost {
  * Converts a member to a `PlacementHost` of a service. Undefined if the member does not have the
  * service.
  */
-export function hostOf(
+export function toPlacementHost(
   service: string,
   { name, locals }: Pick<Peer, 'name' | 'locals'>,
 ): PlacementHost | undefined {
@@ -35,11 +35,11 @@ export function hostOf(
  * Returns how urgently a host should give up its replicas: 0 for a normal host, 1 for an outdated host,
  * and 2 for a drained host.
  */
-export function leaveRankOf({ isDrained, isOutdated }: LocalReplicas): number {
+export function computeEvictionRank({ isDrained, isOutdated }: LocalReplicas): number {
   return isDrained ? 2 : Number(isOutdated)
 }
 
-export function total(
+export function countReplicas(
   hosts: readonly PlacementHost[],
   field: 'serving' | 'starting' | 'failed' | 'marked',
 ): number {
@@ -52,17 +52,17 @@ export function total(
  * Capacity is not checked here. A host that runs out of capacity announces that, and the remaining
  * starts are distributed again.
  */
-export function dealStarts(
+export function distributeStarts(
   service: string,
   hosts: readonly PlacementHost[],
   count: number,
 ): Map<string, number> {
-  return deal(hosts, count, ({ name, local, otherLoad }) => ({
+  return distribute(hosts, count, ({ name, local, otherLoad }) => ({
     key: [
       Number(local.isUnstable),
       local.serving + local.starting + local.failed,
       otherLoad,
-      -hashOf(service, name),
+      -rendezvousHash(service, name),
     ],
     limit: count,
   }))
@@ -74,23 +74,26 @@ export function dealStarts(
  * hash.
  * One exception: an unstable host keeps one replica if all replicas would otherwise be on a single host.
  */
-export function dealDrains(
+export function distributeDrains(
   service: string,
   hosts: readonly PlacementHost[],
   count: number,
 ): Map<string, number> {
-  const dealt = deal(hosts, count, ({ name, local, otherLoad }) => ({
+  const dealt = distribute(hosts, count, ({ name, local, otherLoad }) => ({
     key: [
-      -2 * leaveRankOf(local) - Number(local.isUnstable),
+      -2 * computeEvictionRank(local) - Number(local.isUnstable),
       -local.serving,
       -otherLoad,
-      hashOf(service, name),
+      rendezvousHash(service, name),
     ],
     limit: local.serving,
   }))
-  const crowded = hostWithAll(hosts, ({ name, local }) => local.serving - (dealt.get(name) ?? 0))
+  const crowded = findHostWithAllReplicas(
+    hosts,
+    ({ name, local }) => local.serving - (dealt.get(name) ?? 0),
+  )
   const spared = hosts
-    .filter(host => host !== crowded && dealt.has(host.name) && leaveRankOf(host.local) === 0)
+    .filter(host => host !== crowded && dealt.has(host.name) && computeEvictionRank(host.local) === 0)
     .map(({ name }) => name)
     .sort()[0]
   if (crowded === undefined || spared === undefined) return dealt
@@ -103,7 +106,7 @@ export function dealDrains(
  * Returns the host that runs all of the replicas, if there are at least two replicas and they are all
  * on one host. Losing that host would take the service down.
  */
-export function hostWithAll(
+export function findHostWithAllReplicas(
   hosts: readonly PlacementHost[],
   countOf = (host: PlacementHost) => host.local.serving,
 ): PlacementHost | undefined {
@@ -116,27 +119,27 @@ export function hostWithAll(
  * at least two more replicas then drains one. Returns undefined unless exactly `desired` replicas are
  * serving. An unstable host is only chosen if a single host runs all replicas.
  */
-export function receiverOfMove(
+export function chooseRebalanceTarget(
   service: string,
   hosts: readonly PlacementHost[],
   desired: number,
 ): string | undefined {
   const isBusy = ({ local }: PlacementHost) =>
-    local.starting + local.failed > 0 || (leaveRankOf(local) > 0 && local.serving > 0)
-  if (total(hosts, 'serving') !== desired || hosts.some(isBusy)) return undefined
+    local.starting + local.failed > 0 || (computeEvictionRank(local) > 0 && local.serving > 0)
+  if (countReplicas(hosts, 'serving') !== desired || hosts.some(isBusy)) return undefined
   const most = hosts.reduce((count, { local }) => Math.max(count, local.serving), 0)
-  const takesAny = hostWithAll(hosts) !== undefined
+  const takesAny = findHostWithAllReplicas(hosts) !== undefined
   const takers = hosts.filter(
     ({ local }) =>
       local.capacity > 0 &&
-      leaveRankOf(local) === 0 &&
+      computeEvictionRank(local) === 0 &&
       (takesAny || !local.isUnstable) &&
       local.serving + 2 <= most,
   )
-  return [...dealStarts(service, takers, 1).keys()][0]
+  return [...distributeStarts(service, takers, 1).keys()][0]
 }
 
-interface Place {
+interface RankEntry {
   /**
    * The sort key: the host with the lowest key is next. `level` grows by 1 for each start or drain that
    * the host gets.
@@ -145,15 +148,15 @@ interface Place {
   readonly limit: number
 }
 
-function deal(
+function distribute(
   hosts: readonly PlacementHost[],
   count: number,
-  placeOf: (host: PlacementHost) => Place,
+  rankHost: (host: PlacementHost) => RankEntry,
 ): Map<string, number> {
   const dealt = new Map<string, number>()
   if (count <= 0) return dealt
   const places = hosts
-    .map(host => ({ name: host.name, ...placeOf(host) }))
+    .map(host => ({ name: host.name, ...rankHost(host) }))
     .filter(place => place.limit > 0)
     .sort((a, b) => (a.name < b.name ? -1 : 1)) // Break ties between equal hashes by name.
   for (let left = count; left > 0 && places.length > 0; left--) {
@@ -165,7 +168,7 @@ function deal(
   return dealt
 }
 
-function isBefore({ key: a }: Place, { key: b }: Place): boolean {
+function isBefore({ key: a }: RankEntry, { key: b }: RankEntry): boolean {
   return (a[0] - b[0] || a[1] - b[1] || a[2] - b[2] || a[3] - b[3]) < 0
 }
 
@@ -173,7 +176,7 @@ function isBefore({ key: a }: Place, { key: b }: Place): boolean {
  * Hashes a service and a host with FNV-1a. The last steps mix the bits, because names of hosts often
  * differ only in their last letter.
  */
-function hashOf(service: string, host: string): number {
+function rendezvousHash(service: string, host: string): number {
   const text = `${service}/${host}`
   let hash = 0x811c9dc5
   for (let i = 0; i < text.length; i++) hash = Math.imul(hash ^ text.charCodeAt(i), 0x01000193)

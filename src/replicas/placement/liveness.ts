@@ -1,8 +1,8 @@
 /** Detects dead hosts sooner than gossip, which takes at least 7 seconds. */
 import { groupBy } from '../../base/tools/index.ts'
 import type { Pass } from './pass.ts'
-import { Returns } from './returns.ts'
-import { isSameLocalReplicas, type World } from './world.ts'
+import { FlapDetector } from './returns.ts'
+import { isSameLocalReplicas, type PlacementInput } from './world.ts'
 import type { Peer } from '../../cluster/tags/local-replicas.ts'
 
 /**
@@ -10,11 +10,11 @@ import type { Peer } from '../../cluster/tags/local-replicas.ts'
  * alarm only starts one extra replica.
  */
 const TRIES = 2
-const TRY_MS = 150
+const PROBE_TIMEOUT_MS = 150
 /** The pause before a host is probed again, whether or not it responded to the previous probe. */
 const ASK_AGAIN_MS = 1_000
 
-interface Watched {
+interface WatchedPeer {
   peer: Peer
   heardAtMs: number
   /**
@@ -23,7 +23,7 @@ interface Watched {
    */
   probe: { tries: number; nextAtMs: number; isSilent: boolean } | undefined
   isLost: boolean
-  readonly returns: Returns
+  readonly returns: FlapDetector
 }
 
 /**
@@ -31,17 +31,17 @@ interface Watched {
  * the load balancers) or flapping.
  */
 export class PeerLiveness {
-  readonly #watched = new Map<string, Watched>()
-  #world: World | undefined
+  readonly #watched = new Map<string, WatchedPeer>()
+  #world: PlacementInput | undefined
   #balancers: readonly Pick<Peer, 'name' | 'balancer'>[] = []
 
   /**
    * Updates the peers from `world`, and starts probing the hosts that a load balancer reports as down.
    */
-  update(world: World, pass: Pass): void {
+  update(world: PlacementInput, pass: Pass): void {
     this.#world = world
     if (world.services.length === 0) return this.reset()
-    for (const peer of world.peers) this.#see(peer, pass)
+    for (const peer of world.peers) this.#updatePeer(peer, pass)
     if (this.#watched.size > world.peers.length)
       for (const name of this.#watched.keys())
         if (!world.peers.some(peer => peer.name === name)) this.#watched.delete(name)
@@ -49,11 +49,11 @@ export class PeerLiveness {
       { name: world.self, balancer: world.balancer },
       ...world.peers.filter(peer => peer.status === 'alive'),
     ].filter(node => node.balancer !== undefined)
-    for (const watched of this.#watched.values()) this.#judge(watched, world, pass)
+    for (const watched of this.#watched.values()) this.#updateLostState(watched, world, pass)
   }
 
   /** Starts probing a host or a load balancer, unless it responded within the last `ASK_AGAIN_MS`. */
-  doubt(host: string, pass: Pass): void {
+  suspect(host: string, pass: Pass): void {
     const watched = this.#watched.get(host)
     if (watched === undefined) return
     if (pass.hasReached(watched.heardAtMs + ASK_AGAIN_MS))
@@ -61,12 +61,12 @@ export class PeerLiveness {
   }
 
   /** Adds the probes that are due to the effects of the pass. */
-  ask(pass: Pass): void {
+  addDueProbes(pass: Pass): void {
     const due: Peer[] = []
     for (const { peer, probe } of this.#watched.values()) {
       if (probe === undefined || !pass.hasReached(probe.nextAtMs)) continue
       probe.tries++
-      probe.nextAtMs = pass.nowMs + (probe.isSilent ? ASK_AGAIN_MS : TRY_MS)
+      probe.nextAtMs = pass.nowMs + (probe.isSilent ? ASK_AGAIN_MS : PROBE_TIMEOUT_MS)
       pass.wakeAt(probe.nextAtMs)
       due.push(peer)
     }
@@ -78,7 +78,7 @@ export class PeerLiveness {
     }
   }
 
-  heard(host: string, nowMs: number): void {
+  recordResponse(host: string, nowMs: number): void {
     const watched = this.#watched.get(host)
     if (watched === undefined) return
     if (watched.isLost) watched.returns.add(nowMs)
@@ -110,18 +110,18 @@ export class PeerLiveness {
    * respond are ignored, and so is the host itself.
    */
   isDown(host: string): boolean {
-    const witnesses = this.#witnesses(host)
-    return witnesses.length > 0 && witnesses.every(witness => witness.saysDown)
+    const reports = this.#listBalancerReports(host)
+    return reports.length > 0 && reports.every(report => report.saysDown)
   }
 
-  comesAndGoes(host: string, pass: Pass): boolean {
-    return this.#watched.get(host)?.returns.areTooMany(pass) === true
+  isFlapping(host: string, pass: Pass): boolean {
+    return this.#watched.get(host)?.returns.isFlapping(pass) === true
   }
 
-  #see(peer: Peer, pass: Pass): void {
+  #updatePeer(peer: Peer, pass: Pass): void {
     const watched = this.#watched.get(peer.name)
     if (watched === undefined) {
-      const returns = new Returns()
+      const returns = new FlapDetector()
       this.#watched.set(peer.name, {
         peer,
         heardAtMs: -Infinity,
@@ -143,22 +143,22 @@ export class PeerLiveness {
       probe.isSilent = true
   }
 
-  #judge(watched: Watched, world: World, pass: Pass): void {
+  #updateLostState(watched: WatchedPeer, world: PlacementInput, pass: Pass): void {
     const { name, status, locals } = watched.peer
     if (status !== 'alive' || watched.isLost) return
     const hasServers = world.services.some(
       service => service.pool !== undefined && (locals.get(service.name)?.serving ?? 0) > 0,
     )
-    const witnesses = hasServers ? this.#witnesses(name) : []
-    if (!witnesses.some(witness => witness.saysDown)) return
-    this.doubt(name, pass)
+    const reports = hasServers ? this.#listBalancerReports(name) : []
+    if (!reports.some(report => report.saysDown)) return
+    this.suspect(name, pass)
     // Also probe the load balancers that don't report the host as down, because they may have failed
     // too.
-    for (const witness of witnesses) if (!witness.saysDown) this.doubt(witness.name, pass)
+    for (const report of reports) if (!report.saysDown) this.suspect(report.name, pass)
     watched.isLost = this.isSilent(name) && this.isDown(name)
   }
 
-  #witnesses(host: string): { name: string; saysDown: boolean }[] {
+  #listBalancerReports(host: string): { name: string; saysDown: boolean }[] {
     return this.#balancers
       .filter(({ name }) => name !== host && !this.isSilent(name))
       .map(({ name, balancer }) => ({ name, saysDown: balancer?.isDown(host) === true }))

@@ -6,14 +6,14 @@ import type { OwnService, Replica } from './world.ts'
  * The backoff after failed starts. The host avoids starting replicas for 20, 40, 80 and then 160
  * seconds.
  */
-const BAR = { minMs: 20_000, maxMs: 160_000 }
+const START_BACKOFF = { minMs: 20_000, maxMs: 160_000 }
 /**
- * After its backoff (`BAR`) ends, a host remains the last choice for new replicas for this long.
+ * After its backoff (`START_BACKOFF`) ends, a host remains the last choice for new replicas for this long.
  * Otherwise, replicas would move back to the host immediately.
  */
 const PROBATION_MS = 300_000
 /** Once a replica has served for this long, the host is considered able to start replicas again. */
-const PROOF_MS = 10_000
+const STABLE_AFTER_MS = 10_000
 
 interface History {
   isServing: boolean
@@ -21,7 +21,7 @@ interface History {
   sinceMs: number
   /**
    * True if the replica failed. The flag stays set while the supervisor restarts the replica, until the
-   * replica has served for `PROOF_MS`.
+   * replica has served for `STABLE_AFTER_MS`.
    */
   hasFailed: boolean
 }
@@ -42,19 +42,19 @@ export interface SortedReplicas {
 /** Tracks this host's replicas of one service, and remembers failed starts. */
 export class OwnReplicas {
   #histories = new Map<string, History>()
-  #bar: { fromMs: number; forMs: number; count: number } | undefined
+  #backoff: { fromMs: number; forMs: number; count: number } | undefined
   #deploy: number | undefined
   #isDeploying = false
 
   sort(service: OwnService, pass: Pass): SortedReplicas {
-    const isProved = this.#isDeploying && service.isDeploying !== true
+    const hasDeployFinished = this.#isDeploying && service.isDeploying !== true
     // Earlier failures don't count against a new release.
-    if (isProved || service.deploy !== this.#deploy) this.#bar = undefined
+    if (hasDeployFinished || service.deploy !== this.#deploy) this.#backoff = undefined
     this.#deploy = service.deploy
     this.#isDeploying = service.isDeploying === true
     const replicas = service.replicas.filter(replica => replica.state !== 'stopping')
     this.#histories = new Map(
-      replicas.map(replica => [replica.name, this.#follow(replica, service, pass)]),
+      replicas.map(replica => [replica.name, this.#updateHistory(replica, service, pass)]),
     )
     const sorted = [...this.#histories].sort(
       ([nameA, a], [nameB, b]) =>
@@ -65,34 +65,35 @@ export class OwnReplicas {
     const namesOf = (matches: (history: History) => boolean) =>
       sorted.filter(([, history]) => matches(history)).map(([name]) => name)
     const failed = namesOf(({ isServing, hasFailed }) => !isServing && hasFailed)
-    const barEndMs = this.#bar === undefined ? -Infinity : this.#bar.fromMs + this.#bar.forMs
-    if (failed.length === 0 && pass.hasReached(barEndMs + PROBATION_MS)) this.#bar = undefined
+    const barEndMs =
+      this.#backoff === undefined ? -Infinity : this.#backoff.fromMs + this.#backoff.forMs
+    if (failed.length === 0 && pass.hasReached(barEndMs + PROBATION_MS)) this.#backoff = undefined
     const isBarred = sorted.some(([, history]) => history.hasFailed) || !pass.hasReached(barEndMs)
     return {
       serving: namesOf(({ isServing }) => isServing),
       starting: namesOf(({ isServing, hasFailed }) => !isServing && !hasFailed),
       failed,
       isBarred,
-      isOnProbation: isBarred || this.#bar !== undefined,
+      isOnProbation: isBarred || this.#backoff !== undefined,
     }
   }
 
-  #follow({ name, state }: Replica, { startMsMax }: OwnService, pass: Pass): History {
+  #updateHistory({ name, state }: Replica, { startMsMax }: OwnService, pass: Pass): History {
     const isServing = state === 'serving'
     const history = this.#histories.get(name) ?? { isServing, sinceMs: pass.nowMs, hasFailed: false }
     if (history.isServing !== isServing) Object.assign(history, { isServing, sinceMs: pass.nowMs })
     if (isServing) {
-      const isOnTrial = history.hasFailed || history.sinceMs > (this.#bar?.fromMs ?? Infinity)
-      if (isOnTrial && pass.hasReached(history.sinceMs + PROOF_MS)) {
+      const isOnTrial = history.hasFailed || history.sinceMs > (this.#backoff?.fromMs ?? Infinity)
+      if (isOnTrial && pass.hasReached(history.sinceMs + STABLE_AFTER_MS)) {
         history.hasFailed = false
-        this.#bar = undefined
+        this.#backoff = undefined
       }
     } else if (
       !history.hasFailed &&
       (state === 'failed' || pass.hasReached(history.sinceMs + startMsMax))
     ) {
       history.hasFailed = true
-      this.#barHost(pass.nowMs)
+      this.#startBackoff(pass.nowMs)
     }
     return history
   }
@@ -101,10 +102,14 @@ export class OwnReplicas {
    * Starts a backoff period, during which this host avoids starting replicas. Each period is longer
    * than the last. A failure during the backoff doesn't extend it.
    */
-  #barHost(nowMs: number): void {
-    const bar = this.#bar
+  #startBackoff(nowMs: number): void {
+    const bar = this.#backoff
     if (bar !== undefined && nowMs < bar.fromMs + bar.forMs) return
     const earlierBars = bar?.count ?? 0
-    this.#bar = { fromMs: nowMs, forMs: backoffMs(BAR, earlierBars), count: earlierBars + 1 }
+    this.#backoff = {
+      fromMs: nowMs,
+      forMs: backoffMs(START_BACKOFF, earlierBars),
+      count: earlierBars + 1,
+    }
   }
 }

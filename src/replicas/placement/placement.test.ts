@@ -9,7 +9,7 @@ import {
   type OwnService,
   Placement,
   type Replica,
-  readSavedPlacement,
+  parseSavedPlacement,
   type SavedPlacement,
 } from './index.ts'
 import { emptyLocalReplicas, type Peer, type LocalReplicas } from '../../cluster/tags/local-replicas.ts'
@@ -112,7 +112,7 @@ class TestHost {
     else
       for (const name of effect.hosts) {
         const local = this.responseOf(name)
-        if (local !== undefined) this.placement.answered(effect.id, name, local, this.nowMs)
+        if (local !== undefined) this.placement.handleResponse(effect.id, name, local, this.nowMs)
       }
   }
 }
@@ -144,8 +144,8 @@ test("after a reboot, a service's only host immediately starts as many replicas 
   const before = hostAtRest({ min: 1, max: 9, replicas: replicas('serving', 'serving') }, [
     balancer('lb', [], 2),
   ])
-  const saved = readSavedPlacement(
-    JSON.parse(JSON.stringify(before.placement.saved(before.nowMs))),
+  const saved = parseSavedPlacement(
+    JSON.parse(JSON.stringify(before.placement.toSaved(before.nowMs))),
     60_000,
   )
 
@@ -163,7 +163,7 @@ test('a new agent without a saved state file keeps the replicas that it adopted'
 test('a new host is stable after one boot and one restart of its agent, and unstable after one more', () => {
   let host = new TestHost({}, [peer('a')])
   const isUnstableAfter = [1, 2, 3].map(() => {
-    host = new TestHost({}, [peer('a')], host.placement.saved(host.nowMs))
+    host = new TestHost({}, [peer('a')], host.placement.toSaved(host.nowMs))
     host.run(5_000)
     return host.local?.isUnstable
   })
@@ -181,7 +181,7 @@ test('a malformed state file is refused', () => {
     { returnsMsAgo: [], services: [service] },
   ]
 
-  for (const json of files) expect(readSavedPlacement(json, 0)).toBeUndefined()
+  for (const json of files) expect(parseSavedPlacement(json, 0)).toBeUndefined()
 })
 
 test('an unresponsive host whose servers are down is replaced after 300 ms', () => {

@@ -1,10 +1,10 @@
 import { sumOf } from '../../base/tools/index.ts'
 import { PeerLiveness } from './liveness.ts'
 import { Pass } from './pass.ts'
-import { Returns } from './returns.ts'
+import { FlapDetector } from './returns.ts'
 import type { SavedPlacement, SavedServicePlacement } from './saved.ts'
-import { ServicePlacement, type Situation } from './service-placement.ts'
-import type { PlacementEffect, OwnService, World } from './world.ts'
+import { ServicePlacement, type PassContext } from './service-placement.ts'
+import type { PlacementEffect, OwnService, PlacementInput } from './world.ts'
 import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 
 /**
@@ -22,7 +22,7 @@ const SAVED_HOSTS_MS = 600_000
 export interface PlacementDecision {
   readonly effects: PlacementEffect[]
   /**
-   * The local replicas to announce, keyed by service name. They must be announced before any `ask`
+   * The local replicas to announce, keyed by service name. They must be announced before any `addDueProbes`
    * effect is carried out.
    */
   readonly locals: Map<string, LocalReplicas>
@@ -36,7 +36,7 @@ export class Placement {
   readonly #saved: ReadonlyMap<string, SavedServicePlacement>
   readonly #services = new Map<string, ServicePlacement>()
   readonly #liveness = new PeerLiveness()
-  readonly #returns = new Returns()
+  readonly #returns = new FlapDetector()
   #knownHosts = new Map<string, number>()
   /**
    * The time at which the initial wait after booting ends. Undefined until this host sees an alive
@@ -56,13 +56,13 @@ export class Placement {
   }
 
   /**
-   * Decides which replicas to start or stop. Call it whenever the cluster changes, after `answered`, at
+   * Decides which replicas to start or stop. Call it whenever the cluster changes, after `handleResponse`, at
    * `nextAtMs`, and again after starting or stopping a replica.
    */
-  decide(world: World, nowMs: number): PlacementDecision {
+  decide(world: PlacementInput, nowMs: number): PlacementDecision {
     const pass = new Pass(nowMs, () => ++this.#lastAskId)
     const isSettling = this.#isSettling(world, pass)
-    const isUnstable = this.#returns.areTooMany(pass)
+    const isUnstable = this.#returns.isFlapping(pass)
     const situation = { world, pass, liveness: this.#liveness, isSettling, isUnstable }
     this.#liveness.update(world, pass)
     this.#knownHosts = new Map(
@@ -70,35 +70,35 @@ export class Placement {
     )
     for (const name of this.#services.keys())
       if (!this.#knownHosts.has(name)) this.#services.delete(name)
-    for (const own of world.services) this.#serviceOf(own).updateNumber(own, situation)
+    for (const own of world.services) this.#getOrAddService(own).updateDesired(own, situation)
     const locals = new Map(
       world.services.map(own => [
         own.name,
-        this.#serviceOf(own).decide(own, situation, this.#startsMax(own, situation)),
+        this.#getOrAddService(own).decide(own, situation, this.#computeStartLimit(own, situation)),
       ]),
     )
-    this.#liveness.ask(pass)
+    this.#liveness.addDueProbes(pass)
     return { effects: pass.effects, locals, nextAtMs: pass.nextAtMs }
   }
 
-  /** Receives a host's response to the `ask` effect with this id. */
-  answered(id: number, host: string, local: LocalReplicas, nowMs: number): void {
-    this.#liveness.heard(host, nowMs)
-    for (const service of this.#services.values()) service.answered(id, host, local)
+  /** Receives a host's response to the `addDueProbes` effect with this id. */
+  handleResponse(id: number, host: string, local: LocalReplicas, nowMs: number): void {
+    this.#liveness.recordResponse(host, nowMs)
+    for (const service of this.#services.values()) service.handleResponse(id, host, local)
   }
 
   /**
    * Discards state that may be stale. Call it after this agent was suspended or partitioned from the
    * cluster.
    */
-  wasAway(nowMs: number): void {
+  resetAfterAbsence(nowMs: number): void {
     this.#returns.add(nowMs)
     this.#wokeAtMs = nowMs
     this.#liveness.reset()
-    for (const service of this.#services.values()) service.wasAway()
+    for (const service of this.#services.values()) service.resetAfterAbsence()
   }
 
-  saved(nowMs: number): SavedPlacement {
+  toSaved(nowMs: number): SavedPlacement {
     const services = [...this.#services].map(([name, { desired }]) => ({
       name,
       desired,
@@ -107,13 +107,13 @@ export class Placement {
     return { returnsMsAgo: this.#returns.msAgo(nowMs), services }
   }
 
-  #serviceOf({ name }: OwnService): ServicePlacement {
+  #getOrAddService({ name }: OwnService): ServicePlacement {
     const service = this.#services.get(name) ?? new ServicePlacement(undefined)
     this.#services.set(name, service)
     return service
   }
 
-  #isSettling({ expectsPeers, peers }: World, pass: Pass): boolean {
+  #isSettling({ expectsPeers, peers }: PlacementInput, pass: Pass): boolean {
     if (!expectsPeers) {
       this.#settledAtMs = pass.nowMs
       return false
@@ -125,12 +125,13 @@ export class Placement {
   }
 
   /** Counts the hosts that have a service, including this host and failed hosts. */
-  #countHosts(service: string, { world, pass }: Situation): number {
+  #countHosts(service: string, { world, pass }: PassContext): number {
     const members = world.peers.filter(peer => peer.locals.has(service))
     const left = members.filter(peer => peer.status === 'left').length
     const saved = this.#saved.get(service)?.hosts ?? 0
-    const isBelieved = saved > 1 + members.length && !pass.hasReached(this.#bootedAtMs + SAVED_HOSTS_MS)
-    return (isBelieved ? saved : 1 + members.length) - left
+    const trustsSavedCount =
+      saved > 1 + members.length && !pass.hasReached(this.#bootedAtMs + SAVED_HOSTS_MS)
+    return (trustsSavedCount ? saved : 1 + members.length) - left
   }
 
   /**
@@ -139,27 +140,29 @@ export class Placement {
    * It may then run at most twice its usual number of replicas, and services without any replica have
    * priority.
    */
-  #startsMax(own: OwnService, { world, pass }: Situation): number {
+  #computeStartLimit(own: OwnService, { world, pass }: PassContext): number {
     const knownHostsOf = ({ name }: OwnService) => this.#knownHosts.get(name) ?? 1
     const living = world.peers.filter(peer => peer.status === 'alive')
     const livingHosts = 1 + living.filter(peer => peer.locals.has(own.name)).length
-    if (2 * livingHosts >= knownHostsOf(own) || areVisitorsHere(own, world)) return Infinity
+    if (2 * livingHosts >= knownHostsOf(own) || isBalancerInSamePartition(own, world)) return Infinity
 
     const usual = sumOf(
       world.services,
-      service => this.#serviceOf(service).desired / knownHostsOf(service),
+      service => this.#getOrAddService(service).desired / knownHostsOf(service),
     )
     const countOf = ({ name, replicas }: OwnService) =>
       replicas.filter(replica => replica.state !== 'stopping').length +
       pass.effects.filter(effect => effect.kind === 'start' && effect.service === name).length
     const free = 2 * Math.ceil(usual) - sumOf(world.services, countOf)
-    const without = world.services.filter(
+    const servicesWithoutReplicas = world.services.filter(
       service =>
         service.capacity > 0 &&
-        this.#serviceOf(service).desired > 0 &&
+        this.#getOrAddService(service).desired > 0 &&
         countOf(service) + sumOf(living, peer => peer.locals.get(service.name)?.serving ?? 0) === 0,
     )
-    return without.includes(own) ? Math.min(free, 1) : free - without.length
+    return servicesWithoutReplicas.includes(own)
+      ? Math.min(free, 1)
+      : free - servicesWithoutReplicas.length
   }
 }
 
@@ -167,7 +170,7 @@ export class Placement {
  * Returns true if a load balancer is on this host's side of a network partition. That load balancer
  * can't reach the missing hosts, so it needs this host's replicas.
  */
-function areVisitorsHere({ pool }: OwnService, { peers, balancer }: World): boolean {
+function isBalancerInSamePartition({ pool }: OwnService, { peers, balancer }: PlacementInput): boolean {
   if (pool === undefined) return false
   return peers.some(peer =>
     peer.status === 'alive' ? peer.balancer !== undefined : balancer?.isDown(peer.name) === true,

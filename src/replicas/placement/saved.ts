@@ -23,7 +23,7 @@ const HOSTS_MAX = 100_000
  * @param elapsedMs the time since the file was written
  * @returns undefined if `json` is not a `SavedPlacement`
  */
-export function readSavedPlacement(json: unknown, elapsedMs: number): SavedPlacement | undefined {
+export function parseSavedPlacement(json: unknown, elapsedMs: number): SavedPlacement | undefined {
   const { returnsMsAgo, services } = (json ?? {}) as Record<string, unknown>
   if (!isListOf(returnsMsAgo, isDuration) || !isListOf(services, isSavedService)) return undefined
   const ageMs = isDuration(elapsedMs) ? elapsedMs : 0 // The wall clock can go backward.

@@ -1,14 +1,26 @@
 import { HOST_REPLICAS_MAX, sumOf } from '../../base/tools/index.ts'
-import { type PlacementHost, hostOf, hostWithAll, leaveRankOf, receiverOfMove, total } from './line.ts'
+import {
+  type PlacementHost,
+  toPlacementHost,
+  findHostWithAllReplicas,
+  computeEvictionRank,
+  chooseRebalanceTarget,
+  countReplicas,
+} from './line.ts'
 import type { PeerLiveness } from './liveness.ts'
-import { desiredReplicas } from './desired.ts'
+import { computeDesiredReplicas } from './desired.ts'
 import { OwnReplicas, type SortedReplicas } from './own-replicas.ts'
 import type { Pass } from './pass.ts'
 import type { SavedServicePlacement } from './saved.ts'
 import { Shortage } from './shortage.ts'
 import { Surplus } from './surplus.ts'
 import type { PlacementView } from './view.ts'
-import { type ReplicaCause, isSameLocalReplicas, type OwnService, type World } from './world.ts'
+import {
+  type ReplicaCause,
+  isSameLocalReplicas,
+  type OwnService,
+  type PlacementInput,
+} from './world.ts'
 import {
   emptyLocalReplicas,
   type UnschedulableReason,
@@ -39,8 +51,8 @@ const MEMORY_CALM_MS = 30_000
 const START_GRACE_MS = 10_000
 
 /** The inputs that all services of this host share in one pass. */
-export interface Situation {
-  readonly world: World
+export interface PassContext {
+  readonly world: PlacementInput
   readonly pass: Pass
   readonly liveness: PeerLiveness
   readonly isSettling: boolean
@@ -59,7 +71,7 @@ export class ServicePlacement {
    * The local replicas that each alive host last announced, and when that announcement last changed.
    */
   #seen = new Map<string, { local: LocalReplicas; sinceMs: number }>()
-  #newsAtMs = 0
+  #lastChangeAtMs = 0
   #isMoving = false
   #memoryShortage: { atMs: number; replicas: number } | undefined
 
@@ -73,10 +85,10 @@ export class ServicePlacement {
   }
 
   /** Recomputes `desired`, the number of replicas that the cluster should run. */
-  updateNumber(own: OwnService, { world, isSettling }: Situation): void {
+  updateDesired(own: OwnService, { world, isSettling }: PassContext): void {
     const living = world.peers.filter(peer => peer.status === 'alive')
     const last = this.#desired ?? own.replicas.filter(replica => replica.state !== 'stopping').length
-    this.#desired = desiredReplicas({
+    this.#desired = computeDesiredReplicas({
       override: own.override,
       locals: [
         { min: own.min, max: own.max, pool: own.pool, desired: last, isSettling },
@@ -92,10 +104,10 @@ export class ServicePlacement {
    * @param startsMax The maximum number of starts. It is only finite if this host can't reach most
    *   other hosts.
    */
-  decide(own: OwnService, situation: Situation, startsMax: number): LocalReplicas {
+  decide(own: OwnService, situation: PassContext, startsMax: number): LocalReplicas {
     const replicas = this.#replicas.sort(own, situation.pass)
-    const local = this.#localReplicasOf(own, replicas, situation, startsMax)
-    const view = this.#viewOf(own, local, situation)
+    const local = this.#buildLocalReplicas(own, replicas, situation, startsMax)
+    const view = this.#buildView(own, local, situation)
     const { pass } = view
     // Announce the local replicas as they will be after the effects. Otherwise, a replica that is about
     // to be drained would be announced as serving and unmarked, and other hosts could rely on it.
@@ -118,22 +130,22 @@ export class ServicePlacement {
     // If this is the service's only host, it doesn't need to wait for gossip after a reboot.
     const isAlone = this.#wasAlone && view.hosts.length === 1 && local.serving === 0
     if (!situation.isSettling || isAlone)
-      start(this.#shortage.startsDue(view), this.#shortage.cause(view))
+      start(this.#shortage.countDueStarts(view), this.#shortage.cause(view))
     if (own.keepsOne && countHere() === 0) start(1, { code: 'deploy' })
     if (situation.isSettling) return next
 
-    this.#isMoving &&= local.starting > 0 && leaveRankOf(local) === 0
+    this.#isMoving &&= local.starting > 0 && computeEvictionRank(local) === 0
     // If more replicas are starting than the cluster needs, the ones that aren't ready first are
     // stopped.
-    const startsNeeded = Math.max(0, openPlaces(view) + Number(this.#isMoving))
+    const startsNeeded = Math.max(0, countMissingReplicas(view) + Number(this.#isMoving))
     // Don't stop a replica that a deploy is replacing. Once that replica serves again, any surplus is
     // drained as usual.
     const isReplacing = own.isDeploying && own.replicas.some(({ state }) => state === 'restarting')
     if (!isReplacing) stop('starting', local.starting - startsNeeded, { code: 'not-needed' })
-    stop('failed', failedToStop(view), { code: 'starts-fail' })
-    stop('serving', this.#surplus.drainsDue(view), drainCauseOf(view))
+    stop('failed', countFailedToStop(view), { code: 'starts-fail' })
+    stop('serving', this.#surplus.countDueDrains(view), chooseDrainCause(view))
 
-    const receiver = receiverOfMove(own.name, view.hosts, view.desired)
+    const receiver = chooseRebalanceTarget(own.name, view.hosts, view.desired)
     if (receiver === view.self.name && this.#mayMove(view, situation.world)) {
       this.#isMoving = true
       start(1, { code: 'rebalance' })
@@ -143,30 +155,30 @@ export class ServicePlacement {
     const vetoesMove =
       local.vetoesMove ||
       (receiver !== undefined &&
-        hostWithAll(view.hosts) === undefined &&
-        view.liveness.comesAndGoes(receiver, pass))
+        findHostWithAllReplicas(view.hosts) === undefined &&
+        view.liveness.isFlapping(receiver, pass))
     return { ...next, marked: this.#surplus.marked, vetoesMove }
   }
 
-  answered(id: number, host: string, local: LocalReplicas): void {
-    if (this.#seen.has(host)) this.#surplus.answered(id, host, local)
+  handleResponse(id: number, host: string, local: LocalReplicas): void {
+    if (this.#seen.has(host)) this.#surplus.handleResponse(id, host, local)
   }
 
-  wasAway(): void {
+  resetAfterAbsence(): void {
     this.#shortage.reset()
     this.#surplus.reset()
     this.#seen.clear()
   }
 
-  #localReplicasOf(
+  #buildLocalReplicas(
     own: OwnService,
     replicas: SortedReplicas,
-    situation: Situation,
+    situation: PassContext,
     startsMax: number,
   ): LocalReplicas {
     const { min, max, pool, isDrained, isOutdated, took = 0 } = own
     const countOf = (names: readonly string[]) => Math.min(names.length, HOST_REPLICAS_MAX)
-    const unschedulable = this.#whyUnschedulable(own, replicas, situation.pass, startsMax)
+    const unschedulable = this.#findUnschedulableReason(own, replicas, situation.pass, startsMax)
     return emptyLocalReplicas({
       min,
       max,
@@ -186,7 +198,7 @@ export class ServicePlacement {
     })
   }
 
-  #whyUnschedulable(
+  #findUnschedulableReason(
     own: OwnService,
     replicas: SortedReplicas,
     pass: Pass,
@@ -217,10 +229,10 @@ export class ServicePlacement {
     return this.#memoryShortage !== undefined
   }
 
-  #viewOf(
+  #buildView(
     own: OwnService,
     ownLocal: LocalReplicas,
-    { world, pass, liveness }: Situation,
+    { world, pass, liveness }: PassContext,
   ): PlacementView {
     const otherServices = world.services.filter(service => service !== own)
     const otherLoad = sumOf(
@@ -230,13 +242,13 @@ export class ServicePlacement {
     const self = { name: world.self, local: ownLocal, otherLoad }
     const announced: PlacementHost[] = [self]
     for (const peer of world.peers) {
-      const host = peer.status === 'alive' ? hostOf(own.name, peer) : undefined
+      const host = peer.status === 'alive' ? toPlacementHost(own.name, peer) : undefined
       // For a worker, wait until gossip declares the host failed, because running a second copy of a
       // worker can do harm.
       const isLost = own.pool !== undefined && liveness.isLost(peer.name)
       if (host !== undefined && !isLost) announced.push(host)
     }
-    this.#takeNews(announced, pass.nowMs)
+    this.#recordAnnouncements(announced, pass.nowMs)
     const hosts = announced.map(host => {
       if (host === self || host.local.starting === 0) return host
       const sinceMs = this.#seen.get(host.name)?.sinceMs ?? pass.nowMs
@@ -246,7 +258,7 @@ export class ServicePlacement {
     return { service: own.name, desired: this.desired, self, hosts, liveness, pass }
   }
 
-  #takeNews(hosts: readonly PlacementHost[], nowMs: number): void {
+  #recordAnnouncements(hosts: readonly PlacementHost[], nowMs: number): void {
     for (const { name, local } of hosts) {
       const last = this.#seen.get(name)
       if (last !== undefined && isSameLocalReplicas(local, last.local)) {
@@ -254,14 +266,14 @@ export class ServicePlacement {
         continue
       }
       this.#seen.set(name, { local, sinceMs: nowMs })
-      this.#newsAtMs = nowMs
+      this.#lastChangeAtMs = nowMs
     }
     if (this.#seen.size === hosts.length) return
     for (const [name, { local }] of this.#seen) {
       if (hosts.some(host => host.name === name)) continue
       this.#seen.delete(name)
-      this.#newsAtMs = nowMs
-      if (local.serving > 0) this.#shortage.lose(name)
+      this.#lastChangeAtMs = nowMs
+      if (local.serving > 0) this.#shortage.recordLostHost(name)
     }
   }
 
@@ -271,7 +283,7 @@ export class ServicePlacement {
    * - No replica moves here while this host is starting a replica of any service. If a single host runs
    *   all replicas, up to `URGENT_MOVES_MAX` may start at once.
    */
-  #mayMove({ hosts, self, pass }: PlacementView, world: World): boolean {
+  #mayMove({ hosts, self, pass }: PlacementView, world: PlacementInput): boolean {
     const isVetoed = hosts.some(
       host => host.local.vetoesMove && (host === self || !host.local.isUnstable),
     )
@@ -282,9 +294,9 @@ export class ServicePlacement {
         world.services,
         ({ replicas }) => replicas.filter(({ state }) => state === 'starting').length,
       )
-    return hostWithAll(hosts) === undefined
-      ? starting === 0 && pass.hasReached(this.#newsAtMs + CALM_MS)
-      : starting < URGENT_MOVES_MAX && pass.hasReached(this.#newsAtMs + URGENT_CALM_MS)
+    return findHostWithAllReplicas(hosts) === undefined
+      ? starting === 0 && pass.hasReached(this.#lastChangeAtMs + CALM_MS)
+      : starting < URGENT_MOVES_MAX && pass.hasReached(this.#lastChangeAtMs + URGENT_CALM_MS)
   }
 }
 
@@ -292,11 +304,11 @@ export class ServicePlacement {
  * Returns how many more replicas the cluster needs. This host's starting and failed replicas don't
  * count as available.
  */
-function openPlaces({ hosts, self, desired }: PlacementView): number {
-  const rank = leaveRankOf(self.local)
-  const better = hosts.filter(host => leaveRankOf(host.local) < rank)
-  const noWorse = hosts.filter(host => leaveRankOf(host.local) <= rank)
-  return desired - total(noWorse, 'serving') - total(better, 'starting')
+function countMissingReplicas({ hosts, self, desired }: PlacementView): number {
+  const rank = computeEvictionRank(self.local)
+  const better = hosts.filter(host => computeEvictionRank(host.local) < rank)
+  const noWorse = hosts.filter(host => computeEvictionRank(host.local) <= rank)
+  return desired - countReplicas(noWorse, 'serving') - countReplicas(better, 'starting')
 }
 
 /**
@@ -305,15 +317,20 @@ function openPlaces({ hosts, self, desired }: PlacementView): number {
  * the replacement fails too, both are stopped before the next replica starts, so that failed replicas
  * don't pile up.
  */
-function failedToStop(view: PlacementView): number {
+function countFailedToStop(view: PlacementView): number {
   const { hosts, self } = view
   if (self.local.failed === 0) return 0
-  const open = openPlaces(view)
-  const equal = hosts.filter(host => leaveRankOf(host.local) === leaveRankOf(self.local))
-  return Math.min(total(equal, 'failed') - open, self.local.failed - (open - total(equal, 'starting')))
+  const open = countMissingReplicas(view)
+  const equal = hosts.filter(
+    host => computeEvictionRank(host.local) === computeEvictionRank(self.local),
+  )
+  return Math.min(
+    countReplicas(equal, 'failed') - open,
+    self.local.failed - (open - countReplicas(equal, 'starting')),
+  )
 }
 
-function drainCauseOf({ self: { name, local }, desired }: PlacementView): ReplicaCause {
-  if (leaveRankOf(local) === 0) return { code: 'too-many', desired }
+function chooseDrainCause({ self: { name, local }, desired }: PlacementView): ReplicaCause {
+  if (computeEvictionRank(local) === 0) return { code: 'too-many', desired }
   return { code: local.isDrained ? 'host-drained' : 'host-outdated', host: name }
 }

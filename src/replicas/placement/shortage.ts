@@ -1,5 +1,5 @@
 /** Decides which hosts start the missing replicas. */
-import { dealStarts, type PlacementHost, leaveRankOf, total } from './line.ts'
+import { distributeStarts, type PlacementHost, computeEvictionRank, countReplicas } from './line.ts'
 import type { ReplicaCause } from './world.ts'
 import type { PlacementView } from './view.ts'
 
@@ -30,30 +30,30 @@ export class Shortage {
   readonly #passedOver = new Set<string>()
 
   /** Records that a host with serving replicas has disappeared. */
-  lose(host: string): void {
+  recordLostHost(host: string): void {
     this.#lostHost = host
   }
 
   /** Returns how many replicas this host must start now. */
-  startsDue(view: PlacementView): number {
+  countDueStarts(view: PlacementView): number {
     const { hosts, desired, pass } = view
-    const staying = hosts.filter(host => leaveRankOf(host.local) === 0)
-    if (countedOn(staying) >= desired) {
+    const staying = hosts.filter(host => computeEvictionRank(host.local) === 0)
+    if (countServingOrStarting(staying) >= desired) {
       this.reset()
       return 0
     }
     this.#sinceMs ??= pass.nowMs
     // Skip the delay if there are no replicas at all, because clients are waiting. Also skip it for a
     // lost host, because probing that host already took as long.
-    const isUrgent = countedOn(hosts) === 0 || view.liveness.isLost(this.#lostHost ?? '')
+    const isUrgent = countServingOrStarting(hosts) === 0 || view.liveness.isLost(this.#lostHost ?? '')
     if (!isUrgent && !pass.hasReached(this.#sinceMs + START_DELAY_MS)) return 0
-    return this.#dealAndWatch(view).get(view.self.name) ?? 0
+    return this.#distributeAndMonitor(view).get(view.self.name) ?? 0
   }
 
   cause({ hosts, desired }: PlacementView): ReplicaCause {
     if (this.#lostHost !== undefined) return { code: 'host-lost', host: this.#lostHost }
-    if (total(hosts, 'failed') > 0) return { code: 'starts-fail' }
-    const leaving = hosts.find(({ local }) => leaveRankOf(local) > 0 && local.serving > 0)
+    if (countReplicas(hosts, 'failed') > 0) return { code: 'starts-fail' }
+    const leaving = hosts.find(({ local }) => computeEvictionRank(local) > 0 && local.serving > 0)
     if (leaving === undefined) return { code: 'too-few', desired }
     return { code: leaving.local.isDrained ? 'host-drained' : 'host-outdated', host: leaving.name }
   }
@@ -69,23 +69,26 @@ export class Shortage {
    * Distributes the missing replicas over the hosts. A chosen host that doesn't start its replica is
    * probed, and eventually skipped.
    */
-  #dealAndWatch(view: PlacementView): Map<string, number> {
+  #distributeAndMonitor(view: PlacementView): Map<string, number> {
     const { hosts, self, liveness, pass } = view
     for (const name of this.#passedOver)
       if (!hosts.some(host => host.name === name)) this.#passedOver.delete(name)
     for (const [name, { sinceMs }] of this.#expectedHosts)
       if (pass.nowMs >= sinceMs + PASS_OVER_AFTER_MS) this.#passedOver.add(name)
-    const dealt = deal(view, ({ name }) => !this.#passedOver.has(name) && !liveness.isSilent(name))
+    const dealt = distributeMissing(
+      view,
+      ({ name }) => !this.#passedOver.has(name) && !liveness.isSilent(name),
+    )
     const before = this.#expectedHosts
     this.#expectedHosts = new Map()
     for (const host of hosts) {
       if (host === self || !dealt.has(host.name)) continue
-      const replicas = countedOn([host])
+      const replicas = countServingOrStarting([host])
       const last = before.get(host.name)
       const expected = last?.replicas === replicas ? last : { sinceMs: pass.nowMs, replicas }
       this.#expectedHosts.set(host.name, expected)
       pass.wakeAt(expected.sinceMs + PASS_OVER_AFTER_MS)
-      if (pass.hasReached(expected.sinceMs + ASK_AFTER_MS)) liveness.doubt(host.name, pass)
+      if (pass.hasReached(expected.sinceMs + ASK_AFTER_MS)) liveness.suspect(host.name, pass)
     }
     return dealt
   }
@@ -97,28 +100,29 @@ export class Shortage {
  * - hosts whose starts failed recently,
  * - outdated hosts.
  */
-function deal(
+function distributeMissing(
   { service, hosts, desired }: PlacementView,
-  isInLine: (host: PlacementHost) => boolean,
+  isEligible: (host: PlacementHost) => boolean,
 ): Map<string, number> {
-  const staying = hosts.filter(host => leaveRankOf(host.local) === 0)
-  const missing = desired - countedOn(staying)
-  const withCapacity = staying.filter(host => host.local.capacity > 0 && isInLine(host))
-  if (withCapacity.length > 0) return dealStarts(service, withCapacity, missing)
+  const staying = hosts.filter(host => computeEvictionRank(host.local) === 0)
+  const missing = desired - countServingOrStarting(staying)
+  const withCapacity = staying.filter(host => host.local.capacity > 0 && isEligible(host))
+  if (withCapacity.length > 0) return distributeStarts(service, withCapacity, missing)
 
   // Failed replicas that the supervisors are still retrying count toward the total here, so that a host
   // in backoff doesn't start even more of them.
-  const barred = staying.filter(host => host.local.unschedulable === 'starts-fail' && isInLine(host))
-  const untried = missing - total(staying, 'failed')
-  if (barred.length > 0 && untried > 0) return dealStarts(service, barred, untried)
+  const barred = staying.filter(host => host.local.unschedulable === 'starts-fail' && isEligible(host))
+  const untried = missing - countReplicas(staying, 'failed')
+  if (barred.length > 0 && untried > 0) return distributeStarts(service, barred, untried)
 
   // Only start replicas on outdated hosts if no up-to-date host is serving or about to serve.
-  if (countedOn(staying) > 0 || staying.some(host => host.local.isSettling)) return new Map()
-  const outdated = hosts.filter(host => leaveRankOf(host.local) === 1)
-  const takers = outdated.filter(host => host.local.capacity > 0 && isInLine(host))
-  return dealStarts(service, takers, desired - countedOn(outdated))
+  if (countServingOrStarting(staying) > 0 || staying.some(host => host.local.isSettling))
+    return new Map()
+  const outdated = hosts.filter(host => computeEvictionRank(host.local) === 1)
+  const takers = outdated.filter(host => host.local.capacity > 0 && isEligible(host))
+  return distributeStarts(service, takers, desired - countServingOrStarting(outdated))
 }
 
-function countedOn(hosts: readonly PlacementHost[]): number {
-  return total(hosts, 'serving') + total(hosts, 'starting')
+function countServingOrStarting(hosts: readonly PlacementHost[]): number {
+  return countReplicas(hosts, 'serving') + countReplicas(hosts, 'starting')
 }

@@ -5,7 +5,7 @@
  * replicas. If two hosts do this at once, at least one of them sees the other's mark.
  */
 import { sumOf } from '../../base/tools/index.ts'
-import { dealDrains, type PlacementHost, leaveRankOf, total } from './line.ts'
+import { distributeDrains, type PlacementHost, computeEvictionRank, countReplicas } from './line.ts'
 import type { PlacementView } from './view.ts'
 import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 
@@ -25,7 +25,7 @@ const ASKS_MAX = 20
  */
 const ASK_AGAIN_LATE_MS = 2_000
 
-interface Round {
+interface QueryRound {
   /** The ids of the latest queries. All of them were sent after the replicas were marked. */
   ids: number[]
   asks: number
@@ -37,16 +37,17 @@ interface Round {
 export class Surplus {
   /** How many replicas this host should drain, and when that count last rose. */
   #due = { count: 0, sinceMs: 0 }
-  #round: Round | undefined
+  #round: QueryRound | undefined
 
   get marked(): number {
     return this.#round === undefined ? 0 : this.#due.count
   }
 
   /** Returns how many replicas this host must drain now. */
-  drainsDue(view: PlacementView): number {
+  countDueDrains(view: PlacementView): number {
     const { service, hosts, desired, self, pass } = view
-    const count = dealDrains(service, hosts, total(hosts, 'serving') - desired).get(self.name) ?? 0
+    const count =
+      distributeDrains(service, hosts, countReplicas(hosts, 'serving') - desired).get(self.name) ?? 0
     // Start a new round of queries if more replicas are marked, because responses only cover the marks
     // that existed when the query was sent.
     if (count === 0 || count > this.#due.count) this.#round = undefined
@@ -54,13 +55,13 @@ export class Surplus {
     if (count === 0 || !pass.hasReached(this.#due.sinceMs + MARK_DELAY_MS)) return 0
 
     this.#round ??= { ids: [], asks: 0, nextAskAtMs: pass.nowMs, responses: new Map() }
-    const drains = Math.max(0, Math.min(count, confirmedSurplus(view, this.#round)))
+    const drains = Math.max(0, Math.min(count, countConfirmedSurplus(view, this.#round)))
     if (drains < count) askAgain(view, this.#round)
     this.#due.count -= drains
     return drains
   }
 
-  answered(id: number, host: string, local: LocalReplicas): void {
+  handleResponse(id: number, host: string, local: LocalReplicas): void {
     if (this.#round?.ids.includes(id)) this.#round.responses.set(host, local)
   }
 
@@ -74,15 +75,16 @@ export class Surplus {
  * Returns the confirmed surplus: the number of replicas that are known to be serving, minus the highest
  * desired count of any host.
  */
-function confirmedSurplus(
+function countConfirmedSurplus(
   { hosts, self, desired, liveness, pass }: PlacementView,
-  round: Round,
+  round: QueryRound,
 ): number {
   const others = hosts.filter(host => host !== self)
   const hasTimedOut = round.asks >= ASKS_MAX && pass.nowMs >= round.nextAskAtMs
   const certain = sumOf(others, ({ name, local }) => {
     const response = round.responses.get(name) ?? (hasTimedOut ? local : undefined)
-    if (response === undefined || leaveRankOf(response) > leaveRankOf(self.local)) return 0
+    if (response === undefined || computeEvictionRank(response) > computeEvictionRank(self.local))
+      return 0
     // Ignore a host that the load balancers still report as down. After a network partition, a host
     // responds to queries before its servers get traffic again.
     return liveness.isDown(name)
@@ -102,14 +104,15 @@ function confirmedSurplus(
  * Repeats the query when it is due, but only to the hosts that block the drain. If each lost packet
  * caused a new query to all hosts, a round with 50 hosts would never complete.
  */
-function askAgain({ service, hosts, self, desired, pass }: PlacementView, round: Round): void {
+function askAgain({ service, hosts, self, desired, pass }: PlacementView, round: QueryRound): void {
   if (!pass.hasReached(round.nextAskAtMs)) return
   const holdsUp = ({ name, local }: PlacementHost) => {
     const response = round.responses.get(name)
     if ((response ?? local).desired > desired) return true
     if (response === undefined) return local.serving > 0
     return (
-      response.serving - response.marked < local.serving || leaveRankOf(response) !== leaveRankOf(local)
+      response.serving - response.marked < local.serving ||
+      computeEvictionRank(response) !== computeEvictionRank(local)
     )
   }
   const names = hosts.filter(host => host !== self && holdsUp(host)).map(host => host.name)

@@ -47,7 +47,7 @@ export interface OwnService
 }
 
 /** This host's knowledge of itself and of the cluster at one moment. */
-export interface World {
+export interface PlacementInput {
   readonly self: string
   readonly services: readonly OwnService[]
   /** This host's announcement as a load balancer, or undefined if this host is not a load balancer. */
@@ -67,10 +67,10 @@ export type ReplicaCause =
   | { readonly code: 'rebalance' | 'starts-fail' | 'not-needed' | 'deploy' }
 
 export type PlacementEffect =
-  /** Starts a replica. The next `World` must include the replica, in the state `starting`. */
+  /** Starts a replica. The next `PlacementInput` must include the replica, in the state `starting`. */
   | { readonly kind: 'start'; readonly service: string; readonly cause: ReplicaCause }
   /**
-   * Stops a replica, after draining it if it is serving. In the next `World`, the replica must be
+   * Stops a replica, after draining it if it is serving. In the next `PlacementInput`, the replica must be
    * `stopping` or absent.
    */
   | {

@@ -72,10 +72,10 @@ export class AutomaticRollback {
       await sleep(this.#deps.clock, POLL_MS)
       if (!this.#isWatching) return
       // Ignore errors, because the supervisor no longer knows any service once the agent has stopped.
-      const asked = this.services.map(service => this.rollout(service).catch(() => undefined))
+      const reports = this.services.map(service => this.rollout(service).catch(() => undefined))
       const isSettled = (report: RolloutReport | undefined) =>
         report?.state !== 'running' || WAITS_FOR_OTHERS.includes(report.why.code)
-      if ((await Promise.all(asked)).every(isSettled) && !this.#deps.hasOutdated()) this.end()
+      if ((await Promise.all(reports)).every(isSettled) && !this.#deps.hasOutdated()) this.end()
     }
   }
 }

@@ -17,7 +17,7 @@ import {
 import type { PreDeployEvent, PreDeployReport, RolloutOutcome } from './responses.ts'
 import { type Clock, messageOf, shell, sleep } from '../../base/tools/index.ts'
 
-export { WATCH_MS_MAX } from './constants.ts'
+export { CANARY_MS_MAX } from './constants.ts'
 
 /** A service on one host. */
 export interface DeployTarget {
@@ -35,7 +35,7 @@ export interface DeployTarget {
  * Returns an `ask` function that reaches a host through the socket of the local agent.
  * @param node the host to reach. Default: the local host
  */
-export function askThrough(socket: string, node: string | undefined): DeployTarget['ask'] {
+export function createSocketAsk(socket: string, node: string | undefined): DeployTarget['ask'] {
   return (endpoint, request, signal) =>
     apiRequest(socket, endpoint, ...([{ ...(request as object), node }, signal] as never))
 }
@@ -65,13 +65,13 @@ const WAITING = ['budget-waits', 'rollout-entering', 'rollout-placing', 'rollout
  * the meantime, because the rollout doesn't depend on this call.
  * @param signal Ends the wait early. The result then has the state `running`.
  * @param onProgress Called with each new progress message.
- * @param isHalfEnough If true, a worker counts as `done` after the first half of its trial period.
+ * @param acceptHalfTrial If true, a worker counts as `done` after the first half of its trial period.
  */
 export async function waitForRollout(
   target: DeployTarget,
   signal: AbortSignal,
   onProgress: (sentence: string) => void = () => undefined,
-  isHalfEnough = false,
+  acceptHalfTrial = false,
 ): Promise<RolloutOutcome> {
   const { clock } = target
   const { share, minMs, maxMs } = ROLLOUT_POLL
@@ -79,10 +79,10 @@ export async function waitForRollout(
   let last = ''
   let deadlineMs = clock.nowMs() + STALL_TIMEOUT_MS
   for (;;) {
-    const report = await rolloutOrSilence(target, signal)
+    const report = await fetchRollout(target, signal)
     if (!WAITING.includes(report.why.code)) deadlineMs = clock.nowMs() + STALL_TIMEOUT_MS
     if (signal.aborted || report.state !== 'running') return report
-    if (isHalfEnough && report.why.code === 'rollout-running') return { ...report, state: 'done' }
+    if (acceptHalfTrial && report.why.code === 'rollout-running') return { ...report, state: 'done' }
     if (clock.nowMs() > deadlineMs) return { ...report, state: 'stuck' }
     if (report.sentence !== last) onProgress(report.sentence)
     last = report.sentence
@@ -91,14 +91,14 @@ export async function waitForRollout(
   }
 }
 
-async function rolloutOrSilence(
+async function fetchRollout(
   { ask, service }: DeployTarget,
   signal: AbortSignal,
 ): Promise<RolloutReport> {
   try {
     return await ask('GET /v1/rollout', { service }, signal)
   } catch (failure) {
-    if (!signal.aborted && !isSilence(failure)) throw failure
+    if (!signal.aborted && !isAgentUnavailable(failure)) throw failure
     const sentence = messageOf(failure)
     return { service, state: 'running', sentence, why: { code: 'silent' }, output: [] }
   }
@@ -163,7 +163,7 @@ async function followPreDeploy(
       after = count
       deadlineMs = clock.nowMs() + STALL_TIMEOUT_MS
     } catch (failure) {
-      if (!isSilence(failure) || clock.nowMs() > deadlineMs) throw failure
+      if (!isAgentUnavailable(failure) || clock.nowMs() > deadlineMs) throw failure
     }
   }
 }
@@ -171,7 +171,7 @@ async function followPreDeploy(
 /**
  * Returns true if the error means that the local or remote agent doesn't respond or is still starting.
  */
-export function isSilence(failure: unknown): boolean {
+export function isAgentUnavailable(failure: unknown): boolean {
   if (failure instanceof AgentUnreachableError || failure instanceof PeerUnreachableError) return true
   return failure instanceof ApiResponseError && (failure.status === 502 || failure.status === 503)
 }

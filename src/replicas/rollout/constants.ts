@@ -1,11 +1,11 @@
 /** The maximum duration of a deploy's canary check. */
-export const WATCH_MS_MAX = 3_600_000
+export const CANARY_MS_MAX = 3_600_000
 
 /** The domains and paths that are allowed in a test request that Muster itself sends. */
 export const HOST_NAME = /^[\w.-]{1,253}$/
 export const PATH = /^\/[!-~]{0,200}$/
 
-export const DEPLOY_ENDS = [
+export const DEPLOY_OUTCOMES = [
   'done',
   'failed',
   'stopped',

@@ -25,7 +25,7 @@ export function withCurrentEnvFiles(spec: ServiceSpec): ServiceSpec {
  * Returns a sentence for each `env_file` that changed. The sentence names the environment variables
  * that differ, but not their values, which are secret.
  */
-export function envFileChanges(before: ServiceSpec, after: ServiceSpec): string[] {
+export function describeEnvFileChanges(before: ServiceSpec, after: ServiceSpec): string[] {
   return (after.envFiles ?? []).flatMap(({ path, variables }) => {
     const old = before.envFiles?.find(file => file.path === path)?.variables
     if (old === undefined) return [] // Adding a file is reported as a configuration change instead.

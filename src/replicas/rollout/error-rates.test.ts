@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import type { AccessRecord } from '../../balancer/haproxy/index.ts'
-import { ErrorRates, errorsText } from './error-rates.ts'
-import { visitsIn } from './visits.ts'
+import { ErrorRates, describeErrors } from './error-rates.ts'
+import { aggregateVisits } from './visits.ts'
 
 /**
  * Returns ten requests from each client.
@@ -10,7 +10,7 @@ import { visitsIn } from './visits.ts'
 function visits(clients: readonly string[], page: string, status: number) {
   const [method, path] = page.split(' ')
   const request = { pool: 'web', address: 'a:1', method, path, status }
-  return visitsIn(
+  return aggregateVisits(
     clients.flatMap(client => Array<AccessRecord>(10).fill({ ...request, client } as never)),
   )
 }
@@ -33,7 +33,7 @@ test('errors for several client addresses mark a release as bad, and the message
     new: [visits(crowd(3), 'POST /pay/4711/\u001b"?key=1', 502)],
   }).verdict()
   expect(state).toBe('bad')
-  expect(errorsText(errors)).toBe('30 errors for 3 client addresses: POST /pay/*/__ (502)')
+  expect(describeErrors(errors)).toBe('30 errors for 3 client addresses: POST /pay/*/__ (502)')
 })
 
 test('a single client cannot mark a release as bad, even with a whole IPv6 network', () => {
@@ -65,7 +65,7 @@ test("a page is ignored if an old server also fails Muster's request for it, unl
   const failed = visits(crowd(3), 'GET /search', 500)
   const stateAfter = (before: ReturnType<typeof visits>) => {
     const rates = ratesOf({ before: [before], new: [failed] })
-    for (const visit of failed) rates.excuse(visit)
+    for (const visit of failed) rates.markBrokenOnOldServer(visit)
     return rates.verdict().state
   }
   expect([stateAfter([]), stateAfter(visits(crowd(2), 'GET /search', 200))]).toEqual(['good', 'bad'])

@@ -8,7 +8,7 @@ import { isError, Visits } from './visits.ts'
  */
 type Version = 'before' | 'old' | 'new'
 
-const VISITORS_MAX = 1_000
+const CLIENTS_MAX = 1_000
 /**
  * The thresholds that must all be reached for a release to be bad: the number of errors, the number of
  * affected clients, and their share of all clients.
@@ -18,12 +18,12 @@ const BAD = { errors: 5, visitors: 3, share: 0.05 }
  * Errors are only blamed on the new release if the share of affected clients is more than this many
  * times as high as on the old servers.
  */
-const TIMES_OLD = 3
+const ERROR_RATE_FACTOR = 3
 /**
  * Once this many clients get errors, the errors count even on pages that the old servers never served.
  * This matters on a quiet site, where the old servers have served only a few pages.
  */
-const CROWD = 5
+const MANY_CLIENTS = 5
 const NAMED_PAGES_MAX = 3
 
 /**
@@ -35,9 +35,9 @@ export class ErrorRates {
   /** The number of requests to the new servers. */
   requests = 0
   readonly #visits = {
-    before: new Visits(VISITORS_MAX),
-    old: new Visits(VISITORS_MAX),
-    new: new Visits(VISITORS_MAX),
+    before: new Visits(CLIENTS_MAX),
+    old: new Visits(CLIENTS_MAX),
+    new: new Visits(CLIENTS_MAX),
   }
   /** The URLs that also failed when Muster requested them from an old server. */
   readonly #brokenUrls = new Set<string>()
@@ -51,7 +51,7 @@ export class ErrorRates {
    * Records that an old server also fails this request, so that the error may not be the new release's
    * fault.
    */
-  excuse(visit: Visit): void {
+  markBrokenOnOldServer(visit: Visit): void {
     this.#brokenUrls.add(urlOf(visit))
   }
 
@@ -64,24 +64,25 @@ export class ErrorRates {
    * clients get errors, but there is too little data to be sure.
    */
   verdict(): { readonly state: 'good' | 'doubtful' | 'bad'; readonly errors: readonly Visit[] } {
-    const errors = this.errors().length === 0 ? [] : this.#ownErrors()
+    const errors = this.errors().length === 0 ? [] : this.#findNewErrors()
     if (errors.length === 0) return { state: 'good', errors }
-    const shareOf = (some: readonly Visit[]) => visitorsIn(some) / visitorsIn(this.#visits.new.all())
-    const proven = visitorsIn(errors) >= CROWD ? errors : this.#onPagesThatWorked(errors)
+    const shareOf = (some: readonly Visit[]) =>
+      countClients(some) / countClients(this.#visits.new.all())
+    const proven = countClients(errors) >= MANY_CLIENTS ? errors : this.#filterToPagesThatWorked(errors)
     if (
-      visitorsIn(proven) >= BAD.visitors &&
+      countClients(proven) >= BAD.visitors &&
       shareOf(proven) >= BAD.share &&
       sumOf(proven, 'count') >= BAD.errors
     )
       return { state: 'bad', errors: proven }
-    return { state: visitorsIn(errors) > 1 && shareOf(errors) > 0.5 ? 'doubtful' : 'good', errors }
+    return { state: countClients(errors) > 1 && shareOf(errors) > 0.5 ? 'doubtful' : 'good', errors }
   }
 
   /**
    * Keeps only the errors on pages that an old server served successfully, because any other page may
    * fail in both versions. If the old servers got no requests at all, keeps every error.
    */
-  #onPagesThatWorked(errors: readonly Visit[]): Visit[] {
+  #filterToPagesThatWorked(errors: readonly Visit[]): Visit[] {
     const old = [...this.#visits.before.all(), ...this.#visits.old.all()]
     const pages = new Set(old.filter(({ status }) => status < 500).map(({ page }) => page))
     return errors.filter(({ page }) => old.length === 0 || pages.has(page))
@@ -90,28 +91,28 @@ export class ErrorRates {
   /**
    * Returns the new servers' errors, except for those that occur on the old servers at a similar rate.
    */
-  #ownErrors(): Visit[] {
+  #findNewErrors(): Visit[] {
     const byPage = (version: Version) => groupBy(this.#visits[version].all(), ({ page }) => page)
     const [fresh, others] = [byPage('new'), [byPage('before'), byPage('old')]]
     const isWorseOn = (pages: readonly string[], errors: readonly Visit[]) => {
       const visitsOf = (all: typeof fresh) => pages.flatMap(page => all.get(page) ?? [])
-      const share = visitorsIn(errors) / visitorsIn(visitsOf(fresh))
-      return others.every(other => share > TIMES_OLD * errorShareOf(visitsOf(other)))
+      const share = countClients(errors) / countClients(visitsOf(fresh))
+      return others.every(other => share > ERROR_RATE_FACTOR * computeErrorShare(visitsOf(other)))
     }
-    const own: Visit[] = []
+    const newErrors: Visit[] = []
     const restOfSite = new Set([fresh, ...others].flatMap(all => [...all.keys()]))
     for (const [page, all] of groupBy(this.errors(), visit => visit.page)) {
       // Muster's test request has no query string or cookie. Its failure on an old server therefore
       // proves nothing if the page worked for real clients.
       const good = others.flatMap(other => other.get(page) ?? []).filter(visit => !isError(visit))
-      const hasWorked = visitorsIn(good) > 1
+      const hasWorked = countClients(good) > 1
       const errors = all.filter(visit => hasWorked || !this.#brokenUrls.has(urlOf(visit)))
-      if (isWorseOn([page], errors)) own.push(...errors)
+      if (isWorseOn([page], errors)) newErrors.push(...errors)
       else restOfSite.delete(page)
     }
     // Also compare the site as a whole, because a database outage affects both versions, but possibly
     // on different pages.
-    return isWorseOn([...restOfSite], own) ? own : []
+    return isWorseOn([...restOfSite], newErrors) ? newErrors : []
   }
 }
 
@@ -119,13 +120,13 @@ export class ErrorRates {
  * Describes the errors: how many there are, how many client addresses they affected, and the pages that
  * failed for the most clients.
  */
-export function errorsText(errors: readonly Visit[]): string {
+export function describeErrors(errors: readonly Visit[]): string {
   const pages = [...groupBy(errors, ({ page, status }) => `${page} (${status})`)]
-    .sort(([, a], [, b]) => visitorsIn(b) - visitorsIn(a))
+    .sort(([, a], [, b]) => countClients(b) - countClients(a))
     .map(([text]) => text)
   const named = [...pages.slice(0, NAMED_PAGES_MAX), ...(pages.length > NAMED_PAGES_MAX ? ['…'] : [])]
-  const visitors = visitorsIn(errors)
-  const addresses = `${visitors} ${visitors === 1 ? 'client address' : 'client addresses'}`
+  const clients = countClients(errors)
+  const addresses = `${clients} ${clients === 1 ? 'client address' : 'client addresses'}`
   return `${formatCount(sumOf(errors, 'count'), 'error')} for ${addresses}: ${named.join(', ')}`
 }
 
@@ -137,10 +138,10 @@ export function urlOf({ host = '', path = '' }: Pick<Visit, 'host' | 'path'>): s
  * Returns the fraction of clients that got an error. One affected client isn't counted, because an
  * attacker could cause errors on the old servers to hide a bad release.
  */
-function errorShareOf(visits: readonly Visit[]): number {
-  return Math.max(0, visitorsIn(visits.filter(isError)) - 1) / Math.max(1, visitorsIn(visits))
+function computeErrorShare(visits: readonly Visit[]): number {
+  return Math.max(0, countClients(visits.filter(isError)) - 1) / Math.max(1, countClients(visits))
 }
 
-function visitorsIn(visits: readonly Visit[]): number {
+function countClients(visits: readonly Visit[]): number {
   return new Set(visits.map(({ visitor }) => visitor)).size
 }

@@ -11,10 +11,10 @@
  *   `restarts.ts` report the progress of replacing the service's instances, including after
  *   `muster restart` and `muster apply`.
  */
-export { envFileChanges, withCurrentEnvFiles } from './env-files.ts'
+export { describeEnvFileChanges, withCurrentEnvFiles } from './env-files.ts'
 export type { ReportedDeploys } from './reported-deploys.ts'
-export { rolloutOf } from './rollout.ts'
+export { buildRolloutReport } from './rollout.ts'
 export { Restarts } from './restarts.ts'
 export { startDeploys } from './start-deploys.ts'
-export { visitsIn } from './visits.ts'
+export { aggregateVisits } from './visits.ts'
 export { AutomaticRollback } from './automatic-rollback.ts'

@@ -4,7 +4,7 @@ import { type Clock, type Log, messageOf, type StateFile } from '../../base/tool
 import type { Deploy } from '../applications/schema.ts'
 import { aliveBalancers, type DeployHosts } from './hosts.ts'
 import { ReleaseDeploy, type ReleaseRequest } from './release-deploy.ts'
-import { progressOf, ProgressReporter } from './progress.ts'
+import { summarizeProgress, ProgressReporter } from './progress.ts'
 import { DeployRecord, type DeployState } from './record.ts'
 import type { ReportedDeploys } from './reported-deploys.ts'
 
@@ -29,7 +29,7 @@ interface Job {
 
 const RUNNING_MAX = 16
 /** How many finished deploys are kept for commands that are still following them. */
-const ENDED_MAX = 8
+const FINISHED_MAX = 8
 
 /**
  * Runs the deploys that were started by commands on this host, at most one per application at a time.
@@ -65,7 +65,7 @@ export class DeployJobs {
     for (const state of saved) {
       const record = new DeployRecord({ ...state, end: state.end ?? 'agent-killed' })
       this.#records.set(state.id, record)
-      if (state.end === undefined) reported.recordEnd(progressOf(record.state))
+      if (state.end === undefined) reported.recordEnd(summarizeProgress(record.state))
     }
     if (saved.some(({ end }) => end === undefined)) await this.#save()
   }
@@ -106,7 +106,7 @@ export class DeployJobs {
         `the agent on ${this.#deps.node} has no record of that deploy of ${service}`,
       )
     if (after !== undefined && wait !== undefined)
-      await record.waitForNews(after, wait, this.#deps.clock)
+      await record.waitForChange(after, wait, this.#deps.clock)
     return record.report(after)
   }
 
@@ -124,7 +124,7 @@ export class DeployJobs {
   }
 
   async #start(request: ReleaseRequest, deploy: Deploy, interrupt: AbortSignal): Promise<DeployBegun> {
-    const elsewhere = await this.#findElsewhere(request.application)
+    const elsewhere = await this.#findDeployOnOtherHost(request.application)
     if (elsewhere !== undefined) {
       this.#jobs.delete(request.application)
       return elsewhere
@@ -140,7 +140,7 @@ export class DeployJobs {
    * This is not a lock. If two deploys start at the same moment, the hosts refuse to give one of them a
    * lease.
    */
-  async #findElsewhere(service: string): Promise<DeployBegun | undefined> {
+  async #findDeployOnOtherHost(service: string): Promise<DeployBegun | undefined> {
     const { hosts, node } = this.#deps
     const { signal } = this.#agentStop
     const others = hosts
@@ -171,7 +171,7 @@ export class DeployJobs {
 
   #addRecord(state: DeployState): DeployRecord {
     const ended = [...this.#records.values()].filter(record => record.state.end !== undefined)
-    for (const old of ended.slice(0, -ENDED_MAX)) this.#records.delete(old.state.id)
+    for (const old of ended.slice(0, -FINISHED_MAX)) this.#records.delete(old.state.id)
     const record = new DeployRecord(state)
     this.#records.set(state.id, record)
     return record

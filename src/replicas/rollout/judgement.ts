@@ -1,14 +1,14 @@
 import { type Clock, JobQueue, poll, splitDomain, sumOf, withTimeout } from '../../base/tools/index.ts'
-import { shortNameOf } from '../../cluster/tags/tags.ts'
+import { toShortName } from '../../cluster/tags/tags.ts'
 import type { Domain, LeaseReport } from '../applications/responses.ts'
-import { ErrorRates, errorsText, urlOf } from './error-rates.ts'
+import { ErrorRates, describeErrors, urlOf } from './error-rates.ts'
 import { aliveBalancers, type DeployHosts } from './hosts.ts'
 import { LOOP_STATUS } from '../../balancer/probes/index.ts'
-import type { Judged, PoolTraffic, Visit } from './responses.ts'
+import type { CanarySummary, PoolTraffic, Visit } from './responses.ts'
 import { isError } from './visits.ts'
 
 /** The current state of a host that takes part in the deploy. */
-export interface JudgedHost {
+export interface CanaryHost {
   readonly node: string
   /** The progress of switching the host's servers to the new release. */
   readonly servers: 'not-begun' | 'begun' | 'done'
@@ -16,7 +16,7 @@ export interface JudgedHost {
   readonly domains: readonly Domain[]
 }
 
-interface JudgementDeps {
+interface CanaryCheckDeps {
   readonly hosts: Pick<DeployHosts, 'ask' | 'members'>
   readonly clock: Clock
   readonly signal: AbortSignal
@@ -30,7 +30,7 @@ type Server = PoolTraffic['servers'][number] & {
 }
 
 /** A GET request that Muster sends to test a server. */
-interface Page extends Pick<Visit, 'host'> {
+interface TestRequest extends Pick<Visit, 'host'> {
   readonly path: string
   readonly isHttps: boolean
 }
@@ -44,11 +44,11 @@ interface Comparison {
   readonly oldStatus?: number | undefined
 }
 
-const LOOK_TIMEOUT_MS = 5_000
+const TRAFFIC_READ_TIMEOUT_MS = 5_000
 /** How long to wait for at least one load balancer to respond. */
 const BALANCER_WAIT = { pauseMs: 500, timeoutMs: 15_000 }
-const OWN_REQUEST_MS = 25_000
-const OWN_REQUESTS_AT_ONCE_MAX = 8
+const TEST_REQUEST_TIMEOUT_MS = 25_000
+const CONCURRENT_TEST_REQUESTS_MAX = 8
 /**
  * How long to wait for the old servers' responses before switching. The wait is short because the new
  * release may be the fix for a page that hangs.
@@ -60,7 +60,7 @@ const OLD_RESPONSE_MS = 2_000
  */
 const ROUNDS = 5
 /** How many failed client requests Muster replays, per client and per deploy. */
-const REPEATS_MAX = { ofVisitor: 2, ofDeploy: 30 }
+const REPLAYS_MAX = { ofVisitor: 2, ofDeploy: 30 }
 /** The canary check may finish early after the new servers have handled this many requests. */
 const ENOUGH_REQUESTS = 100
 
@@ -69,23 +69,23 @@ const ENOUGH_REQUESTS = 100
  * test requests fails on the new servers but works on the old ones, or if `ErrorRates` finds too many
  * errors in live traffic.
  */
-export class Judgement {
-  readonly #hosts: readonly JudgedHost[]
-  readonly #deps: JudgementDeps
+export class CanaryCheck {
+  readonly #hosts: readonly CanaryHost[]
+  readonly #deps: CanaryCheckDeps
   readonly #domains: readonly Domain[]
   /** The error rates of each pool with a changed service. */
   readonly #rates: ReadonlyMap<string, ErrorRates>
-  readonly #looks = new JobQueue()
-  readonly #ownRequests = new JobQueue(OWN_REQUESTS_AT_ONCE_MAX)
+  readonly #evaluations = new JobQueue()
+  readonly #testRequests = new JobQueue(CONCURRENT_TEST_REQUESTS_MAX)
   /**
    * The position up to which the access log has been read, for each load balancer that has responded.
    */
   readonly #positions = new Map<string, number | undefined>()
   /**
    * The servers that already existed before their host switched to the new release, as keys from
-   * `keyOf`.
+   * `toServerKey`.
    */
-  readonly #former = new Set<string>()
+  readonly #preexistingServers = new Set<string>()
   #servers: readonly Server[] = []
   #areBalancersLost = false
   /**
@@ -95,19 +95,19 @@ export class Judgement {
   readonly #oldStatuses = new Map<string, Promise<number | undefined>>()
   readonly #statuses = new Map<string, number>()
   /** Maps the URL of each replayed request to the client that originally sent it. */
-  readonly #repeated = new Map<string, string>()
-  readonly #repeating = new Set<Promise<void>>()
+  readonly #replayed = new Map<string, string>()
+  readonly #pendingReplays = new Set<Promise<void>>()
 
-  constructor(hosts: readonly JudgedHost[], deps: JudgementDeps) {
+  constructor(hosts: readonly CanaryHost[], deps: CanaryCheckDeps) {
     this.#hosts = hosts
     this.#deps = deps
     const domains = hosts.flatMap(host => host.domains)
     this.#domains = [...new Map(domains.map(domain => [domain.name, domain])).values()]
-    this.#rates = new Map(hosts.flatMap(changedPoolsOn).map(pool => [pool, new ErrorRates()]))
+    this.#rates = new Map(hosts.flatMap(listChangedPools).map(pool => [pool, new ErrorRates()]))
   }
 
   /** True while most clients get errors, but there is too little data to fail the release. */
-  get isInDoubt(): boolean {
+  get isInconclusive(): boolean {
     return [...this.#rates.values()].some(rates => rates.verdict().state === 'doubtful')
   }
 
@@ -117,7 +117,9 @@ export class Judgement {
    */
   get hasSeenEnough(): boolean {
     const counts = [...this.#rates.values()].map(rates => rates.requests)
-    return this.#repeating.size === 0 && counts.every(count => count === 0 || count >= ENOUGH_REQUESTS)
+    return (
+      this.#pendingReplays.size === 0 && counts.every(count => count === 0 || count >= ENOUGH_REQUESTS)
+    )
   }
 
   /** Records how the old servers respond, as a baseline. Call it before any server is switched. */
@@ -125,8 +127,8 @@ export class Judgement {
     const { clock, signal } = this.#deps
     await this.#waitForBalancer()
     for (const domain of this.#domains) {
-      const page = pageOf(domain)
-      this.#oldStatuses.set(urlOf(page), this.#send(this.#serverOf(domain.oldPool, 'old'), page))
+      const page = buildRootRequest(domain)
+      this.#oldStatuses.set(urlOf(page), this.#send(this.#chooseServer(domain.oldPool, 'old'), page))
     }
     const limit = { clock, signal, timeoutMs: OLD_RESPONSE_MS, timeoutError: () => new Error('late') }
     // This only rejects on a timeout or an abort. `#compare` can still use a response that arrives
@@ -138,15 +140,15 @@ export class Judgement {
    * Evaluates the client requests since the last call, and fails the deploy if the release is bad.
    * @returns False if no load balancer responded.
    */
-  look(): Promise<boolean> {
-    return this.#looks.run(async () => {
-      const hasAnswer = await this.#read()
+  evaluateTraffic(): Promise<boolean> {
+    return this.#evaluations.run(async () => {
+      const hasAnswer = await this.#readTraffic()
       for (const [pool, rates] of this.#rates) {
         if (rates.verdict().state !== 'bad') continue
         // Wait for the replayed requests, which may show that a page fails in both releases.
-        await Promise.all(this.#repeating)
+        await Promise.all(this.#pendingReplays)
         const { state, errors } = rates.verdict()
-        if (state === 'bad') this.#fail(pool, `the new servers answered with ${errorsText(errors)}`)
+        if (state === 'bad') this.#fail(pool, `the new servers answered with ${describeErrors(errors)}`)
       }
       return hasAnswer
     })
@@ -156,21 +158,24 @@ export class Judgement {
    * Requests `/` of each untested domain from a new server, and fails the deploy if the page worked on
    * the old servers but now returns an error.
    */
-  async askDomains(): Promise<void> {
+  async testDomains(): Promise<void> {
     const open = this.#domains.filter(({ name }) => !this.#statuses.has(name))
     if (open.length === 0) return
     await this.#waitForBalancer()
     const ask = async (domain: Domain) => {
-      const { status, oldStatus = 500 } = await this.#compare(pageOf(domain), domain)
+      const { status, oldStatus = 500 } = await this.#compare(buildRootRequest(domain), domain)
       if (status === undefined) return
       this.#statuses.set(domain.name, status)
       if (isError({ status }) && oldStatus < 500)
         this.#fail(
           domain.pool,
-          differenceText(`GET ${pageOf(domain).path} of "${splitDomain(domain.name).host}"`, {
-            status,
-            oldStatus,
-          }),
+          describeDifference(
+            `GET ${buildRootRequest(domain).path} of "${splitDomain(domain.name).host}"`,
+            {
+              status,
+              oldStatus,
+            },
+          ),
         )
     }
     await Promise.all(open.map(ask))
@@ -180,7 +185,7 @@ export class Judgement {
    * Returns a summary of how the release was tested: the domains that were requested, and the live
    * traffic.
    */
-  evidence(): Judged {
+  summarize(): CanarySummary {
     const rates = [...this.#rates.values()]
     const errors = rates.flatMap(each => each.errors())
     const hasLog = [...this.#positions.values()].some(position => position !== undefined)
@@ -189,7 +194,7 @@ export class Judgement {
       domains: this.#domains.map(({ name }) => ({ name, status: this.#statuses.get(name) })),
       traffic: rates.length === 0 ? 'unchanged' : hasLog ? 'read' : 'unread',
       requests: sumOf(rates, 'requests'),
-      errors: errors.length === 0 ? undefined : errorsText(errors),
+      errors: errors.length === 0 ? undefined : describeErrors(errors),
     }
   }
 
@@ -199,13 +204,16 @@ export class Judgement {
    */
   async #waitForBalancer(): Promise<void> {
     const { clock, signal } = this.#deps
-    if (this.#areBalancersLost || (await poll(() => this.look(), { ...BALANCER_WAIT, clock, signal })))
+    if (
+      this.#areBalancersLost ||
+      (await poll(() => this.evaluateTraffic(), { ...BALANCER_WAIT, clock, signal }))
+    )
       return
     this.#areBalancersLost = true
     this.#servers = []
   }
 
-  async #read(): Promise<boolean> {
+  async #readTraffic(): Promise<boolean> {
     const { hosts, signal } = this.#deps
     const ofDomains = this.#domains.flatMap(({ pool, oldPool = pool }) => [pool, oldPool])
     const pools = [...new Set([...this.#rates.keys(), ...ofDomains])].join()
@@ -216,7 +224,10 @@ export class Judgement {
     const read = async (balancer: string) => {
       const request = { pools, after: this.#positions.get(balancer) }
       const traffic = await hosts
-        .ask(balancer, 'GET /internal/pool-traffic', request, { signal, timeoutMs: LOOK_TIMEOUT_MS })
+        .ask(balancer, 'GET /internal/pool-traffic', request, {
+          signal,
+          timeoutMs: TRAFFIC_READ_TIMEOUT_MS,
+        })
         .catch(() => undefined) // The next poll reads from the same position.
       return traffic === undefined ? [] : [{ balancer, traffic }]
     }
@@ -226,25 +237,30 @@ export class Judgement {
     const isFirst = this.#positions.size === 0
     this.#servers = responses.flatMap(({ balancer, traffic: { servers } }) => {
       for (const server of servers)
-        if (isFirst || this.#switchedHostOf(server) === undefined) this.#former.add(keyOf(server))
-      return servers.map(each => ({ ...each, balancer, version: this.#versionOf(each, servers, done) }))
+        if (isFirst || this.#findSwitchingHost(server) === undefined)
+          this.#preexistingServers.add(toServerKey(server))
+      return servers.map(each => ({
+        ...each,
+        balancer,
+        version: this.#determineVersion(each, servers, done),
+      }))
     })
-    for (const { balancer, traffic } of responses) this.#count(balancer, traffic)
+    for (const { balancer, traffic } of responses) this.#recordVisits(balancer, traffic)
     return true
   }
 
-  #versionOf(
+  #determineVersion(
     server: PoolTraffic['servers'][number],
     all: PoolTraffic['servers'],
-    done: readonly JudgedHost[],
+    done: readonly CanaryHost[],
   ): Server['version'] {
-    const host = this.#switchedHostOf(server)
+    const host = this.#findSwitchingHost(server)
     if (host === undefined) return 'old'
-    if (!this.#former.has(keyOf(server))) return 'new'
+    if (!this.#preexistingServers.has(toServerKey(server))) return 'new'
     // With a fixed port, the new server has the same address as the old one. If the host finished
     // switching and no new address appeared, the server must be new.
     const beside = all.filter(({ node, pool }) => node === server.node && pool === server.pool)
-    return done.includes(host) && beside.every(each => this.#former.has(keyOf(each)))
+    return done.includes(host) && beside.every(each => this.#preexistingServers.has(toServerKey(each)))
       ? 'new'
       : undefined
   }
@@ -253,13 +269,14 @@ export class Judgement {
    * Returns the host of a server if that host has started switching the server's pool to the new
    * release.
    */
-  #switchedHostOf({ node, pool }: PoolTraffic['servers'][number]): JudgedHost | undefined {
+  #findSwitchingHost({ node, pool }: PoolTraffic['servers'][number]): CanaryHost | undefined {
     return this.#hosts.find(
-      host => host.node === node && host.servers !== 'not-begun' && changedPoolsOn(host).includes(pool),
+      host =>
+        host.node === node && host.servers !== 'not-begun' && listChangedPools(host).includes(pool),
     )
   }
 
-  #count(balancer: string, { visits, position }: PoolTraffic): void {
+  #recordVisits(balancer: string, { visits, position }: PoolTraffic): void {
     const old = this.#positions.get(balancer) === undefined ? 'before' : 'old'
     this.#positions.set(balancer, position)
     const own = this.#servers.filter(server => server.balancer === balancer)
@@ -268,10 +285,12 @@ export class Judgement {
       const { pool = '', version } = servers.get(visit.server) ?? {}
       if (version === 'new') {
         this.#rates.get(pool)?.add('new', visit)
-        this.#repeat(pool, visit)
+        this.#replay(pool, visit)
       } else if (version === 'old') {
-        const heirs = this.#domains.filter(({ oldPool }) => oldPool === pool).map(each => each.pool)
-        for (const each of new Set([pool, ...heirs])) this.#rates.get(each)?.add(old, visit)
+        const replacementPools = this.#domains
+          .filter(({ oldPool }) => oldPool === pool)
+          .map(each => each.pool)
+        for (const each of new Set([pool, ...replacementPools])) this.#rates.get(each)?.add(old, visit)
       }
     }
   }
@@ -280,46 +299,50 @@ export class Judgement {
    * Replays a client's failed GET request against a new and an old server in the background, to find
    * out whether the new release caused the error. Does nothing if no old server is available.
    */
-  #repeat(pool: string, visit: Visit): void {
+  #replay(pool: string, visit: Visit): void {
     const { host, path, visitor } = visit
-    if (path === undefined || this.#repeated.has(urlOf(visit))) return
-    const ofVisitor = [...this.#repeated.values()].filter(each => each === visitor)
-    if (ofVisitor.length >= REPEATS_MAX.ofVisitor || this.#repeated.size >= REPEATS_MAX.ofDeploy) return
+    if (path === undefined || this.#replayed.has(urlOf(visit))) return
+    const perClient = [...this.#replayed.values()].filter(each => each === visitor)
+    if (perClient.length >= REPLAYS_MAX.ofVisitor || this.#replayed.size >= REPLAYS_MAX.ofDeploy) return
     const own = this.#domains.filter(each => each.pool === pool)
     const domain =
-      own.find(each => covers(each, host)) ?? own.find(({ name }) => splitDomain(name).host === '*')
+      own.find(each => matchesHost(each, host)) ??
+      own.find(({ name }) => splitDomain(name).host === '*')
     const { oldPool = pool, isHttps = false } = domain ?? {}
-    if (this.#serverOf(oldPool, 'old') === undefined) return
-    this.#repeated.set(urlOf(visit), visitor)
+    if (this.#chooseServer(oldPool, 'old') === undefined) return
+    this.#replayed.set(urlOf(visit), visitor)
     const rates = this.#rates.get(pool) as ErrorRates
     const repeating = this.#compare({ host, path, isHttps }, { pool, oldPool }).then(comparison => {
       const { status = 0, oldStatus } = comparison
-      this.#repeating.delete(repeating)
+      this.#pendingReplays.delete(repeating)
       if (!isError({ status }) || oldStatus === undefined) return
-      if (oldStatus >= 500) rates.excuse(visit)
+      if (oldStatus >= 500) rates.markBrokenOnOldServer(visit)
       // A 4xx from the old server suggests that the page is new. One client's bad request for a new
       // page must not fail the release.
       else if (oldStatus < 400) {
-        const errors = errorsText(rates.errors())
-        this.#fail(pool, `${differenceText(visit.page, comparison)}. Live traffic had ${errors}`)
+        const errors = describeErrors(rates.errors())
+        this.#fail(pool, `${describeDifference(visit.page, comparison)}. Live traffic had ${errors}`)
       }
     })
-    this.#repeating.add(repeating)
+    this.#pendingReplays.add(repeating)
   }
 
   /**
    * Requests a page from a new and an old server alternately. Stops as soon as the new server succeeds
    * or the old server fails too, or after `ROUNDS` rounds.
    */
-  async #compare(page: Page, { pool, oldPool }: Pick<Domain, 'pool' | 'oldPool'>): Promise<Comparison> {
+  async #compare(
+    page: TestRequest,
+    { pool, oldPool }: Pick<Domain, 'pool' | 'oldPool'>,
+  ): Promise<Comparison> {
     // The servers of an unchanged pool belong to both releases. They are only tested once all hosts
     // have started switching.
     const isLast = this.#hosts.every(({ servers }) => servers !== 'not-begun')
     const version = !this.#rates.has(pool) && isLast ? 'old' : 'new'
     for (let round = 1; ; round++) {
-      const status = await this.#send(this.#serverOf(pool, version), page)
+      const status = await this.#send(this.#chooseServer(pool, version), page)
       if (status === undefined || !isError({ status })) return { status }
-      const old = version === 'old' && oldPool === pool ? undefined : this.#serverOf(oldPool, 'old')
+      const old = version === 'old' && oldPool === pool ? undefined : this.#chooseServer(oldPool, 'old')
       const oldStatus = (await this.#send(old, page)) ?? (await this.#oldStatuses.get(urlOf(page)))
       if (oldStatus === undefined || oldStatus >= 500 || round === ROUNDS) return { status, oldStatus }
     }
@@ -329,11 +352,11 @@ export class Judgement {
    * Chooses a server to send a test request to, preferring one in rotation. A new server is tested even
    * if it was drained or ejected.
    */
-  #serverOf(pool: string | undefined, version: 'old' | 'new'): Server | undefined {
+  #chooseServer(pool: string | undefined, version: 'old' | 'new'): Server | undefined {
     const servers = this.#servers.filter(server => server.pool === pool && server.version === version)
     const ready = servers.filter(({ isReady }) => isReady)
     if (version === 'new') return ready[0] ?? servers[0]
-    return ready.find(server => this.#switchedHostOf(server) === undefined)
+    return ready.find(server => this.#findSwitchingHost(server) === undefined)
   }
 
   /**
@@ -341,22 +364,22 @@ export class Judgement {
    * @returns The HTTP status, or undefined if the request couldn't be sent, which says nothing about
    *   the release.
    */
-  async #send(server: Server | undefined, page: Page): Promise<number | undefined> {
+  async #send(server: Server | undefined, page: TestRequest): Promise<number | undefined> {
     if (server === undefined) return undefined
     const { hosts, signal } = this.#deps
     const request = { pool: server.pool, address: server.address, ...page }
-    const options = { signal, timeoutMs: OWN_REQUEST_MS }
+    const options = { signal, timeoutMs: TEST_REQUEST_TIMEOUT_MS }
     const send = () => hosts.ask(server.balancer, 'POST /internal/own-request', request, options)
-    return (await this.#ownRequests.run(send).catch(() => undefined))?.status
+    return (await this.#testRequests.run(send).catch(() => undefined))?.status
   }
 
   #fail(pool: string, problem: string): void {
-    const name = shortNameOf(pool)
+    const name = toShortName(pool)
     this.#deps.fail(`${name}: ${problem}. To switch despite the errors, add --ignore-errors`)
   }
 }
 
-export function changedPoolsOn({ services }: JudgedHost): string[] {
+export function listChangedPools({ services }: CanaryHost): string[] {
   return services.flatMap(({ isChanged, pool }) => (isChanged && pool !== undefined ? pool : []))
 }
 
@@ -364,7 +387,7 @@ export function changedPoolsOn({ services }: JudgedHost): string[] {
  * Returns a key that identifies a server across all load balancers. It omits the IP address, because
  * load balancers may reach the same server at different addresses.
  */
-function keyOf({ pool, node, address }: PoolTraffic['servers'][number]): string {
+function toServerKey({ pool, node, address }: PoolTraffic['servers'][number]): string {
   return `${pool} ${node} ${address.split(':').at(-1)}`
 }
 
@@ -372,7 +395,7 @@ function keyOf({ pool, node, address }: PoolTraffic['servers'][number]): string 
  * Returns the request for a domain's root page. For the domain `*`, the host is left undefined, and the
  * load balancer sends its own address instead.
  */
-function pageOf({ name, isHttps }: Domain): Page {
+function buildRootRequest({ name, isHttps }: Domain): TestRequest {
   const { host, path } = splitDomain(name)
   return { host: host === '*' ? undefined : host.replace('*', 'www'), path: `${path}/`, isHttps }
 }
@@ -381,12 +404,12 @@ function pageOf({ name, isHttps }: Domain): Page {
  * Returns true if the domain matches the request's host. If the access log has no host for the request,
  * every domain matches.
  */
-function covers(domain: Domain, host: string | undefined): boolean {
+function matchesHost(domain: Domain, host: string | undefined): boolean {
   const name = splitDomain(domain.name).host
   return host === undefined || host === name || (name.startsWith('*.') && host.endsWith(name.slice(1)))
 }
 
-function differenceText(page: string, { status, oldStatus }: Comparison): string {
+function describeDifference(page: string, { status, oldStatus }: Comparison): string {
   const answer = status === LOOP_STATUS ? 'ends in a redirect loop' : `answers ${status}`
   return `${page} ${answer} in the new release, and ${status === LOOP_STATUS ? 'answers ' : ''}${oldStatus} in the old one`
 }

@@ -1,7 +1,7 @@
 import { NotFoundError, RefusedError, type RequestOf } from '../../cluster/api/index.ts'
 import type { PreDeployReport } from './responses.ts'
 import { type Random, shell } from '../../base/tools/index.ts'
-import { applicationOf } from '../../cluster/tags/index.ts'
+import { getApplicationPrefix } from '../../cluster/tags/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
 import type { RunEnd, CommandRun, ServiceSpec, Supervisor } from '../../host/supervisor/index.ts'
 import { withCurrentEnvFiles } from './env-files.ts'
@@ -46,7 +46,7 @@ export class PreDeploys {
    */
   begin({ service, deploy, user: actor = 'operator' }: RequestOf<'POST /internal/pre-deploy'>) {
     const { node, random, supervisor, eventLog, offeredServices } = this.#deps
-    const specs = offeredServices(applicationOf(service), deploy)
+    const specs = offeredServices(getApplicationPrefix(service), deploy)
     const spec = specs.find(({ name, replicaOf }) => name === service && replicaOf === undefined)
     if (spec === undefined) throw new NotFoundError(`${node} has no service ${service}`)
     if (spec.pre_deploy === undefined)

@@ -46,7 +46,7 @@ export class ProgressReporter implements Disposable {
     this.#deps = deps
     setMaxListeners(0, this.#ended.signal) // Each load balancer adds listeners for its requests and its pauses.
     this.#nodes = [...new Set([deps.node, ...balancers])]
-    for (const node of this.#nodes) void this.#repeat(node)
+    for (const node of this.#nodes) void this.#sendPeriodically(node)
   }
 
   /**
@@ -69,7 +69,7 @@ export class ProgressReporter implements Disposable {
     this.#ended.abort()
   }
 
-  async #repeat(node: string): Promise<void> {
+  async #sendPeriodically(node: string): Promise<void> {
     while (!this.#ended.signal.aborted) {
       await this.#send(node)
       await this.#pause(REPORT_EVERY_MS)
@@ -105,7 +105,7 @@ export class ProgressReporter implements Disposable {
  * Summarizes a deploy for the load balancers and the event log.
  * @param next The hosts that are about to start switching.
  */
-export function progressOf(state: DeployState, next: readonly string[] = []): DeployProgress {
+export function summarizeProgress(state: DeployState, next: readonly string[] = []): DeployProgress {
   const { id, service, number, user, hosts, unchanged, preDeploy, preDeployHost, end } = state
   const running = [...hosts.filter(host => host.state === 'running').map(({ node }) => node), ...next]
   const names = running.length > NAMES_MAX ? `${running.length} hosts` : joinNames(running)

@@ -74,7 +74,7 @@ export class DeployRecord {
    * Waits up to `waitMs` for the next change. Returns immediately if the deploy has finished or already
    * has more than `after` events.
    */
-  async waitForNews(after: number, waitMs: number, clock: Clock): Promise<void> {
+  async waitForChange(after: number, waitMs: number, clock: Clock): Promise<void> {
     if (this.#count > after || this.#state.end !== undefined) return
     await new Promise<void>(resolve => {
       const wake = () => {

@@ -1,15 +1,15 @@
 import { setMaxListeners } from 'node:events'
 import { assert, type Clock, formatAge, messageOf, poll } from '../../base/tools/index.ts'
 import type { AskOptions, RequestOf, Stage } from '../../cluster/api/index.ts'
-import { shortNameOf } from '../../cluster/tags/tags.ts'
+import { toShortName } from '../../cluster/tags/tags.ts'
 import type { DeployEnd, HostOutcome, RolloutOutcome } from './responses.ts'
 import type { LeaseReport } from '../applications/responses.ts'
-import { hasReached, LEASE_MS } from '../applications/index.ts'
+import { hasReachedStage, LEASE_MS } from '../applications/index.ts'
 import type { Deploy } from '../applications/schema.ts'
-import { type DeployTarget, isSilence, runPreDeploy, waitForRollout } from './client.ts'
+import { type DeployTarget, isAgentUnavailable, runPreDeploy, waitForRollout } from './client.ts'
 import type { DeployHosts } from './hosts.ts'
-import { changedPoolsOn, type JudgedHost, Judgement } from './judgement.ts'
-import { progressOf, type ProgressReporter } from './progress.ts'
+import { listChangedPools, type CanaryHost, CanaryCheck } from './judgement.ts'
+import { summarizeProgress, type ProgressReporter } from './progress.ts'
 import type { DeployRecord } from './record.ts'
 
 export type ReleaseRequest = RequestOf<'POST /internal/application-deploy'>['body']
@@ -41,9 +41,9 @@ interface Host {
   stage: Stage
   /** The services whose new version this host tests on behalf of all hosts. */
   tries: readonly string[]
-  servers: JudgedHost['servers']
+  servers: CanaryHost['servers']
   services: LeaseReport['services']
-  domains: JudgedHost['domains']
+  domains: CanaryHost['domains']
   /**
    * The number of lease renewals sent since the host last responded. Undefined before the first
    * request.
@@ -63,7 +63,7 @@ interface Group {
   readonly stage: Stage | 'workers'
 }
 
-type Wish = RequestOf<'POST /internal/lease'>['stage']
+type RequestedStage = RequestOf<'POST /internal/lease'>['stage']
 
 const RENEW_MS = LEASE_MS / 10
 /**
@@ -74,13 +74,13 @@ const SILENCE_MS = 6 * RENEW_MS
 /** The timeout for one step. Without it, a step that hangs would block all later deploys. */
 const STEP_MS_MAX = 300_000
 const ASK_MS = 5_000
-const LOOK_MS = 500
+const POLL_MS = 500
 /**
  * The default duration of the canary check. It lasts at least `minMs` to catch early crashes, and then
  * ends once it has seen enough traffic, or after `maxMs`. While the result is inconclusive, it
- * continues for up to `doubtMs`.
+ * continues for up to `inconclusiveMs`.
  */
-const WATCH = { minMs: 3_000, maxMs: 10_000, doubtMs: 70_000 }
+const CANARY_DURATION = { minMs: 3_000, maxMs: 10_000, inconclusiveMs: 70_000 }
 
 /**
  * Deploys an offered release to all hosts of an application, stage by stage (docs/decisions/0054).
@@ -107,7 +107,7 @@ export class ReleaseDeploy {
    * The canary check. Undefined until the migration has run, or if the operator passed
    * `--ignore-errors`.
    */
-  #judgement: Judgement | undefined
+  #canaryCheck: CanaryCheck | undefined
   /**
    * The services whose new version has already run on some host. The first host that runs a service's
    * new version gets a canary check.
@@ -117,7 +117,7 @@ export class ReleaseDeploy {
    * True once a host has run the release for a whole canary check. Until then, losing a host fails the
    * deploy.
    */
-  #isProved = false
+  #hasPassedCanary = false
 
   constructor(request: ReleaseRequest, deploy: Deploy, deps: ReleaseDeps) {
     this.#request = request
@@ -148,21 +148,21 @@ export class ReleaseDeploy {
    */
   async run(): Promise<void> {
     const { record, reporter, save } = this.#deps
-    await Promise.all([save(), reporter.report(progressOf(record.state))])
-    const isComplete = await this.#try().then(
+    await Promise.all([save(), reporter.report(summarizeProgress(record.state))])
+    const isComplete = await this.#runStages().then(
       () => true,
       (failure: unknown) => {
         this.#fail(messageOf(failure))
         return false
       },
     )
-    const end = isComplete ? 'done' : this.#end()
+    const end = isComplete ? 'done' : this.#determineFailureOutcome()
     this.#over.abort()
-    await (isComplete ? this.#spread() : this.#goBack())
+    await (isComplete ? this.#announceCompletion() : this.#rollBack())
     this.#ended.abort()
     // Report the outcome before updating the record, so that the event log already has it when a
     // command sees that the deploy finished.
-    await reporter.report(progressOf({ ...record.state, end }))
+    await reporter.report(summarizeProgress({ ...record.state, end }))
     record.update({ end, stoppedBy: reporter.stoppedBy })
     await save()
   }
@@ -171,55 +171,56 @@ export class ReleaseDeploy {
    * Takes the hosts through all stages of the deploy. Resolves once this host has saved the deploy as
    * complete, after which the deploy can no longer roll back.
    */
-  async #try(): Promise<void> {
-    for (const host of this.#hosts) await this.#open(host)
+  async #runStages(): Promise<void> {
+    for (const host of this.#hosts) await this.#openLease(host)
     await this.#advance(this.#hosts, 'prepared')
     await this.#migrate()
-    await this.#beginJudgement()
+    await this.#startCanaryCheck()
     let trials: Promise<unknown> | undefined
-    for (const { hosts, stage } of this.#groups()) {
+    for (const { hosts, stage } of this.#planSwitchOrder()) {
       const seenBefore = this.#seenRunning.size
       await this.#advance(hosts, stage)
-      if (stage === 'workers') trials = Promise.all(hosts.map(host => this.#endTrials(host)))
-      await this.#judgement?.askDomains()
+      if (stage === 'workers') trials = Promise.all(hosts.map(host => this.#finishWorkerTrials(host)))
+      await this.#canaryCheck?.testDomains()
       // Changed workers share the servers' canary check. They only get a separate one if no server has
       // changed.
-      const isWatched = stage === 'servers' || this.#hosts.every(host => !changedOn(host, 'servers')[0])
-      if (this.#seenRunning.size > seenBefore && isWatched) await this.#watch(hosts)
+      const isWatched =
+        stage === 'servers' || this.#hosts.every(host => !listChangedServices(host, 'servers')[0])
+      if (this.#seenRunning.size > seenBefore && isWatched) await this.#waitForCanaryCheck(hosts)
     }
     await trials
     this.#signal.throwIfAborted()
     for (const host of this.#hosts)
-      for (const { name } of this.#trialsOn(host))
+      for (const { name } of this.#listServicesToTest(host))
         if (!this.#seenRunning.has(name))
           throw new Error(
-            `${shortNameOf(name)} could not be tested, because contact with ${host.node} was lost`,
+            `${toShortName(name)} could not be tested, because contact with ${host.node} was lost`,
           )
-    this.#isProved = true
+    this.#hasPassedCanary = true
     await this.#advance(this.#hosts, 'all')
-    await this.#judgement?.askDomains()
+    await this.#canaryCheck?.testDomains()
     await this.#moveDomains()
-    await Promise.all(this.#hosts.map(host => this.#waitFor(host, changedOn(host))))
-    await this.#judge()
+    await Promise.all(this.#hosts.map(host => this.#waitFor(host, listChangedServices(host))))
+    await this.#evaluateTraffic()
     this.#signal.throwIfAborted()
-    if (this.#judgement !== undefined) this.#deps.record.add(this.#judgement.evidence())
-    const own = this.#hosts.find(({ node }) => node === this.#deps.node)
-    assert(own !== undefined, 'the host of a job is one of its hosts')
-    await this.#reach(own, 'complete', undefined, Number.POSITIVE_INFINITY)
+    if (this.#canaryCheck !== undefined) this.#deps.record.add(this.#canaryCheck.summarize())
+    const localHost = this.#hosts.find(({ node }) => node === this.#deps.node)
+    assert(localHost !== undefined, 'the host of a job is one of its hosts')
+    await this.#waitForStage(localHost, 'complete', undefined, Number.POSITIVE_INFINITY)
   }
 
   /**
    * Waits for the second half of the trial period of a host's workers. A failure aborts the deploy
    * immediately.
    */
-  async #endTrials(host: Host): Promise<void> {
-    await this.#waitFor(host, this.#trialsOn(host, 'all'), { isHalfEnough: false })
-    if (host.loss.signal.aborted) this.#fail(`${host.node}: ${silenceOf(host)}`)
+  async #finishWorkerTrials(host: Host): Promise<void> {
+    await this.#waitFor(host, this.#listServicesToTest(host, 'all'), { isHalfEnough: false })
+    if (host.loss.signal.aborted) this.#fail(`${host.node}: ${describeLostContact(host)}`)
   }
 
-  async #open(host: Host): Promise<void> {
+  async #openLease(host: Host): Promise<void> {
     this.#signal.throwIfAborted()
-    const { services, domains = [] } = await this.#reach(host, 'open', host.signal).catch(
+    const { services, domains = [] } = await this.#waitForStage(host, 'open', host.signal).catch(
       (cause: unknown) => {
         throw new Error(`${host.node}: ${messageOf(cause)}`, { cause })
       },
@@ -237,14 +238,16 @@ export class ReleaseDeploy {
    * - A renamed server that has data stops when its host switches. That host therefore switches first,
    *   together with the load balancers that move the server's domains.
    */
-  #groups(): Group[] {
-    const workers = this.#hosts.filter(host => this.#trialsOn(host, 'all').length > 0)
-    const canary = this.#hosts.find(host => changedOn(host, 'servers').some(({ isNew }) => !isNew))
-    const renamed = this.#hosts.flatMap(renamedPoolsOn)
+  #planSwitchOrder(): Group[] {
+    const workers = this.#hosts.filter(host => this.#listServicesToTest(host, 'all').length > 0)
+    const canary = this.#hosts.find(host =>
+      listChangedServices(host, 'servers').some(({ isNew }) => !isNew),
+    )
+    const renamed = this.#hosts.flatMap(listRenamedPools)
     const first = this.#hosts.filter(host =>
       renamed.length === 0
         ? host === canary
-        : renamedPoolsOn(host).length > 0 || host.domains.some(({ pool }) => renamed.includes(pool)),
+        : listRenamedPools(host).length > 0 || host.domains.some(({ pool }) => renamed.includes(pool)),
     )
     const others = this.#hosts.filter(host => !first.includes(host))
     const { atOnce = 1 } = this.#request
@@ -263,8 +266,8 @@ export class ReleaseDeploy {
    * first host that runs it, or else on the first host that has it. A worker is tested on the host with
    * the fewest replicas, because the replicas process real jobs.
    */
-  #trialsOn(host: Host, ...stages: readonly Stage[]): Host['services'] {
-    return changedOn(host, ...stages).filter(({ name, stage }) => {
+  #listServicesToTest(host: Host, ...stages: readonly Stage[]): Host['services'] {
+    return listChangedServices(host, ...stages).filter(({ name, stage }) => {
       const places = this.#hosts.flatMap(other =>
         other.services.flatMap(service => (service.name === name ? { ...service, other } : [])),
       )
@@ -284,7 +287,7 @@ export class ReleaseDeploy {
   async #advance(hosts: readonly Host[], stage: Group['stage']): Promise<void> {
     const { record, reporter } = this.#deps
     await reporter.report(
-      progressOf(
+      summarizeProgress(
         record.state,
         hosts.map(({ node }) => node),
       ),
@@ -293,20 +296,20 @@ export class ReleaseDeploy {
     this.#signal.throwIfAborted()
     const advance = async (host: Host) => {
       if (host.signal.aborted) return
-      const before = switchedOn(host)
-      const trials = this.#trialsOn(host, stage === 'workers' ? 'all' : stage)
+      const before = listSwitchedServices(host)
+      const trials = this.#listServicesToTest(host, stage === 'workers' ? 'all' : stage)
       host.tries = [...new Set([...host.tries, ...trials.map(({ name }) => name)])]
       if (stage !== 'workers') host.stage = stage
-      const hasServers = hasReached(host.stage, 'servers')
+      const hasServers = hasReachedStage(host.stage, 'servers')
       if (hasServers && host.servers === 'not-begun') host.servers = 'begun'
-      await this.#reach(host, host.stage, host.signal).catch((failure: unknown) => {
+      await this.#waitForStage(host, host.stage, host.signal).catch((failure: unknown) => {
         if (!host.signal.aborted) this.#fail(`${host.node}: ${messageOf(failure)}`)
       })
-      const services = switchedOn(host).filter(service => !before.includes(service))
+      const services = listSwitchedServices(host).filter(service => !before.includes(service))
       await this.#waitFor(host, services, { reports: true })
       if (!hasServers || host.signal.aborted) return
       host.servers = 'done'
-      this.#noteHost({ ...outcomeOf(this.#request.application), node: host.node })
+      this.#recordHostOutcome({ ...buildSwitchedOutcome(this.#request.application), node: host.node })
     }
     await Promise.all(hosts.map(advance))
     this.#signal.throwIfAborted()
@@ -324,8 +327,8 @@ export class ReleaseDeploy {
       const [{ host, hasPreDeploy }] = places as [(typeof all)[number]]
       if (!hasPreDeploy || places.some(({ isChanged }) => !isChanged)) continue
       record.update({ preDeployHost: host.node, preDeploy: 'unknown' })
-      await Promise.all([save(), reporter.report(progressOf(record.state))])
-      const target = this.#target(host, service)
+      await Promise.all([save(), reporter.report(summarizeProgress(record.state))])
+      const target = this.#createTarget(host, service)
       const { number: deploy, user } = this.#deploy
       const preDeploy = await runPreDeploy(target, {
         begin: () => target.ask('POST /internal/pre-deploy', { service, user, deploy }, agentStop),
@@ -335,32 +338,32 @@ export class ReleaseDeploy {
       })
       record.update({ preDeploy })
       if (preDeploy !== 'done')
-        throw new Error(`the pre_deploy command of ${shortNameOf(service)} did not succeed`)
+        throw new Error(`the pre_deploy command of ${toShortName(service)} did not succeed`)
       this.#signal.throwIfAborted()
     }
   }
 
-  async #watch(hosts: readonly Host[]): Promise<void> {
+  async #waitForCanaryCheck(hosts: readonly Host[]): Promise<void> {
     const { clock, record } = this.#deps
     const { watchFor } = this.#request
     this.#signal.throwIfAborted()
-    const watched = hosts.filter(host => changedOn(host).length > 0)
+    const watched = hosts.filter(host => listChangedServices(host).length > 0)
     const startMs = clock.nowMs()
     const isOver = () => {
       const ms = clock.nowMs() - startMs
-      if (ms < (watchFor ?? WATCH.minMs)) return false
-      if (this.#judgement?.isInDoubt) return ms >= WATCH.doubtMs
-      const isEnough = this.#judgement?.hasSeenEnough ?? true
-      return watchFor !== undefined || isEnough || ms >= WATCH.maxMs
+      if (ms < (watchFor ?? CANARY_DURATION.minMs)) return false
+      if (this.#canaryCheck?.isInconclusive) return ms >= CANARY_DURATION.inconclusiveMs
+      const isEnough = this.#canaryCheck?.hasSeenEnough ?? true
+      return watchFor !== undefined || isEnough || ms >= CANARY_DURATION.maxMs
     }
     for (const { node } of watched) record.add({ code: 'host-watched', node, forMs: watchFor ?? 0 })
     const look = async () => {
-      await Promise.all(watched.map(host => this.#waitFor(host, switchedOn(host))))
+      await Promise.all(watched.map(host => this.#waitFor(host, listSwitchedServices(host))))
       return watched.length === 0 || isOver()
     }
-    await poll(look, { pauseMs: LOOK_MS, clock, signal: this.#signal })
+    await poll(look, { pauseMs: POLL_MS, clock, signal: this.#signal })
     this.#signal.throwIfAborted()
-    this.#isProved = true
+    this.#hasPassedCanary = true
   }
 
   /**
@@ -368,7 +371,7 @@ export class ReleaseDeploy {
    * keeps running, so that the deploy can still roll back.
    */
   async #moveDomains(): Promise<void> {
-    const changed = this.#hosts.flatMap(changedPoolsOn)
+    const changed = this.#hosts.flatMap(listChangedPools)
     const movesOn = ({ domains }: Host) =>
       domains.flatMap(({ pool, oldPool = pool }) =>
         pool !== oldPool && changed.includes(pool) ? pool : [],
@@ -379,20 +382,20 @@ export class ReleaseDeploy {
       this.#hosts.filter(host => movesOn(host).length > 0),
       'domains',
     )
-    await this.#watch(
-      this.#hosts.filter(host => changedPoolsOn(host).some(pool => pools.includes(pool))),
+    await this.#waitForCanaryCheck(
+      this.#hosts.filter(host => listChangedPools(host).some(pool => pools.includes(pool))),
     )
   }
 
-  async #beginJudgement(): Promise<void> {
+  async #startCanaryCheck(): Promise<void> {
     const deps = { ...this.#deps, signal: this.#signal, fail: (message: string) => this.#fail(message) }
-    if (this.#request.ignoresErrors !== true) this.#judgement = new Judgement(this.#hosts, deps)
-    await this.#judgement?.begin()
-    void this.#repeat(LOOK_MS, () => this.#judge())
+    if (this.#request.ignoresErrors !== true) this.#canaryCheck = new CanaryCheck(this.#hosts, deps)
+    await this.#canaryCheck?.begin()
+    void this.#runPeriodically(POLL_MS, () => this.#evaluateTraffic())
   }
 
-  async #judge(): Promise<void> {
-    await this.#judgement?.look()
+  async #evaluateTraffic(): Promise<void> {
+    await this.#canaryCheck?.evaluateTraffic()
     if (this.#deps.reporter.stoppedBy !== undefined) this.#over.abort()
   }
 
@@ -407,15 +410,15 @@ export class ReleaseDeploy {
     const waitForOne = async ({ name }: Host['services'][number]) => {
       const onProgress = (sentence: string) =>
         reports &&
-        record.add({ code: 'host-progress', node, sentence: `${shortNameOf(name)}: ${sentence}` })
+        record.add({ code: 'host-progress', node, sentence: `${toShortName(name)}: ${sentence}` })
       let outcome = await waitForRollout(
-        this.#target(host, name),
+        this.#createTarget(host, name),
         signal,
         onProgress,
         isHalfEnough,
       ).catch(
         (failure: unknown): RolloutOutcome => ({
-          ...outcomeOf(name),
+          ...buildSwitchedOutcome(name),
           state: 'failed',
           sentence: messageOf(failure),
         }),
@@ -427,8 +430,8 @@ export class ReleaseDeploy {
       record.add({ code: 'host-ended', host: { ...outcome, node } })
       if (outcome.why.code !== 'rollout-no-replica') this.#seenRunning.add(name)
       if (outcome.state === 'done') return
-      this.#noteHost({ ...outcome, node })
-      this.#fail(`${shortNameOf(name)} does not work on ${node}`)
+      this.#recordHostOutcome({ ...outcome, node })
+      this.#fail(`${toShortName(name)} does not work on ${node}`)
     }
     await Promise.all(services.map(waitForOne))
   }
@@ -438,26 +441,26 @@ export class ReleaseDeploy {
    * host may be slow, or its agent may restart.
    * @throws The host's error, or an error if `signal` aborts or `timeoutMs` passes first.
    */
-  async #reach(
+  async #waitForStage(
     host: Host,
-    wish: Wish,
+    stage: RequestedStage,
     signal: AbortSignal | undefined,
     timeoutMs = STEP_MS_MAX,
   ): Promise<LeaseReport> {
     const { clock, record } = this.#deps
     if (host.unanswered === undefined)
-      void this.#repeat(RENEW_MS, async () => this.#renew(host), this.#ended.signal)
+      void this.#runPeriodically(RENEW_MS, async () => this.#renew(host), this.#ended.signal)
     host.unanswered ??= 0
     let slowResponses = 0
     const attempt = async () => {
-      const report = await this.#tell(host, wish, signal)
+      const report = await this.#tryLeaseRequest(host, stage, signal)
       if (report?.isWorking !== true) return report
       if (++slowResponses === 2)
         record.add({ code: 'host-progress', node: host.node, sentence: 'is slow, but still working' })
       return undefined
     }
     const report = await poll(attempt, {
-      pauseMs: LOOK_MS,
+      pauseMs: POLL_MS,
       timeoutMs,
       clock,
       ...(signal && { signal }),
@@ -465,7 +468,7 @@ export class ReleaseDeploy {
     if (report !== undefined) return report
     throw new Error(
       signal?.aborted
-        ? silenceOf(host)
+        ? describeLostContact(host)
         : `its agent did not finish a step within ${formatAge(timeoutMs)}`,
     )
   }
@@ -479,14 +482,14 @@ export class ReleaseDeploy {
     if (loss.signal.aborted) return
     if (unanswered < SILENCE_MS / RENEW_MS || node === this.#deps.node) {
       host.unanswered = unanswered + 1
-      this.#tell(host, host.stage, this.#ended.signal).catch((failure: unknown) =>
+      this.#tryLeaseRequest(host, host.stage, this.#ended.signal).catch((failure: unknown) =>
         this.#fail(`${node}: ${messageOf(failure)}`),
       )
       return
     }
     // Fail the deploy if the release hasn't passed a canary check yet, because the release may have
     // brought the host down.
-    if (!this.#isProved) this.#fail(`${node}: ${silenceOf(host)}`)
+    if (!this.#hasPassedCanary) this.#fail(`${node}: ${describeLostContact(host)}`)
     else if (!this.#signal.aborted) this.#deps.record.add({ code: 'host-lost', node })
     loss.abort()
   }
@@ -495,13 +498,13 @@ export class ReleaseDeploy {
    * Sends one lease request to a host.
    * @returns The host's report, or undefined if the host doesn't respond.
    */
-  async #tell(host: Host, wish: Wish, signal: AbortSignal | undefined) {
+  async #tryLeaseRequest(host: Host, stage: RequestedStage, signal: AbortSignal | undefined) {
     try {
-      const report = await this.#ask(host, wish, { timeoutMs: SILENCE_MS, signal })
+      const report = await this.#sendLeaseRequest(host, stage, { timeoutMs: SILENCE_MS, signal })
       Object.assign(host, { unanswered: 0, silence: undefined })
       return report
     } catch (failure) {
-      if (!isSilence(failure)) throw failure
+      if (!isAgentUnavailable(failure)) throw failure
       if (!signal?.aborted) host.silence = messageOf(failure)
       return undefined
     }
@@ -511,13 +514,13 @@ export class ReleaseDeploy {
    * Tells the other hosts that the deploy is complete. A host that doesn't respond now finds out later
    * from the shared state.
    */
-  async #spread(): Promise<void> {
+  async #announceCompletion(): Promise<void> {
     const tell = async (host: Host) => {
       if (host.loss.signal.aborted)
-        this.#noteMissed(host.node, 'contact with this host was lost during the deploy')
+        this.#recordMissedHost(host.node, 'contact with this host was lost during the deploy')
       else
-        await this.#finish(host, 'complete').catch(failure =>
-          this.#noteMissed(host.node, messageOf(failure)),
+        await this.#endLease(host, 'complete').catch(failure =>
+          this.#recordMissedHost(host.node, messageOf(failure)),
         )
     }
     await Promise.all(this.#hosts.filter(({ node }) => node !== this.#deps.node).map(tell))
@@ -527,40 +530,40 @@ export class ReleaseDeploy {
    * Closes all leases, and waits until the previous release serves again. All hosts are told at once,
    * because the disruption budget makes them take turns.
    */
-  async #goBack(): Promise<void> {
+  async #rollBack(): Promise<void> {
     const { record, agentStop } = this.#deps
     if (this.#hosts.some(({ stage }) => stage !== 'open')) record.add({ code: 'going-back' })
     // Move the domains back first, so that no request waits for a server that is stopping.
     const moved = this.#hosts.filter(({ stage }) => stage === 'domains')
-    await Promise.allSettled(moved.map(host => this.#finish(host, 'closed')))
-    const goBack = async (host: Host) => {
-      await this.#finish(host, 'closed')
-      const replaced = switchedOn(host).flatMap(({ name, isNew, replaces = [] }) =>
+    await Promise.allSettled(moved.map(host => this.#endLease(host, 'closed')))
+    const rollBackHost = async (host: Host) => {
+      await this.#endLease(host, 'closed')
+      const replaced = listSwitchedServices(host).flatMap(({ name, isNew, replaces = [] }) =>
         isNew ? replaces : name,
       )
       for (const name of replaced) {
-        const { state, sentence } = await waitForRollout(this.#target(host, name), agentStop)
-        if (state !== 'done') throw new Error(`${shortNameOf(name)}: ${sentence}`)
+        const { state, sentence } = await waitForRollout(this.#createTarget(host, name), agentStop)
+        if (state !== 'done') throw new Error(`${toShortName(name)}: ${sentence}`)
       }
     }
     await Promise.all(
       this.#hosts.map(host =>
-        goBack(host).catch((failure: unknown) => {
-          if (host.stage !== 'open') this.#noteMissed(host.node, messageOf(failure))
+        rollBackHost(host).catch((failure: unknown) => {
+          if (host.stage !== 'open') this.#recordMissedHost(host.node, messageOf(failure))
         }),
       ),
     )
   }
 
   /** Ends a host's lease. The request isn't retried if the host is lost or this agent is stopping. */
-  async #finish(host: Host, wish: 'complete' | 'closed'): Promise<void> {
+  async #endLease(host: Host, stage: 'complete' | 'closed'): Promise<void> {
     const signal = AbortSignal.any([host.loss.signal, this.#deps.agentStop])
     await (signal.aborted
-      ? this.#ask(host, wish, { timeoutMs: ASK_MS })
-      : this.#reach(host, wish, signal))
+      ? this.#sendLeaseRequest(host, stage, { timeoutMs: ASK_MS })
+      : this.#waitForStage(host, stage, signal))
   }
 
-  #ask({ node, tries }: Host, stage: Wish, options: AskOptions) {
+  #sendLeaseRequest({ node, tries }: Host, stage: RequestedStage, options: AskOptions) {
     const { number, release } = this.#deploy
     const { application } = this.#request
     const request = { application, number, release, job: this.#deps.node, stage, tries: [...tries] }
@@ -577,14 +580,14 @@ export class ReleaseDeploy {
     this.#over.abort()
   }
 
-  #end(): DeployEnd {
+  #determineFailureOutcome(): DeployEnd {
     const { record, interrupt, agentStop } = this.#deps
     if (record.state.error !== undefined) return 'failed'
     if (agentStop.aborted) return 'agent-stopped'
     return interrupt.aborted ? 'interrupted' : 'stopped'
   }
 
-  #noteHost(outcome: HostOutcome): void {
+  #recordHostOutcome(outcome: HostOutcome): void {
     const { record } = this.#deps
     const { hosts, unchanged } = record.state
     record.update({
@@ -593,18 +596,22 @@ export class ReleaseDeploy {
     })
   }
 
-  #noteMissed(node: string, problem: string): void {
+  #recordMissedHost(node: string, problem: string): void {
     const { record } = this.#deps
     record.update({ missed: [...record.state.missed, { node, problem }] })
   }
 
   /** Repeats a step until `signal` aborts. */
-  async #repeat(pauseMs: number, step: () => Promise<unknown>, signal = this.#signal): Promise<void> {
+  async #runPeriodically(
+    pauseMs: number,
+    step: () => Promise<unknown>,
+    signal = this.#signal,
+  ): Promise<void> {
     const { clock } = this.#deps
     await poll(() => step().then(() => false), { firstPauseMs: pauseMs, pauseMs, clock, signal })
   }
 
-  #target({ node }: Host, service: string): DeployTarget {
+  #createTarget({ node }: Host, service: string): DeployTarget {
     const { hosts, clock } = this.#deps
     const ask: DeployTarget['ask'] = (endpoint, request, signal) =>
       hosts.ask(node, endpoint, request, { signal, timeoutMs: SILENCE_MS })
@@ -616,7 +623,7 @@ export class ReleaseDeploy {
  * Lists a host's changed services that switch in one of the given stages, or in any stage if none is
  * given. Scheduled services are excluded.
  */
-function changedOn({ services }: Host, ...stages: readonly Stage[]): Host['services'] {
+function listChangedServices({ services }: Host, ...stages: readonly Stage[]): Host['services'] {
   return services.filter(
     ({ isChanged, isScheduled, stage }) =>
       isChanged && !isScheduled && (stages.length === 0 || stages.includes(stage)),
@@ -627,21 +634,21 @@ function changedOn({ services }: Host, ...stages: readonly Stage[]): Host['servi
  * Lists the pools of a host's renamed servers, which take over a volume from a service with a different
  * name.
  */
-function renamedPoolsOn({ services }: Host): string[] {
+function listRenamedPools({ services }: Host): string[] {
   return services.flatMap(({ pool, replaces = [] }) => (replaces.length > 0 ? (pool ?? []) : []))
 }
 
 /** Returns the changed services that a host has been told to switch. */
-function switchedOn(host: Host): Host['services'] {
-  return changedOn(host).filter(
-    ({ name, stage }) => hasReached(host.stage, stage) || host.tries.includes(name),
+function listSwitchedServices(host: Host): Host['services'] {
+  return listChangedServices(host).filter(
+    ({ name, stage }) => hasReachedStage(host.stage, stage) || host.tries.includes(name),
   )
 }
 
-function silenceOf({ silence }: Host): string {
+function describeLostContact({ silence }: Host): string {
   return silence ?? 'its agent is not responding'
 }
 
-function outcomeOf(service: string): RolloutOutcome {
+function buildSwitchedOutcome(service: string): RolloutOutcome {
   return { service, state: 'done', sentence: 'switched', why: { code: 'switched' }, output: [] }
 }

@@ -7,7 +7,7 @@ import {
   shell,
   type Timer,
 } from '../../base/tools/index.ts'
-import { applicationOf } from '../../cluster/tags/index.ts'
+import { getApplicationPrefix } from '../../cluster/tags/index.ts'
 import type { EventLog, RecordedDeploy } from '../../base/event-log/index.ts'
 import type { Applications } from '../applications/index.ts'
 
@@ -54,11 +54,11 @@ export class ReportedDeploys implements Disposable {
   }
 
   jobs(): ReportJob[] {
-    return this.#running().map(({ progress }) => jobOf(progress))
+    return this.#running().map(({ progress }) => toReportJob(progress))
   }
 
   isRunning(service: string): boolean {
-    return this.#running().some(({ progress }) => progress.service === applicationOf(service))
+    return this.#running().some(({ progress }) => progress.service === getApplicationPrefix(service))
   }
 
   /**
@@ -104,7 +104,7 @@ export class ReportedDeploys implements Disposable {
    * reporting.
    */
   recordEnd(progress: DeployProgress): void {
-    this.#recordDeploy(progress, outcomeOf(progress), endOf(progress))
+    this.#recordDeploy(progress, describeOutcome(progress), toRecordedOutcome(progress))
   }
 
   [Symbol.dispose](): void {
@@ -161,27 +161,27 @@ export class ReportedDeploys implements Disposable {
   }
 }
 
-function jobOf(progress: DeployProgress): ReportJob {
+function toReportJob(progress: DeployProgress): ReportJob {
   const { service, done, total, now = '', stoppedBy } = progress
-  const note = `${countText(progress)}${now === '' ? '' : `, now ${now}`}`
+  const note = `${describeHostCount(progress)}${now === '' ? '' : `, now ${now}`}`
   const job = { title: `Deploying ${service}`, note, progress: done / total }
   if (stoppedBy !== undefined) return { ...job, note: `${note}; stopped by ${stoppedBy}` }
   const path = `/v1/deploy?${new URLSearchParams({ service }).toString()}`
   return { ...job, stop: { label: 'Stop and roll back', method: 'DELETE', path } }
 }
 
-function outcomeOf(progress: DeployProgress): string {
+function describeOutcome(progress: DeployProgress): string {
   const { end, now, problem } = progress
   if (end === 'done') return end
   const place = problem ? `; ${problem}` : now ? `; it was at ${now}` : ''
-  const howFar = `${countText(progress)}${place}`
+  const howFar = `${describeHostCount(progress)}${place}`
   if (end === 'failed' || end === 'stopped' || end === 'interrupted') return `${end}; ${howFar}`
   const how =
     end === undefined ? 'no longer reports' : end === 'agent-stopped' ? 'stopped' : 'was killed'
   return `its agent ${how}; ${howFar}. The hosts will automatically end up on the same release`
 }
 
-function endOf({
+function toRecordedOutcome({
   end,
   problem,
   stoppedBy,
@@ -201,6 +201,6 @@ function endOf({
   return { outcome: 'failed', reason }
 }
 
-function countText({ done, total }: DeployProgress): string {
+function describeHostCount({ done, total }: DeployProgress): string {
   return `${done} of ${formatCount(total, 'host')} done`
 }

@@ -8,7 +8,7 @@ import {
   texts,
 } from '../../cluster/api/responses/common.ts'
 import { RolloutReport } from '../../cluster/api/responses/deploy.ts'
-import { DEPLOY_ENDS, HOST_NAME, PATH } from './constants.ts'
+import { DEPLOY_OUTCOMES, HOST_NAME, PATH } from './constants.ts'
 
 export const PreDeployBegun = z.object({ id: text })
 
@@ -54,7 +54,7 @@ const preDeployEvents = [
 export type PreDeployEvent = Infer<(typeof preDeployEvents)[number]>
 
 /** A summary of the requests with which the canary check tested a release. */
-const Judged = z.object({
+const CanarySummary = z.object({
   code: z.literal('judged'),
   // `status` is missing if the domain couldn't be tested.
   domains: z.array(z.object({ name: text, status: integer.optional() })),
@@ -66,7 +66,7 @@ const Judged = z.object({
   requests: integer, // The number of client requests to the new servers.
   errors: text.optional(), // A human-readable summary of the errors in those requests.
 })
-export type Judged = Infer<typeof Judged>
+export type CanarySummary = Infer<typeof CanarySummary>
 
 /** An event that occurred during a deploy. */
 const DeployEvent = z.discriminatedUnion('code', [
@@ -75,7 +75,7 @@ const DeployEvent = z.discriminatedUnion('code', [
   z.object({ code: z.literal('host-lost'), node: text }),
   z.object({ code: z.literal('host-watched'), node: text, forMs: integer }),
   z.object({ code: z.literal('host-ended'), host: HostOutcome }),
-  Judged,
+  CanarySummary,
   z.object({ code: z.literal('going-back') }),
 ])
 export type DeployEvent = Infer<typeof DeployEvent>
@@ -108,12 +108,12 @@ export const DeployReport = z.object({
    * How the deploy ended, or absent while it is running. `interrupted` means Ctrl-C, and `stopped`
    * means `DELETE /v1/deploy`.
    */
-  end: z.enum(DEPLOY_ENDS).optional(),
+  end: z.enum(DEPLOY_OUTCOMES).optional(),
   events: z.array(DeployEvent), // New events. The oldest are dropped if there are too many.
   count: integer, // The total number of events so far. Pass it as `after` in the next request.
 })
 export type DeployReport = Infer<typeof DeployReport>
-export type DeployEnd = (typeof DEPLOY_ENDS)[number]
+export type DeployEnd = (typeof DEPLOY_OUTCOMES)[number]
 
 /**
  * A group of requests with the same client, page and server. Successful and failed requests are in
@@ -139,6 +139,6 @@ export const PoolTraffic = z.object({
 })
 export type PoolTraffic = Infer<typeof PoolTraffic>
 
-export const OwnResponse = z.object({
+export const TestResponse = z.object({
   status: integer.optional(), // Absent if the load balancer's template doesn't support test requests.
 })

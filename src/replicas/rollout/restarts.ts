@@ -1,6 +1,6 @@
 import type { RolloutReport } from '../../cluster/api/index.ts'
 import { messageOf } from '../../base/tools/index.ts'
-import { applicationOf, localReplicasIn } from '../../cluster/tags/index.ts'
+import { getApplicationPrefix, getLocalReplicas } from '../../cluster/tags/index.ts'
 import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import type { Scheduler } from '../scheduler/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
@@ -10,7 +10,7 @@ import { type Rollout, toSentence } from './sentences.ts'
 interface RestartsDeps {
   readonly serf: Pick<Serf, 'local' | 'members'>
   readonly supervisor: Supervisor
-  readonly scheduler: Pick<Scheduler, 'localReplicasOf' | 'trialOf'>
+  readonly scheduler: Pick<Scheduler, 'localReplicasOf' | 'getTrialState'>
 }
 
 interface Pull {
@@ -61,22 +61,23 @@ export class Restarts {
     }
     if (problem !== undefined) return report('failed', { code: 'rollout-pull-failed', problem })
     if (isRunning === true) return report('running', { code: 'rollout-pulling' })
-    const own = scheduler.localReplicasOf(service)
+    const localReplicas = scheduler.localReplicasOf(service)
     const instances = supervisor
       .replicasOf(service)
       .filter(({ gracePeriod }) => gracePeriod?.aborted !== false)
     const isSettled = instances.every(status => status.state === 'ready' && !status.difference)
-    if (own?.isOutdated === true && isSettled)
-      return report('done', { code: 'rollout-outdated', application: applicationOf(service) })
+    if (localReplicas?.isOutdated === true && isSettled)
+      return report('done', { code: 'rollout-outdated', application: getApplicationPrefix(service) })
     if (scale === undefined) return undefined
-    const trial = scheduler.trialOf(service)
+    const trial = scheduler.getTrialState(service)
     const placing = report('running', { code: 'rollout-placing' })
-    const isShort = own === undefined || mayStartOne(own, this.#otherHosts(service))
+    const isShort =
+      localReplicas === undefined || mayStartMissingReplica(localReplicas, this.#otherHosts(service))
     // A deploy must not complete while a new service still has too few replicas.
     if (instances.length > 0) return trial === 'on' && isSettled && isShort ? placing : undefined
     if (trial === 'off') return report('done', { code: 'rollout-scaled-to-zero' })
     if (trial === 'on')
-      return report('running', { code: 'rollout-waking', unschedulable: own?.unschedulable })
+      return report('running', { code: 'rollout-waking', unschedulable: localReplicas?.unschedulable })
     return isShort ? placing : report('done', { code: 'rollout-no-replica' })
   }
 
@@ -91,7 +92,7 @@ export class Restarts {
     const before = names()
     const isAlwaysPulled = pull_policy === 'always'
     try {
-      await supervisor.pullImageOf(template, isAlwaysPulled)
+      await supervisor.pullServiceImage(template, isAlwaysPulled)
     } catch (failure) {
       pull.problem = messageOf(failure)
       return
@@ -105,15 +106,15 @@ export class Restarts {
     const { serf } = this.#deps
     const self = serf.local()
     const alive = serf.members().filter(({ name, status }) => status === 'alive' && name !== self.name)
-    return alive.flatMap(member => localReplicasIn(member).get(service) ?? [])
+    return alive.flatMap(member => getLocalReplicas(member).get(service) ?? [])
   }
 }
 
 /** Returns true if the cluster has too few replicas, and this host may be the one to start the next. */
-function mayStartOne(own: LocalReplicas, others: readonly LocalReplicas[]): boolean {
-  const staying = [own, ...others].filter(({ isDrained, isOutdated }) => !isDrained && !isOutdated)
+function mayStartMissingReplica(local: LocalReplicas, others: readonly LocalReplicas[]): boolean {
+  const staying = [local, ...others].filter(({ isDrained, isOutdated }) => !isDrained && !isOutdated)
   const counted = staying.reduce((sum, { serving, starting }) => sum + serving + starting, 0)
   // Don't require capacity. A host with neither capacity nor an unschedulable reason is still checking
   // whether Docker has the image.
-  return counted < own.desired && own.unschedulable === undefined && !own.isDrained
+  return counted < local.desired && local.unschedulable === undefined && !local.isDrained
 }

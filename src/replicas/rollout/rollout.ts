@@ -2,9 +2,9 @@ import type { RolloutReport } from '../../cluster/api/index.ts'
 import type { Clock } from '../../base/tools/index.ts'
 import type { DrainAlert } from '../../balancer/drain/sentences.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
-import { readinessOf, saysWhenReady, type ServiceStatus } from '../../host/supervisor/index.ts'
-import { type DrainCourse, POOL_CALL } from '../../balancer/drain/index.ts'
-import { balancersIn } from '../../cluster/tags/index.ts'
+import { toProbeTarget, reportsOwnReadiness, type ServiceStatus } from '../../host/supervisor/index.ts'
+import { type ServiceDrainProgress, POOL_CALL } from '../../balancer/drain/index.ts'
+import { listAliveBalancers } from '../../cluster/tags/index.ts'
 import type { PeerQueries } from '../../cluster/peers/index.ts'
 import { type Rollout, toSentence } from './sentences.ts'
 
@@ -23,13 +23,13 @@ interface RolloutDeps {
   readonly instances: readonly ServiceStatus[]
   /** Why the outdated instance cannot stop yet. */
   readonly alert: DrainAlert | undefined
-  readonly course: DrainCourse | undefined
+  readonly course: ServiceDrainProgress | undefined
   /** True if a deploy is testing the service on this host before it switches the other hosts. */
   readonly isTried: boolean
 }
 
 /** Returns the progress of replacing a service's old instances on this host. Changes nothing. */
-export async function rolloutOf(name: string, deps: RolloutDeps): Promise<RolloutReport> {
+export async function buildRolloutReport(name: string, deps: RolloutDeps): Promise<RolloutReport> {
   const successor = deps.instances.find(({ difference }) => difference === undefined)
   const report = (why: Rollout, more: Partial<RolloutReport> = {}): RolloutReport => {
     const state = why.code === 'rollout-done' ? 'done' : 'running'
@@ -73,7 +73,7 @@ export async function rolloutOf(name: string, deps: RolloutDeps): Promise<Rollou
   // A service without a port counts as ready as soon as it runs, but it must also survive its startup.
   // Nothing signals when startup is over, so a trial lasts until the restart policy considers the run
   // stable (`restart.stable`).
-  const hasNoCheck = readinessOf(spec) === undefined && !saysWhenReady(spec)
+  const hasNoCheck = toProbeTarget(spec) === undefined && !reportsOwnReadiness(spec)
   const startupMs = hasNoCheck && deps.isTried ? spec.restart.stable : STARTUP_MS
   const forMs = deps.clock.wallMs() - since
   const isNew = spec.port === undefined && forMs < startupMs
@@ -84,14 +84,13 @@ export async function rolloutOf(name: string, deps: RolloutDeps): Promise<Rollou
     const also = reason?.code === 'probe-failed' ? reason.also : undefined
     return report({ code: 'rollout-starting', problem, also })
   }
-  const inTrafficReport =
+  const rotationReport =
     hasNoCheck && spec.application !== undefined
       ? report({ code: 'rollout-running', forMs: startupMs }, { state: 'done' })
-      : await inTraffic(successor, deps, report)
+      : await reportRotation(successor, deps, report)
   // A deploy must not complete while an old replica still gets requests.
   const isOldInUse = deps.instances.some(old => old.difference !== undefined && old.state === 'ready')
-  if (inTrafficReport.state !== 'done' || spec.scale === undefined || !isOldInUse)
-    return inTrafficReport
+  if (rotationReport.state !== 'done' || spec.scale === undefined || !isOldInUse) return rotationReport
   return report(deps.alert?.code === 'budget-waits' ? deps.alert : { code: 'rollout-waits' })
 }
 
@@ -99,12 +98,12 @@ export async function rolloutOf(name: string, deps: RolloutDeps): Promise<Rollou
  * Asks the load balancers whether the new instance is in rotation, and returns the resulting rollout
  * report.
  */
-async function inTraffic(
+async function reportRotation(
   { endpoint, instance, spec, checkLimit: also }: ServiceStatus,
   { serf, peers, course }: RolloutDeps,
   report: (why: Rollout, more?: Partial<RolloutReport>) => RolloutReport,
 ): Promise<RolloutReport> {
-  const balancers = balancersIn(serf)
+  const balancers = listAliveBalancers(serf)
   if (endpoint === undefined || balancers.length === 0) return report({ code: 'rollout-done', also })
   const { pool, port } = endpoint
   const ip = instance?.ip ?? serf.local().ip

@@ -1,6 +1,6 @@
 import * as z from 'zod'
 import { type InternalRoutes, KIB, MIB, params } from '../../cluster/api/server.ts'
-import { DEPLOY_ENDS, HOST_NAME, PATH, WATCH_MS_MAX } from './constants.ts'
+import { DEPLOY_OUTCOMES, HOST_NAME, PATH, CANARY_MS_MAX } from './constants.ts'
 
 const HOSTS_AT_ONCE_MAX = 100
 /**
@@ -27,7 +27,7 @@ export const DEPLOY_ROUTES = {
       hosts: z.array(z.string()).min(1), // The hosts that have the offer, including this host.
       atOnce: z.int().min(1).max(HOSTS_AT_ONCE_MAX).optional(),
       // The canary check's duration in ms. By default, it depends on the traffic.
-      watchFor: z.int().min(0).max(WATCH_MS_MAX).optional(),
+      watchFor: z.int().min(0).max(CANARY_MS_MAX).optional(),
       skipsPreDeploy: z.boolean(),
       ignoresErrors: z.boolean().optional(), // If true, error responses don't fail the release.
     }),
@@ -41,7 +41,7 @@ export const DEPLOY_ROUTES = {
       service: params.text, // The application's name.
       id: params.optionalText, // Defaults to the application's newest deploy.
       after, // If omitted, no events are returned.
-      wait: params.wait(WAIT_MS_MAX), // How long to wait for a change. Requires `after`.
+      wait: params.waitTime(WAIT_MS_MAX), // How long to wait for a change. Requires `after`.
     }),
     response: async () => (await responses()).DeployReport,
     responseBytesMax: 2 * MIB,
@@ -71,7 +71,7 @@ export const DEPLOY_ROUTES = {
         // The user who stopped the deploy, possibly on another load balancer.
         stoppedBy: params.optionalShortText,
         problem: params.optionalShortText,
-        end: z.enum(DEPLOY_ENDS).optional(),
+        end: z.enum(DEPLOY_OUTCOMES).optional(),
       })
       .refine(({ done, total }) => done <= total, { path: ['done'], error: 'at most total' }),
     response: async () => (await responses()).DeployNoted,
@@ -129,7 +129,7 @@ export const DEPLOY_ROUTES = {
       path: z.string().regex(PATH),
       isHttps: params.flag,
     }),
-    response: async () => (await responses()).OwnResponse,
+    response: async () => (await responses()).TestResponse,
     isIdempotent: true,
   },
 } as const satisfies InternalRoutes

@@ -4,12 +4,12 @@ import {
   count,
   ifKnown,
   say,
-  sentenceMaker,
+  createSentenceFormatter,
   type Sentences,
   shell,
 } from '../../base/tools/index.ts'
 import { describeTransfers, DRAIN_ALERTS, type DrainAlert } from '../../balancer/drain/sentences.ts'
-import { deployAgain } from '../applications/sentences.ts'
+import { deployAgainText } from '../applications/sentences.ts'
 import type { CheckLimit, ReadyAdvice } from '../../host/supervisor/index.ts'
 import { SERVICE_REASONS, type ServiceMessage } from '../../host/supervisor/sentences.ts'
 
@@ -89,7 +89,8 @@ export const ROLLOUT_SENTENCES: Sentences<Exclude<Rollout, DrainAlert>> = {
     say`waiting until this host starts a replica${ifKnown`; it currently cannot (${unschedulable})`}`,
   'rollout-scaled-to-zero': 'stays scaled to 0, so its new version has not run',
   'rollout-running': ({ forMs }) => say`has run for ${age(forMs)}`,
-  'rollout-outdated': ({ application }) => say`this host missed a deploy. ${deployAgain(application)}`,
+  'rollout-outdated': ({ application }) =>
+    say`this host missed a deploy. ${deployAgainText(application)}`,
   'rollout-pulling': 'pulling the image',
   'rollout-pull-failed': ({ problem }) => say`this host cannot pull the image: ${problem}`,
   'rollout-draining': ({ atMostMs, open }) =>
@@ -111,6 +112,6 @@ export const ROLLOUT_SENTENCES: Sentences<Exclude<Rollout, DrainAlert>> = {
     say`ready, but gets no requests: no load balancer has a pool named ${pool}. Correct \`pool\` in muster.yaml here, or add the pool on the load balancers`,
 }
 
-export const toSentence = sentenceMaker<Rollout | ServiceMessage>({
+export const toSentence = createSentenceFormatter<Rollout | ServiceMessage>({
   code: { ...ROLLOUT_SENTENCES, ...SERVICE_REASONS, ...DRAIN_ALERTS },
 })

@@ -13,7 +13,7 @@ interface DeploysDeps extends PreDeploysDeps {
   readonly log: Log
   readonly eventLog: Pick<EventLog, 'append'>
   readonly hosts: DeployHosts
-  readonly applications: Pick<Applications, 'offerOf' | 'findOffer'>
+  readonly applications: Pick<Applications, 'requireOffer' | 'findOffer'>
   /** The file in which the progress of recent deploys is saved. */
   readonly path: string
 }
@@ -38,7 +38,7 @@ export async function startDeploys(deps: DeploysDeps, scope: Scope): Promise<Dep
   scope.defer(() => jobs.stop())
   const handlers: Partial<Handlers> = {
     'POST /internal/application-deploy': ({ body }) =>
-      jobs.begin(body, deps.applications.offerOf(body.application, body.number)),
+      jobs.begin(body, deps.applications.requireOffer(body.application, body.number)),
     'GET /internal/deploy': request => jobs.report(request),
     'POST /internal/deploy-interrupt': ({ id }) => {
       jobs.interrupt(id)

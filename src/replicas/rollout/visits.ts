@@ -3,7 +3,7 @@
  * client is limited. Does no I/O.
  */
 import type { AccessRecord } from '../../balancer/haproxy/index.ts'
-import { shownRequest, visitorOf } from '../../balancer/metrics/index.ts'
+import { redactRequest, toClientKey } from '../../balancer/metrics/index.ts'
 import { HOST_NAME, PATH } from './constants.ts'
 import type { Visit } from './responses.ts'
 
@@ -18,32 +18,36 @@ const OTHER_PAGES = '* *'
  * The maximum number of clients that a load balancer reports. With more, its response could exceed the
  * size limit.
  */
-const REPORTED_VISITORS_MAX = 200
+const REPORTED_CLIENTS_MAX = 200
 
 /** Aggregates the requests of the most recently active clients. */
 export class Visits {
-  readonly #visitorsMax: number
+  readonly #clientsMax: number
   /** Each client's requests, ordered from the least to the most recently active client. */
-  readonly #byVisitor = new Map<string, Map<string, Visit>>()
+  readonly #byClient = new Map<string, Map<string, Visit>>()
 
-  constructor(visitorsMax: number) {
-    this.#visitorsMax = visitorsMax
+  constructor(clientsMax: number) {
+    this.#clientsMax = clientsMax
   }
 
   add(visit: Visit): void {
-    const own = this.#byVisitor.get(visit.visitor) ?? new Map<string, Visit>()
-    this.#byVisitor.delete(visit.visitor)
-    this.#byVisitor.set(visit.visitor, own)
-    const [oldest = ''] = this.#byVisitor.keys()
-    if (this.#byVisitor.size > this.#visitorsMax) this.#byVisitor.delete(oldest)
+    const clientVisits = this.#byClient.get(visit.visitor) ?? new Map<string, Visit>()
+    this.#byClient.delete(visit.visitor)
+    this.#byClient.set(visit.visitor, clientVisits)
+    const [oldest = ''] = this.#byClient.keys()
+    if (this.#byClient.size > this.#clientsMax) this.#byClient.delete(oldest)
     const keyOf = ({ server, page }: Visit) => `${server} ${page} ${isError(visit)}`
-    const hasRoom = own.has(keyOf(visit)) || own.size < PAGES_MAX * (isError(visit) ? 2 : 1)
+    const hasRoom =
+      clientVisits.has(keyOf(visit)) || clientVisits.size < PAGES_MAX * (isError(visit) ? 2 : 1)
     const kept = hasRoom ? visit : { ...visit, page: OTHER_PAGES, path: undefined }
-    own.set(keyOf(kept), { ...kept, count: kept.count + (own.get(keyOf(kept))?.count ?? 0) })
+    clientVisits.set(keyOf(kept), {
+      ...kept,
+      count: kept.count + (clientVisits.get(keyOf(kept))?.count ?? 0),
+    })
   }
 
   all(): Visit[] {
-    return [...this.#byVisitor.values()].flatMap(own => [...own.values()])
+    return [...this.#byClient.values()].flatMap(own => [...own.values()])
   }
 }
 
@@ -56,16 +60,16 @@ export function isError({ status }: Pick<Visit, 'status'>): boolean {
 }
 
 /** Aggregates the records of a load balancer's access log by client, page and server. */
-export function visitsIn(requests: readonly AccessRecord[]): Visit[] {
-  const visits = new Visits(REPORTED_VISITORS_MAX)
+export function aggregateVisits(requests: readonly AccessRecord[]): Visit[] {
+  const visits = new Visits(REPORTED_CLIENTS_MAX)
   for (const request of requests) {
     const { pool, address, client, status, host = '', path, isStalledUpload } = request
     if (address === undefined || status < 100 || isStalledUpload) continue
-    const shown = shownRequest(request)
+    const shown = redactRequest(request)
     const mayRepeat = isError(request) && ['GET', 'HEAD'].includes(request.method) && PATH.test(path)
     visits.add({
       server: `${pool} ${address}`,
-      visitor: visitorOf(client),
+      visitor: toClientKey(client),
       page: `${shown.method} ${shown.path}`,
       status,
       count: 1,

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import type { StateEntry } from '../../cluster/state/entry.ts'
 import { Table } from '../../cluster/state/table.ts'
-import { localReplicasIn } from '../../cluster/tags/index.ts'
+import { getLocalReplicas } from '../../cluster/tags/index.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 import { AllowedMembers } from './allowed-members.ts'
 import { recordTags } from '../../../test/simulator/record-tags.ts'
@@ -37,7 +37,7 @@ function clusterWith(liarPool: string | undefined) {
   const countedOn = (self: string) =>
     on(self)
       .members()
-      .flatMap(member => (localReplicasIn(member).has('web') ? member.name : []))
+      .flatMap(member => (getLocalReplicas(member).has('web') ? member.name : []))
   return { members, on, countedOn }
 }
 

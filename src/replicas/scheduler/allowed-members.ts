@@ -1,8 +1,8 @@
 import * as z from 'zod'
-import { networkTest } from '../../base/tools/index.ts'
+import { createNetworkMatcher } from '../../base/tools/index.ts'
 import { networks } from '../../base/tools/schema.ts'
 import type { SharedState, Table } from '../../cluster/state/index.ts'
-import { balancersIn, localReplicasIn, withoutServices } from '../../cluster/tags/index.ts'
+import { listAliveBalancers, getLocalReplicas, withoutServices } from '../../cluster/tags/index.ts'
 import type { Serf, SerfMember } from '../../gossip/serf/index.ts'
 
 type Cluster = Pick<Serf, 'members' | 'local' | 'onChange'>
@@ -10,7 +10,7 @@ type Cluster = Pick<Serf, 'members' | 'local' | 'onChange'>
 /**
  * A comma-separated list of networks, which is the most compact form for an entry in the shared state.
  */
-const NetworkList = z.string().refine(text => networks.safeParse(split(text)).success)
+const NetworkList = z.string().refine(text => networks.safeParse(splitNetworks(text)).success)
 
 /**
  * The cluster's members as the scheduler and restarts should see them (docs/decisions/0053). If a
@@ -48,12 +48,12 @@ export class AllowedMembers implements Cluster {
   }
 
   #withoutRefused(members: SerfMember[]): SerfMember[] {
-    const limits = this.#limits()
+    const limits = this.#buildAllowFilters()
     if (limits.size === 0) return members
-    const own = localReplicasIn(this.local())
+    const own = getLocalReplicas(this.local())
     const announced = new Map<string, string>()
     for (const member of members)
-      for (const [service, { pool = '' }] of localReplicasIn(member))
+      for (const [service, { pool = '' }] of getLocalReplicas(member))
         if (limits.get(pool)?.(member.ip) === true) announced.set(service, pool)
     const poolOf = (service: string, claimed: string) =>
       own.has(service) ? own.get(service)?.pool : limits.has(claimed) ? claimed : announced.get(service)
@@ -74,8 +74,8 @@ export class AllowedMembers implements Cluster {
   }
 
   /** Returns the names of the members that a pool does not allow. */
-  refusedBy(pool: string): string[] {
-    const allows = this.#limits().get(pool)
+  listRefusedMembers(pool: string): string[] {
+    const allows = this.#buildAllowFilters().get(pool)
     return this.#serf.members().flatMap(({ name, ip }) => (allows?.(ip) === false ? name : []))
   }
 
@@ -94,7 +94,7 @@ export class AllowedMembers implements Cluster {
       if (list === null) continue
       // If loopback is allowed, also allow this load balancer's cluster address. The load balancer
       // reaches its own services on loopback, but other hosts know it by that address.
-      const value = (networkTest(list)('127.0.0.1') ? [...list, ip] : list).join()
+      const value = (createNetworkMatcher(list)('127.0.0.1') ? [...list, ip] : list).join()
       const name = `${pool}/${self}`
       if (this.#table.get(name)?.value !== value) await this.#table.set(name, value)
     }
@@ -104,14 +104,17 @@ export class AllowedMembers implements Cluster {
    * Maps each pool that has `allow_servers` to a function that tests whether all alive load balancers
    * allow an address. If no load balancer is alive, the entries of all members are used.
    */
-  #limits(): Map<string, (ip: string) => boolean> {
+  #buildAllowFilters(): Map<string, (ip: string) => boolean> {
     const limits = new Map<string, (ip: string) => boolean>()
     const rows = this.#rows()
     if (rows.length === 0) return limits
-    const alive = balancersIn(this.#serf)
+    const alive = listAliveBalancers(this.#serf)
     const balancers = alive.length > 0 ? alive : this.#serf.members().map(({ name }) => name)
     for (const { pool, value } of rows.filter(({ balancer }) => balancers.includes(balancer))) {
-      const tests = [networkTest(split(value)), limits.get(pool) ?? networkTest(undefined)]
+      const tests = [
+        createNetworkMatcher(splitNetworks(value)),
+        limits.get(pool) ?? createNetworkMatcher(undefined),
+      ]
       limits.set(pool, ip => tests.every(test => test(ip)))
     }
     return limits
@@ -125,6 +128,6 @@ export class AllowedMembers implements Cluster {
   }
 }
 
-function split(text: string): string[] {
+function splitNetworks(text: string): string[] {
   return text.split(',').filter(Boolean)
 }

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { lossesIn } from './balancer-news.ts'
+import { listDownServers } from './balancer-news.ts'
 
 describe('the hosts and replicas that a load balancer reports as lost', () => {
   const scaled = new Map([
@@ -13,7 +13,7 @@ describe('the hosts and replicas that a load balancer reports as lost', () => {
       port: Number(name.split(':')[1]),
       ...(state === 'ejected-flapping' ? { state: 'drain', reason: { code: state } } : { state }),
     }))
-    return lossesIn([{ name: 'web', servers }], scaled)
+    return listDownServers([{ name: 'web', servers }], scaled)
   }
 
   test('a host is lost only if none of its servers is in rotation', () => {
@@ -38,7 +38,7 @@ describe('the hosts and replicas that a load balancer reports as lost', () => {
       state: 'down',
       reason: { code: 'announced', also: { code: 'not-placed' } },
     }
-    expect(lossesIn([{ name: 'web', servers: [server] }], scaled)).toEqual([])
+    expect(listDownServers([{ name: 'web', servers: [server] }], scaled)).toEqual([])
   })
 
   test('a host without a scale setting is never reported', () => {

@@ -1,18 +1,18 @@
 import type { Handlers } from '../../cluster/api/index.ts'
 import type { OutlierOpinion } from './responses.ts'
 import { formatAddress, groupBy, type Scope } from '../../base/tools/index.ts'
-import { localReplicasIn } from '../../cluster/tags/index.ts'
+import { getLocalReplicas } from '../../cluster/tags/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
-import { isListed, memberOf, type Source } from '../../balancer/pool/index.ts'
+import { isListed, toMemberName, type Source } from '../../balancer/pool/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
-import { serversInTraffic } from './in-traffic.ts'
+import { countServersInRotation } from './in-traffic.ts'
 import { outlierEntry } from './outliers.ts'
 
 /**
  * The maximum number of hosts and replicas that a load balancer announces as down. Any others are only
  * replaced after gossip has detected the failure.
  */
-const LOSSES_MAX = 64
+const DOWN_ENTRIES_MAX = 64
 
 /** A load balancer's pools, reduced to the fields needed to tell hosts about their replicas. */
 type Pools = readonly { readonly name: string; readonly servers: readonly Server[] }[]
@@ -26,7 +26,7 @@ interface Server {
   readonly reason?: { readonly code: string; readonly also?: { readonly code: string } }
 }
 
-interface NewsDeps {
+interface ReportDeps {
   readonly serf: Serf
   readonly tags: Pick<NodeTags, 'setEntries'>
   readonly pools: () => Pools
@@ -47,12 +47,12 @@ interface NewsDeps {
  * Announces in this load balancer's record which hosts and replicas are down or are outliers, so that
  * the hosts can replace those replicas.
  */
-export function announceLosses(deps: NewsDeps, scope: Scope): void {
+export function announceDownServers(deps: ReportDeps, scope: Scope): void {
   const { serf, tags, pools, opinionOf, onChange } = deps
   const announce = () => {
     const scaledPools = new Map(
       serf.members().flatMap(member => {
-        const locals = member.status === 'alive' ? [...localReplicasIn(member).values()] : []
+        const locals = member.status === 'alive' ? [...getLocalReplicas(member).values()] : []
         return locals.length === 0 ? [] : [[member.name, locals.map(({ pool }) => pool)] as const]
       }),
     )
@@ -63,9 +63,9 @@ export function announceLosses(deps: NewsDeps, scope: Scope): void {
         .filter(
           server => !isListed(server) && opinionOf(name, formatAddress(server)).cause !== undefined,
         )
-        .map(server => outlierEntry(memberOf(server), server.port)),
+        .map(server => outlierEntry(toMemberName(server), server.port)),
     )
-    const losses = [...lossesIn(all, scaledPools), ...outliers].slice(0, LOSSES_MAX)
+    const losses = [...listDownServers(all, scaledPools), ...outliers].slice(0, DOWN_ENTRIES_MAX)
     tags.setEntries('down', new Map(losses.map(name => [name, true])))
   }
   scope.defer(onChange(announce))
@@ -77,16 +77,16 @@ export function announceLosses(deps: NewsDeps, scope: Scope): void {
  * Returns the API handlers with which a load balancer tells hosts which replicas are in rotation, and
  * whether a server is an outlier.
  */
-export function answerHosts({
+export function createHostQueryHandlers({
   pools,
   opinionOf,
-}: Pick<NewsDeps, 'pools' | 'opinionOf'>): Partial<Handlers> {
+}: Pick<ReportDeps, 'pools' | 'opinionOf'>): Partial<Handlers> {
   const serversOf = (pool: string) => pools().find(({ name }) => name === pool)?.servers ?? []
   return {
-    'GET /internal/in-traffic': ({ pool }) => serversInTraffic(serversOf(pool)),
+    'GET /internal/in-traffic': ({ pool }) => countServersInRotation(serversOf(pool)),
     'GET /internal/outlier': ({ pool, host, port }) => {
       const server = serversOf(pool).find(
-        server => !isListed(server) && memberOf(server) === host && server.port === port,
+        server => !isListed(server) && toMemberName(server) === host && server.port === port,
       )
       return opinionOf(pool, server === undefined ? '' : formatAddress(server))
     },
@@ -99,7 +99,7 @@ export function answerHosts({
  * the cause is probably a database, and a new replica wouldn't help.
  * @param scaledPools For each host, the pools of its services that have `scale`.
  */
-export function lossesIn(
+export function listDownServers(
   pools: Pools,
   scaledPools: ReadonlyMap<string, readonly (string | undefined)[]>,
 ): string[] {
@@ -107,7 +107,7 @@ export function lossesIn(
     const ready = pool.servers.filter(({ state }) => state === 'ready')
     const isMostlyUp = ready.length >= pool.servers.filter(isFailing).length
     return pool.servers
-      .map(server => ({ ...server, host: memberOf(server), isMostlyUp }))
+      .map(server => ({ ...server, host: toMemberName(server), isMostlyUp }))
       .filter(({ host }) => scaledPools.get(host)?.includes(pool.name) === true)
   })
   const hosts = [...groupBy(servers, ({ host }) => host)]

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { makeServiceSpec, type ServiceSpec } from '../../host/supervisor/index.ts'
-import { replicaBytesOf, capacityFor } from './capacity.ts'
+import { estimateReplicaBytes, computeCapacity } from './capacity.ts'
 
 const GIB = 2 ** 30
 
@@ -18,8 +18,8 @@ describe('the capacity of a host', () => {
   }
 
   test('a host takes as many replicas as fit into its memory, after keeping a reserve', () => {
-    expect(capacityFor(web(), facts)).toEqual({ capacity: 7, unschedulable: undefined })
-    expect(capacityFor(web(), { ...facts, freeBytes: 1.2 * GIB })).toEqual({
+    expect(computeCapacity(web(), facts)).toEqual({ capacity: 7, unschedulable: undefined })
+    expect(computeCapacity(web(), { ...facts, freeBytes: 1.2 * GIB })).toEqual({
       capacity: 0,
       unschedulable: 'no-memory',
     })
@@ -27,29 +27,29 @@ describe('the capacity of a host', () => {
 
   test('a memory measurement that is too high does not keep a service down forever', () => {
     expect(
-      capacityFor(web(), { ...facts, replicas: 0, replicaBytes: 99 * GIB, isFirst: true }).capacity,
+      computeCapacity(web(), { ...facts, replicas: 0, replicaBytes: 99 * GIB, isFirst: true }).capacity,
     ).toBe(1)
   })
 
   test('a container counts with its full memory limit, even if it uses less', () => {
-    expect(replicaBytesOf(web({ mem_limit: 2 * GIB }), GIB)).toBe(2 * GIB)
-    expect(replicaBytesOf(web(), GIB)).toBe(GIB)
+    expect(estimateReplicaBytes(web({ mem_limit: 2 * GIB }), GIB)).toBe(2 * GIB)
+    expect(estimateReplicaBytes(web(), GIB)).toBe(GIB)
   })
 
   test('max_per_host and a fixed port limit the replicas', () => {
-    expect(capacityFor(web({ scale: { ...scale, max_per_host: 3 } }), facts).capacity).toBe(2)
-    expect(capacityFor(web({ hasAutoPort: false, port: 3000 }), facts)).toEqual({
+    expect(computeCapacity(web({ scale: { ...scale, max_per_host: 3 } }), facts).capacity).toBe(2)
+    expect(computeCapacity(web({ hasAutoPort: false, port: 3000 }), facts)).toEqual({
       capacity: 0,
       unschedulable: 'full',
     })
   })
 
   test('a host without the image takes no replicas, and gives that as the reason only after the pull failed', () => {
-    expect(capacityFor(web(), { ...facts, hasImage: undefined })).toEqual({
+    expect(computeCapacity(web(), { ...facts, hasImage: undefined })).toEqual({
       capacity: 0,
       unschedulable: undefined,
     })
-    expect(capacityFor(web(), { ...facts, hasImage: false })).toEqual({
+    expect(computeCapacity(web(), { ...facts, hasImage: false })).toEqual({
       capacity: 0,
       unschedulable: 'no-image',
     })

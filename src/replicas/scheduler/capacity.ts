@@ -9,7 +9,7 @@ import {
 import type { UnschedulableReason } from '../../cluster/tags/local-replicas.ts'
 import {
   hasFixedPort,
-  memoryReserveOf,
+  computeMemoryReserveBytes,
   type ServiceSpec,
   type Supervisor,
 } from '../../host/supervisor/index.ts'
@@ -37,12 +37,12 @@ const MIB = 2 ** 20
  * The memory that a replica is assumed to need until one has been measured. The first measurement is
  * taken 2 seconds after a replica starts.
  */
-const UNKNOWN_BYTES = 256 * MIB
+const ASSUMED_REPLICA_BYTES = 256 * MIB
 /**
  * If no host runs a replica, a host with this much free memory may try to start one. The replica's
  * measured size is ignored in that case, because an old measurement can be wrong.
  */
-const FIRST_BYTES = 64 * MIB
+const FIRST_REPLICA_BYTES_MIN = 64 * MIB
 /**
  * The fraction of memory that is kept free so that replicas can grow, in addition to the host's own
  * reserve.
@@ -64,28 +64,30 @@ export interface CapacityFacts {
 }
 
 /** Returns how many more replicas this host can start. If that is 0, also returns the reason. */
-export function capacityFor(
+export function computeCapacity(
   template: ServiceSpec,
   facts: CapacityFacts,
 ): { capacity: number; unschedulable: UnschedulableReason | undefined } {
   const { replicas, hasImage, freeBytes, totalBytes, replicaBytes } = facts
   const max = hasFixedPort(template) ? 1 : (template.scale?.max_per_host ?? HOST_REPLICAS_MAX)
-  const places = max - replicas
+  const freeSlots = max - replicas
   const reserveBytes =
-    memoryReserveOf(totalBytes) + Math.min(RESERVE_BYTES_MAX, totalBytes * RESERVE_SHARE)
+    computeMemoryReserveBytes(totalBytes) + Math.min(RESERVE_BYTES_MAX, totalBytes * RESERVE_SHARE)
   const mayTry =
-    facts.isFirst && template.mem_limit === undefined && freeBytes - reserveBytes >= FIRST_BYTES
+    facts.isFirst &&
+    template.mem_limit === undefined &&
+    freeBytes - reserveBytes >= FIRST_REPLICA_BYTES_MIN
   const fitting = Math.max(Number(mayTry), Math.floor((freeBytes - reserveBytes) / replicaBytes))
-  if (places <= 0) return { capacity: 0, unschedulable: 'full' }
+  if (freeSlots <= 0) return { capacity: 0, unschedulable: 'full' }
   if (hasImage !== true)
     return { capacity: 0, unschedulable: hasImage === false ? 'no-image' : undefined }
   if (fitting <= 0) return { capacity: 0, unschedulable: 'no-memory' }
-  return { capacity: Math.min(places, fitting), unschedulable: undefined }
+  return { capacity: Math.min(freeSlots, fitting), unschedulable: undefined }
 }
 
 /** Returns the memory that one more replica needs: its `mem_limit` if set, else the measured size. */
-export function replicaBytesOf(template: ServiceSpec, measuredBytes: number | undefined): number {
-  return template.mem_limit ?? Math.max(MIB, measuredBytes ?? UNKNOWN_BYTES)
+export function estimateReplicaBytes(template: ServiceSpec, measuredBytes: number | undefined): number {
+  return template.mem_limit ?? Math.max(MIB, measuredBytes ?? ASSUMED_REPLICA_BYTES)
 }
 
 /**
@@ -98,7 +100,7 @@ const IMAGE_RETRY_MS_MIN = 2_000
 interface ImageDeps {
   readonly clock: Clock
   readonly log: Log
-  readonly supervisor: Pick<Supervisor, 'pullImageOf'>
+  readonly supervisor: Pick<Supervisor, 'pullServiceImage'>
   readonly onChange: () => void
 }
 
@@ -132,7 +134,7 @@ export class ImagePuller {
 
   async #pull(): Promise<void> {
     const { clock, log, supervisor, onChange } = this.#deps
-    const problem = await supervisor.pullImageOf(this.#template).then(() => undefined, messageOf)
+    const problem = await supervisor.pullServiceImage(this.#template).then(() => undefined, messageOf)
     if (this.#isStopped) return
     if (problem !== undefined && this.hasImage !== false)
       log.warn(

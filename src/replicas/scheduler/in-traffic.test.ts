@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { Serf } from '../../gossip/serf/index.ts'
-import { InTraffic, serversInTraffic } from './in-traffic.ts'
+import { RotationCounter, countServersInRotation } from './in-traffic.ts'
 
 /**
  * Creates the host `a` in a cluster with the given load balancers. Each load balancer either maps its
@@ -20,9 +20,9 @@ function hostWith(balancers: Record<string, Record<string, string> | 'silent'>) 
       port: Number(name.split(':')[1]),
       state,
     }))
-    return [[balancer, serversInTraffic(servers)] as const]
+    return [[balancer, countServersInRotation(servers)] as const]
   })
-  const inTraffic = new InTraffic({
+  const inTraffic = new RotationCounter({
     clock: { nowMs: () => time.nowMs },
     serf: { members: () => members, local: () => ({ name: 'a' }) } as unknown as Serf,
     peers: { askEach: async () => ({ responses: new Map(responses) as never, failures: new Map() }) },

@@ -3,11 +3,11 @@
  * can be ready long before it gets traffic, for example if its host just recovered from a freeze or a
  * network partition, or if a load balancer is slow.
  */
-import type { ServersInTraffic } from './responses.ts'
+import type { ServersInRotation } from './responses.ts'
 import { type Clock, groupBy } from '../../base/tools/index.ts'
-import { balancersIn } from '../../cluster/tags/index.ts'
+import { listAliveBalancers } from '../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../cluster/peers/index.ts'
-import { memberOf } from '../../balancer/pool/index.ts'
+import { toMemberName } from '../../balancer/pool/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 
 /**
@@ -21,14 +21,16 @@ const RESPONSE_MS_MAX = 1_000
  * Counts a pool's ready servers on each host. This is a load balancer's response to
  * `GET /internal/in-traffic`.
  */
-export function serversInTraffic(
+export function countServersInRotation(
   servers: readonly { name: string; port: number; state: string }[],
-): ServersInTraffic {
+): ServersInRotation {
   const ready = servers.filter(({ state }) => state === 'ready')
-  return { hosts: [...groupBy(ready, memberOf)].map(([name, own]) => ({ name, servers: own.length })) }
+  return {
+    hosts: [...groupBy(ready, toMemberName)].map(([name, own]) => ({ name, servers: own.length })),
+  }
 }
 
-interface InTrafficDeps {
+interface RotationCounterDeps {
   readonly clock: Pick<Clock, 'nowMs'>
   readonly serf: Pick<Serf, 'members' | 'local'>
   readonly peers: Pick<PeerRequests, 'askEach'>
@@ -38,15 +40,15 @@ interface InTrafficDeps {
  * Counts the replicas on other hosts that are in rotation. When this host decides whether it can drain
  * a replica, it only relies on those replicas.
  */
-export class InTraffic {
-  readonly #deps: InTrafficDeps
+export class RotationCounter {
+  readonly #deps: RotationCounterDeps
   /**
    * Maps each load balancer that didn't respond to the last query to the time at which it stopped
    * responding.
    */
   #silentSinceMs = new Map<string, number>()
 
-  constructor(deps: InTrafficDeps) {
+  constructor(deps: RotationCounterDeps) {
     this.#deps = deps
   }
 
@@ -61,23 +63,23 @@ export class InTraffic {
     const { clock, serf, peers } = this.#deps
     const options = { timeoutMs: RESPONSE_MS_MAX, purpose: 'scale' } as const
     const { responses } = await peers.askEach(
-      balancersIn(serf),
+      listAliveBalancers(serf),
       'GET /internal/in-traffic',
       { pool },
       options,
     )
     const nowMs = clock.nowMs()
-    const silent = balancersIn(serf).filter(name => !responses.has(name))
+    const silent = listAliveBalancers(serf).filter(name => !responses.has(name))
     this.#silentSinceMs = new Map(silent.map(name => [name, this.#silentSinceMs.get(name) ?? nowMs]))
     if ([...this.#silentSinceMs.values()].some(sinceMs => nowMs - sinceMs < SILENT_MS_MAX))
       return () => 0
     const counted = [...responses.values()].filter(
-      response => serversOf(serf.local().name, response) > 0,
+      response => countServersOnHost(serf.local().name, response) > 0,
     )
-    return host => Math.min(...counted.map(response => serversOf(host, response)))
+    return host => Math.min(...counted.map(response => countServersOnHost(host, response)))
   }
 }
 
-function serversOf(host: string, { hosts }: ServersInTraffic): number {
+function countServersOnHost(host: string, { hosts }: ServersInRotation): number {
   return hosts.find(({ name }) => name === host)?.servers ?? 0
 }

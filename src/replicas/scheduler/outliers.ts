@@ -4,7 +4,7 @@
  */
 import type { OutlierOpinion } from './responses.ts'
 import { type Clock, type Scope, sleep } from '../../base/tools/index.ts'
-import { balancersIn, balancerViewIn } from '../../cluster/tags/index.ts'
+import { listAliveBalancers, toBalancerAnnouncement } from '../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../cluster/peers/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import type { ServiceStatus, Supervisor } from '../../host/supervisor/index.ts'
@@ -21,7 +21,7 @@ interface OutlierDeps {
   readonly clock: Clock
   readonly serf: Pick<Serf, 'members' | 'local' | 'onChange'>
   readonly peers: Pick<PeerRequests, 'askEach'>
-  readonly supervisor: Pick<Supervisor, 'services' | 'replace' | 'answersReadyProbe'>
+  readonly supervisor: Pick<Supervisor, 'services' | 'replace' | 'respondsToReadyProbe'>
 }
 
 const RESPONSE_MS_MAX = 1_000
@@ -44,7 +44,7 @@ export function replaceOutliers(deps: OutlierDeps, scope: Scope): void {
   let isRunning = false
   const run = async () => {
     isRunning = true
-    for (let named = namedInstances(deps); named.length > 0; named = namedInstances(deps)) {
+    for (let named = listReportedOutliers(deps); named.length > 0; named = listReportedOutliers(deps)) {
       await Promise.all(named.map(status => replaceIfConfirmed(status, deps)))
       await sleep(clock, ASK_PAUSE_MS, abort.signal)
     }
@@ -66,16 +66,16 @@ export function replaceOutliers(deps: OutlierDeps, scope: Scope): void {
  * good responses vetoes the fault, because the server is then merely busy or the reporting load
  * balancer is at fault.
  */
-export function confirmedIn(opinions: readonly OutlierOpinion[]): OutlierOpinion | undefined {
+export function findConfirmingOpinion(opinions: readonly OutlierOpinion[]): OutlierOpinion | undefined {
   if (opinions.some(({ isAnswering }) => isAnswering)) return undefined
   const confirmed = opinions.filter(({ cause }) => cause !== undefined)
   return confirmed.find(({ isEjected }) => isEjected) ?? confirmed[0]
 }
 
-function namedInstances({ serf, supervisor }: OutlierDeps): ServiceStatus[] {
+function listReportedOutliers({ serf, supervisor }: OutlierDeps): ServiceStatus[] {
   const views = serf
     .members()
-    .flatMap(member => (member.status === 'alive' ? (balancerViewIn(member) ?? []) : []))
+    .flatMap(member => (member.status === 'alive' ? (toBalancerAnnouncement(member) ?? []) : []))
   const self = serf.local().name
   return supervisor
     .services()
@@ -94,16 +94,16 @@ async function replaceIfConfirmed(
   const request = { pool, host: serf.local().name, port }
   const options = { timeoutMs: RESPONSE_MS_MAX, purpose: 'replace' } as const
   const { responses } = await peers.askEach(
-    balancersIn(serf),
+    listAliveBalancers(serf),
     'GET /internal/outlier',
     request,
     options,
   )
-  const { cause, isEjected, timeoutMs = 0 } = confirmedIn([...responses.values()]) ?? {}
+  const { cause, isEjected, timeoutMs = 0 } = findConfirmingOpinion([...responses.values()]) ?? {}
   if (cause === undefined) return
   // If the server wasn't ejected, no other server is doing better, so the cause may be a database. Keep
   // the instance if it still passes its readiness check.
-  if (!isEjected && (await supervisor.answersReadyProbe(instance.id))) return
+  if (!isEjected && (await supervisor.respondsToReadyProbe(instance.id))) return
   // A server that wasn't ejected hasn't responded for `timeouts.server`, so draining it would be
   // pointless. An ejected server gets at least `stop.drain`, because any member can send an opinion and
   // must not be able to shorten the drain.

@@ -27,7 +27,7 @@ function readyReplica() {
     onChange: () => {},
   })
   const status = { name: 'web', state: 'ready', instance: { id: '1' }, endpoint: { pool: 'web' } }
-  const stateNow = () => states.of([status as ServiceStatus], () => false)[0]?.state
+  const stateNow = () => states.deriveReplicas([status as ServiceStatus], () => false)[0]?.state
   return async (balancer: Balancer, seconds: number) => {
     if (balancer === 'silent') responses.clear()
     else responses.set('lb', { hasPool: true, isInTraffic: balancer === 'uses' })

@@ -1,5 +1,5 @@
 import { type Clock, groupBy, sleep } from '../../base/tools/index.ts'
-import { balancersIn } from '../../cluster/tags/index.ts'
+import { listAliveBalancers } from '../../cluster/tags/index.ts'
 import type { PeerQueries } from '../../cluster/peers/index.ts'
 import { POOL_CALL, type PoolResponse } from '../../balancer/drain/index.ts'
 import type { Replica } from '../placement/index.ts'
@@ -28,7 +28,7 @@ const ASK_PAUSE_MS_MAX = 2_000
  * `patienceMs` is added to `UNREACHABLE_MS`. Otherwise, after a boot, the queries for 100 replicas
  * would keep the load balancers too busy to put any of them into rotation.
  */
-const FOR_EACH_NEW = { pauseMs: 40, patienceMs: 500 }
+const PER_NEW_REPLICA = { pauseMs: 40, patienceMs: 500 }
 
 interface StatesDeps {
   readonly clock: Clock
@@ -43,7 +43,7 @@ interface StatesDeps {
 interface ReadyInstance {
   /** When the instance started waiting to enter rotation. */
   sinceMs: number
-  isInTraffic: boolean
+  isInRotation: boolean
   downSinceMs?: number | undefined
 }
 
@@ -61,7 +61,7 @@ export class ReplicaStates {
   /** True if a replica is ready, but counts as failed because the load balancers can't reach it. */
   isUnreachable = false
   /** True if all instances are serving, and none is down. */
-  isAtRest = false
+  isSteady = false
 
   /**
    * @param running The instances that were started before the service had `scale`. Those that are ready
@@ -71,7 +71,7 @@ export class ReplicaStates {
     this.#deps = deps
     for (const { state, instance } of running)
       if (state === 'ready' && instance !== undefined)
-        this.#ready.set(instance.id, { sinceMs: deps.clock.nowMs(), isInTraffic: true })
+        this.#ready.set(instance.id, { sinceMs: deps.clock.nowMs(), isInRotation: true })
   }
 
   /**
@@ -79,7 +79,10 @@ export class ReplicaStates {
    * @param isDown Returns true if all load balancers report an instance as down while other servers in
    *   its pool work.
    */
-  of(instances: readonly ServiceStatus[], isDown: (instance: ServiceStatus) => boolean): Replica[] {
+  deriveReplicas(
+    instances: readonly ServiceStatus[],
+    isDown: (instance: ServiceStatus) => boolean,
+  ): Replica[] {
     const byName = groupBy(instances, ({ name }) => name)
     const readyIds = instances.flatMap(({ state, instance }) =>
       state === 'ready' ? (instance?.id ?? []) : [],
@@ -87,11 +90,11 @@ export class ReplicaStates {
     for (const id of this.#ready.keys()) if (!readyIds.includes(id)) this.#ready.delete(id)
     for (const name of this.#served) if (!byName.has(name)) this.#served.delete(name)
     this.isUnreachable = false
-    this.isAtRest = !instances.some(isDown)
+    this.isSteady = !instances.some(isDown)
     return [...byName].map(([name, ofName]) => {
-      const states = ofName.map(status => this.#stateOf(status, isDown))
-      this.isAtRest &&= states.every(each => each === 'serving')
-      const state = BEST_FIRST.find(candidate => states.includes(candidate)) ?? 'stopping'
+      const states = ofName.map(status => this.#deriveState(status, isDown))
+      this.isSteady &&= states.every(each => each === 'serving')
+      const state = STATE_PRECEDENCE.find(candidate => states.includes(candidate)) ?? 'stopping'
       if (state === 'serving') this.#served.add(name)
       return { name, state }
     })
@@ -101,7 +104,7 @@ export class ReplicaStates {
     this.#ready.clear()
   }
 
-  #stateOf(status: ServiceStatus, isDown: (instance: ServiceStatus) => boolean): Replica['state'] {
+  #deriveState(status: ServiceStatus, isDown: (instance: ServiceStatus) => boolean): Replica['state'] {
     const { name, state, instance, failure, failures = 0, isSurplus, since, spec } = status
     const { clock } = this.#deps
     if (isSurplus === true) return 'stopping'
@@ -112,10 +115,10 @@ export class ReplicaStates {
         return 'failed'
       return hasServed || failure !== undefined ? 'restarting' : 'starting'
     }
-    const ready = this.#ready.get(instance.id) ?? this.#follow(instance.id, status)
+    const ready = this.#ready.get(instance.id) ?? this.#trackReadyInstance(instance.id, status)
     ready.downSinceMs = isDown(status) ? (ready.downSinceMs ?? clock.nowMs()) : undefined
-    const unusedSinceMs = ready.isInTraffic ? ready.downSinceMs : ready.sinceMs
-    const limitMs = UNREACHABLE_MS + FOR_EACH_NEW.patienceMs * this.#otherNewCount
+    const unusedSinceMs = ready.isInRotation ? ready.downSinceMs : ready.sinceMs
+    const limitMs = UNREACHABLE_MS + PER_NEW_REPLICA.patienceMs * this.#otherNewCount
     if (unusedSinceMs !== undefined && clock.nowMs() - unusedSinceMs >= limitMs) {
       this.isUnreachable = true
       return 'failed'
@@ -124,19 +127,19 @@ export class ReplicaStates {
     // start is still ready most of the time.
     const hasCrashed = hasServed && failure?.reason.code !== 'not-started'
     if (keepsFailing && hasCrashed && clock.wallMs() - since < spec.restart.stable) return 'failed'
-    if (ready.isInTraffic) return 'serving'
+    if (ready.isInRotation) return 'serving'
     return hasServed ? 'restarting' : 'starting'
   }
 
-  #follow(id: string, status: ServiceStatus): ReadyInstance {
+  #trackReadyInstance(id: string, status: ServiceStatus): ReadyInstance {
     const { clock, serf, newInstances } = this.#deps
     const needsNoResponse =
-      status.adopted || status.endpoint === undefined || balancersIn(serf).length === 0
-    const ready = { sinceMs: clock.nowMs(), isInTraffic: needsNoResponse }
+      status.adopted || status.endpoint === undefined || listAliveBalancers(serf).length === 0
+    const ready = { sinceMs: clock.nowMs(), isInRotation: needsNoResponse }
     this.#ready.set(id, ready)
     if (needsNoResponse) return ready
     newInstances.add(id)
-    void this.#askUntilInTraffic(id, status, ready).finally(() => newInstances.delete(id))
+    void this.#pollUntilInRotation(id, status, ready).finally(() => newInstances.delete(id))
     return ready
   }
 
@@ -144,7 +147,7 @@ export class ReplicaStates {
     return Math.max(0, this.#deps.newInstances.size - 1)
   }
 
-  async #askUntilInTraffic(id: string, { endpoint, instance }: ServiceStatus, ready: ReadyInstance) {
+  async #pollUntilInRotation(id: string, { endpoint, instance }: ServiceStatus, ready: ReadyInstance) {
     const { clock, serf, peers, onChange } = this.#deps
     if (endpoint === undefined) return
     const request = {
@@ -156,13 +159,13 @@ export class ReplicaStates {
     for (let pauseMs = ASK_PAUSE_MS_MIN; ; pauseMs = Math.min(ASK_PAUSE_MS_MAX, pauseMs * 1.5)) {
       await sleep(
         clock,
-        Math.min(ASK_PAUSE_MS_MAX, pauseMs + FOR_EACH_NEW.pauseMs * this.#otherNewCount),
+        Math.min(ASK_PAUSE_MS_MAX, pauseMs + PER_NEW_REPLICA.pauseMs * this.#otherNewCount),
       )
       if (this.#ready.get(id) !== ready) return
       const responses = await peers
         .askBalancers(POOL_CALL, request)
         .catch(() => new Map<string, PoolResponse>())
-      const withPool = balancersIn(serf).filter(name => responses.get(name)?.hasPool !== false)
+      const withPool = listAliveBalancers(serf).filter(name => responses.get(name)?.hasPool !== false)
       const using = withPool.filter(name => {
         const { isInTraffic, isDrained, isEjected } = responses.get(name) ?? {}
         return isInTraffic || isDrained || isEjected
@@ -172,8 +175,8 @@ export class ReplicaStates {
       // If no load balancer responds, assume that the replica is in rotation, but keep asking until one
       // confirms it.
       const isAssumed = isLate && !withPool.some(name => responses.has(name))
-      if (ready.isInTraffic && !isAssumed) ready.sinceMs = clock.nowMs()
-      ready.isInTraffic = isConfirmed || isAssumed
+      if (ready.isInRotation && !isAssumed) ready.sinceMs = clock.nowMs()
+      ready.isInRotation = isConfirmed || isAssumed
       if (isConfirmed) return onChange()
     }
   }
@@ -183,4 +186,4 @@ export class ReplicaStates {
  * The replica states in order of precedence. While a replica is being replaced it has two instances,
  * and the state that comes first here is used.
  */
-const BEST_FIRST: readonly Replica['state'][] = ['serving', 'failed', 'restarting', 'starting']
+const STATE_PRECEDENCE: readonly Replica['state'][] = ['serving', 'failed', 'restarting', 'starting']

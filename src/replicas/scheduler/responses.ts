@@ -1,11 +1,11 @@
 import * as z from 'zod'
 import { boolean, type Infer, integer, number, text } from '../../cluster/api/responses/common.ts'
 
-export const ServersInTraffic = z.object({
+export const ServersInRotation = z.object({
   /** The number of servers in rotation on each host. Hosts without any are omitted. */
   hosts: z.array(z.object({ name: text, servers: integer.min(0) })),
 })
-export type ServersInTraffic = Infer<typeof ServersInTraffic>
+export type ServersInRotation = Infer<typeof ServersInRotation>
 
 export const RefusedMembers = z.object({ members: z.array(text) })
 

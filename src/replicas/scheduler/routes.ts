@@ -12,7 +12,7 @@ export const SCHEDULER_ROUTES = {
     rights: ['socket', 'cluster'],
     isCommand: false,
     query: z.object({ pool: params.text }),
-    response: async () => (await responses()).ServersInTraffic,
+    response: async () => (await responses()).ServersInRotation,
     responseBytesMax: 128 * KIB,
     isForBalancers: true,
     showsSecrets: true,

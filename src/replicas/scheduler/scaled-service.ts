@@ -6,13 +6,13 @@ import type { Applications } from '../applications/index.ts'
 import type { OwnService, Replica } from '../placement/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import {
-  replicaNumber,
+  parseReplicaNumber,
   type ServiceSpec,
   type ServiceStatus,
   type Supervisor,
 } from '../../host/supervisor/index.ts'
 import { ReplicaStates } from './replica-states.ts'
-import { type HostMemory, ImagePuller, replicaBytesOf, capacityFor } from './capacity.ts'
+import { type HostMemory, ImagePuller, estimateReplicaBytes, computeCapacity } from './capacity.ts'
 import type { SavedService } from './saved.ts'
 import { toSentence } from './sentences.ts'
 
@@ -25,7 +25,7 @@ interface ServiceDeps {
   readonly peers: PeerQueries
   readonly supervisor: Supervisor
   readonly drains: Drains
-  readonly applications: Pick<Applications, 'versionOf' | 'isTried'>
+  readonly applications: Pick<Applications, 'getDeployState' | 'isTesting'>
   readonly onChange: () => void
   readonly newInstances: Set<string>
 }
@@ -59,7 +59,7 @@ export class ScaledService {
    * The highest memory usage of a replica that other hosts with serving replicas have announced. Only
    * set while this host has no measured replica itself.
    */
-  #heardBytes: number | undefined
+  #peerReplicaBytes: number | undefined
   readonly #deps: ServiceDeps
   readonly #states: ReplicaStates
   #image: ImagePuller
@@ -80,8 +80,8 @@ export class ScaledService {
   }
 
   /** True if the replica states from the last `observe` can't change merely because time passes. */
-  get isAtRest(): boolean {
-    return this.#states.isAtRest
+  get isSteady(): boolean {
+    return this.#states.isSteady
   }
 
   get startMsMax(): number {
@@ -111,7 +111,7 @@ export class ScaledService {
   }
 
   get #replicaBytes(): number {
-    return replicaBytesOf(this.template, this.#heardBytes ?? this.#measuredBytes)
+    return estimateReplicaBytes(this.template, this.#peerReplicaBytes ?? this.#measuredBytes)
   }
 
   configure(template: Template): void {
@@ -126,8 +126,8 @@ export class ScaledService {
    * if a deploy would test it but the operator has scaled it to 0. The deploy respects that, because a
    * worker may have been stopped to prevent damage.
    */
-  trial(override: number | undefined): 'on' | 'off' | undefined {
-    if (!this.#deps.applications.isTried(this.name)) return undefined
+  getTrialState(override: number | undefined): 'on' | 'off' | undefined {
+    if (!this.#deps.applications.isTesting(this.name)) return undefined
     return (override ?? this.template.scale.max) === 0 ? 'off' : 'on'
   }
 
@@ -136,13 +136,13 @@ export class ScaledService {
   }
 
   /** Returns the memory to reserve for the replicas that are still starting. */
-  promisedBytes(): number {
+  computeReservedBytes(): number {
     const starting = this.instances().filter(({ state }) => state !== 'ready' && state !== 'stopping')
     return starting.length * this.#replicaBytes
   }
 
-  noteMemory(measured: Awaited<ReturnType<HostMemory['byInstance']>>): void {
-    const own = measured.filter(({ name }) => replicaNumber(this.name, name) !== undefined)
+  recordMemoryUsage(measured: Awaited<ReturnType<HostMemory['byInstance']>>): void {
+    const own = measured.filter(({ name }) => parseReplicaNumber(this.name, name) !== undefined)
     const bytes = Math.max(0, ...own.map(instance => instance.bytes))
     // Ignore small changes, because every new value is saved to disk and gossiped.
     const known = this.#measuredBytes ?? 0
@@ -153,19 +153,19 @@ export class ScaledService {
     const { serf, drains, applications } = this.#deps
     const { name, pool, scale, application } = this.template
     const instances = this.instances()
-    const serving = aliveHosts(peers, name).filter(local => local.serving > 0)
+    const serving = listAlivePeerReplicas(peers, name).filter(local => local.serving > 0)
     const isMeasuring = instances.length > 0 && this.#measuredBytes !== undefined
     const heardBytes = MIB * Math.max(0, ...serving.map(local => local.megabytes))
-    this.#heardBytes = isMeasuring || heardBytes === 0 ? undefined : heardBytes
+    this.#peerReplicaBytes = isMeasuring || heardBytes === 0 ? undefined : heardBytes
     // A replica that an operator drained keeps running, so that they can inspect it, but it isn't
     // counted.
-    const counted = instances.filter(status => status.isSurplus || !drains.hasInstance(status))
+    const counted = instances.filter(status => status.isSurplus || !drains.isInstanceDrained(status))
     const isDown = ({ endpoint }: ServiceStatus) =>
       balancers.length > 0 &&
       balancers.every(view => view.isDown(`${serf.local().name}:${endpoint?.port}`))
-    const replicas = this.#states.of(counted, isDown)
-    this.#noteFailure(instances, replicas)
-    const capacity = capacityFor(this.template, {
+    const replicas = this.#states.deriveReplicas(counted, isDown)
+    this.#recordFailure(instances, replicas)
+    const capacity = computeCapacity(this.template, {
       replicas: new Set(instances.map(status => status.name)).size,
       hasImage: this.#image.hasImage,
       freeBytes,
@@ -179,14 +179,14 @@ export class ScaledService {
       min: scale.min,
       max: scale.max,
       override,
-      keepsOne: this.trial(override) === 'on',
+      keepsOne: this.getTrialState(override) === 'on',
       startMsMax: this.startMsMax,
       replicas,
       ...capacity,
       isDrained: isLeaving || this.isRemoved || this.#isDrained(peers),
       ...(application === undefined
         ? { deploy: 0, isOutdated: false }
-        : applications.versionOf(application)),
+        : applications.getDeployState(application)),
     }
   }
 
@@ -206,15 +206,15 @@ export class ScaledService {
   #isDrained(peers: readonly Peer[]): boolean {
     const { serf, drains } = this.#deps
     const { name, pool } = this.template
-    const drain = drains.ofHost(serf.local().name, pool)
+    const drain = drains.findForHost(serf.local().name, pool)
     if (drain === undefined || drain.forced) return drain !== undefined
     return peers.some(
-      peer => peer.status === 'alive' && peer.locals.has(name) && !drains.ofHost(peer.name, pool),
+      peer => peer.status === 'alive' && peer.locals.has(name) && !drains.findForHost(peer.name, pool),
     )
   }
 
   /** Remembers why a replica has failed, because placement soon removes the failed replica. */
-  #noteFailure(instances: readonly ServiceStatus[], replicas: readonly Replica[]): void {
+  #recordFailure(instances: readonly ServiceStatus[], replicas: readonly Replica[]): void {
     const failed = instances.find(({ state }) => state === 'backoff' || state === 'quarantined')
     if (failed?.failure !== undefined) {
       this.#lastFailure = toSentence(failed.failure.reason)
@@ -226,11 +226,11 @@ export class ScaledService {
 }
 
 /** Returns the local replicas of a service on each other host that is alive and not drained. */
-export function stayingHosts(peers: readonly Peer[], service: string): LocalReplicas[] {
-  return aliveHosts(peers, service).filter(({ isDrained }) => !isDrained)
+export function listUndrainedPeerReplicas(peers: readonly Peer[], service: string): LocalReplicas[] {
+  return listAlivePeerReplicas(peers, service).filter(({ isDrained }) => !isDrained)
 }
 
-function aliveHosts(peers: readonly Peer[], service: string): LocalReplicas[] {
+function listAlivePeerReplicas(peers: readonly Peer[], service: string): LocalReplicas[] {
   return peers.flatMap(({ status, locals }) => (status === 'alive' ? (locals.get(service) ?? []) : []))
 }
 

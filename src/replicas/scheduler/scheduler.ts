@@ -1,7 +1,7 @@
 import * as z from 'zod'
 import {
   type Clock,
-  crowdPauseMs,
+  computeLargeClusterDelayMs,
   deferred,
   Listeners,
   type Log,
@@ -11,7 +11,7 @@ import {
   sumOf,
   TickTimer,
 } from '../../base/tools/index.ts'
-import { balancerViewIn, peerOf, LocalReplicasSchema } from '../../cluster/tags/index.ts'
+import { toBalancerAnnouncement, toPeer, LocalReplicasSchema } from '../../cluster/tags/index.ts'
 import type { Call, Peers } from '../../cluster/peers/index.ts'
 import type { SharedState } from '../../cluster/state/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
@@ -21,19 +21,24 @@ import {
   type ReplicaCause,
   type PlacementEffect,
   Placement,
-  readSavedPlacement,
-  type World,
+  parseSavedPlacement,
+  type PlacementInput,
 } from '../placement/index.ts'
 import { emptyLocalReplicas, type Peer, type LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import { isPoolName } from '../../cluster/tags/tags.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import type { Supervisor, Urgency } from '../../host/supervisor/index.ts'
 import type { Applications } from '../applications/index.ts'
-import { InTraffic } from './in-traffic.ts'
+import { RotationCounter } from './in-traffic.ts'
 import type { HostMemory, Problem } from './capacity.ts'
 import { RecordWait } from './record-wait.ts'
 import { SavedReplicas } from './saved.ts'
-import { isHandingOver, ScaledService, stayingHosts, type Template } from './scaled-service.ts'
+import {
+  isHandingOver,
+  ScaledService,
+  listUndrainedPeerReplicas,
+  type Template,
+} from './scaled-service.ts'
 import { toSentence } from './sentences.ts'
 
 interface SchedulerDeps {
@@ -46,7 +51,7 @@ interface SchedulerDeps {
   readonly tags: NodeTags
   readonly eventLog: Pick<EventLog, 'append'>
   readonly memory: HostMemory
-  readonly applications: Pick<Applications, 'versionOf' | 'isTried' | 'onChange'>
+  readonly applications: Pick<Applications, 'getDeployState' | 'isTesting' | 'onChange'>
   /** The replica counts that were set with `muster scale`. */
   readonly overrides: {
     get(service: string): number | undefined
@@ -79,14 +84,14 @@ const PASS_MS = 1_000
  * The longer interval between passes while all replicas are serving. In that state, only free memory
  * can change without an event.
  */
-const PASS_AT_REST_MS = 10_000
+const STEADY_PASS_MS = 10_000
 /** If the timer hasn't fired for this long, the host is assumed to have been suspended. */
 const SLEEP_MS = 3_000
 /**
  * The pause after a pass, as a multiple of the pass's duration. This leaves the agent time for other
  * work when it boots with 100 services.
  */
-const PAUSE_TIMES_PASS = 6
+const PAUSE_FACTOR = 6
 /**
  * With at least `servicesMin` services, a pass is slow and is delayed by `delayMs`. The event that
  * triggered the pass may first have to take a server out of rotation.
@@ -101,7 +106,7 @@ const FIRST_MEASURE_MS = 2_000
  * gossip message includes them.
  */
 export function announceFirstReplicas(supervisor: Supervisor, tags: NodeTags): void {
-  const locals = templatesOf(supervisor).map(({ name, pool, scale: { min, max } }) => {
+  const locals = listScaledTemplates(supervisor).map(({ name, pool, scale: { min, max } }) => {
     const running = supervisor.replicasOf(name).filter(({ state }) => state === 'ready')
     const serving = new Set(running.map(status => status.name)).size
     return [name, emptyLocalReplicas({ min, max, pool, serving })] as const
@@ -118,7 +123,7 @@ export class Scheduler {
   readonly #file: StateFile<SavedReplicas>
   readonly #placement: Placement
   readonly #drains: Drains
-  readonly #inTraffic: InTraffic
+  readonly #rotationCounter: RotationCounter
   readonly #services = new Map<string, ScaledService>()
   /**
    * The services that have reached their desired replicas at least once. A service that was removed from
@@ -142,7 +147,7 @@ export class Scheduler {
   #isWoken = false
   #pauseEndMs = Number.NEGATIVE_INFINITY
   /** Until this time, passes only run in response to events. */
-  #restsUntilMs = Number.NEGATIVE_INFINITY
+  #idleUntilMs = Number.NEGATIVE_INFINITY
   #isLeaving = false
   #isStopped = false
 
@@ -157,10 +162,10 @@ export class Scheduler {
     this.#saved = saved
     this.#hasKnownPeers = saved?.hasKnownPeers ?? false
     const placement =
-      saved && readSavedPlacement(saved.placement, Math.max(0, clock.wallMs() - saved.atMs))
+      saved && parseSavedPlacement(saved.placement, Math.max(0, clock.wallMs() - saved.atMs))
     this.#placement = new Placement(placement, clock.nowMs())
     this.#drains = new Drains(deps)
-    this.#inTraffic = new InTraffic(deps)
+    this.#rotationCounter = new RotationCounter(deps)
     this.#timer = new TickTimer(clock, () => this.#tick())
     this.#passes = new Listeners('scheduler', log)
   }
@@ -185,7 +190,7 @@ export class Scheduler {
     scope.defer(overrides.onChange(wake))
     scope.defer(deps.applications.onChange(wake))
     scope.defer(scheduler.#drains.onChange(wake))
-    scope.defer(peers.answer(LOCAL_REPLICAS_CALL, service => scheduler.#answer(service)))
+    scope.defer(peers.answer(LOCAL_REPLICAS_CALL, service => scheduler.#handleReplicasQuery(service)))
     scheduler.#pass()
     return scheduler
   }
@@ -224,10 +229,10 @@ export class Scheduler {
 
   /**
    * Returns whether a deploy is testing the service on this host, as described for
-   * `ScaledService.trial`.
+   * `ScaledService.getTrialState`.
    */
-  trialOf(service: string): 'on' | 'off' | undefined {
-    return this.#services.get(service)?.trial(this.#deps.overrides.get(service))
+  getTrialState(service: string): 'on' | 'off' | undefined {
+    return this.#services.get(service)?.getTrialState(this.#deps.overrides.get(service))
   }
 
   /**
@@ -276,22 +281,22 @@ export class Scheduler {
 
   #tick(): void {
     const nowMs = this.#deps.clock.nowMs()
-    if (this.#isWoken || nowMs >= this.#restsUntilMs || this.#hasSlept()) return this.#pass()
+    if (this.#isWoken || nowMs >= this.#idleUntilMs || this.#hasSlept()) return this.#pass()
     this.#awakeAtMs = nowMs
-    this.#timer.schedule(Math.min(this.#restsUntilMs, nowMs + PASS_MS))
+    this.#timer.schedule(Math.min(this.#idleUntilMs, nowMs + PASS_MS))
   }
 
   #hasSlept(): boolean {
     return this.#awakeAtMs !== undefined && this.#deps.clock.nowMs() - this.#awakeAtMs > SLEEP_MS
   }
 
-  #isAtRest(): boolean {
+  #isSteady(): boolean {
     const isComplete = ([name, own]: [string, LocalReplicas]) =>
-      own.serving + sumOf(stayingHosts(this.#peers, name), 'serving') === own.desired
+      own.serving + sumOf(listUndrainedPeerReplicas(this.#peers, name), 'serving') === own.desired
     return (
       !this.#isLeaving &&
       this.#newInstances.size === 0 &&
-      [...this.#services.values()].every(service => service.isAtRest) &&
+      [...this.#services.values()].every(service => service.isSteady) &&
       [...this.#locals].every(isComplete)
     )
   }
@@ -302,7 +307,7 @@ export class Scheduler {
     const startMs = clock.nowMs()
     this.#isWoken = false
     const hadServices = this.#services.size > 0
-    this.#followConfiguration()
+    this.#syncWithConfiguration()
     if (this.#services.size === 0 && !hadServices) return this.#deps.supervisor.allowRemoving()
     this.#peers = this.#observePeers()
     const mayStart = !this.#recordWait.isWaiting(this.#deps.serf.members(), startMs)
@@ -325,18 +330,20 @@ export class Scheduler {
     this.#allowRemovingIfSafe()
     this.#save()
     this.#awakeAtMs = this.#services.size === 0 ? undefined : clock.nowMs()
-    this.#pauseEndMs = clock.nowMs() + Math.min(PASS_MS, PAUSE_TIMES_PASS * (clock.nowMs() - startMs))
+    this.#pauseEndMs = clock.nowMs() + Math.min(PASS_MS, PAUSE_FACTOR * (clock.nowMs() - startMs))
     const dueMs = Math.min(decision.nextAtMs ?? Number.POSITIVE_INFINITY, clock.nowMs() + PASS_MS)
-    const restMs = mayStart && this.#isAtRest() ? PASS_AT_REST_MS : 0
+    const restMs = mayStart && this.#isSteady() ? STEADY_PASS_MS : 0
     const measureMs = this.#nextMeasureMs > startMs ? this.#nextMeasureMs : Infinity
-    this.#restsUntilMs = Math.min(decision.nextAtMs ?? Infinity, measureMs, startMs + restMs)
-    this.#timer.schedule(Math.max(dueMs, this.#pauseEndMs, clock.nowMs() + crowdPauseMs(this.#peers)))
+    this.#idleUntilMs = Math.min(decision.nextAtMs ?? Infinity, measureMs, startMs + restMs)
+    this.#timer.schedule(
+      Math.max(dueMs, this.#pauseEndMs, clock.nowMs() + computeLargeClusterDelayMs(this.#peers)),
+    )
     this.#passes.notify()
   }
 
-  #followConfiguration(): void {
+  #syncWithConfiguration(): void {
     const { supervisor } = this.#deps
-    const templates = templatesOf(supervisor)
+    const templates = listScaledTemplates(supervisor)
     for (const template of templates) {
       const isSaved = ({ name }: { readonly name: string }) => name === template.name
       const service =
@@ -371,30 +378,33 @@ export class Scheduler {
     const peers = serf
       .members()
       .filter(({ name }) => name !== self)
-      .map(peerOf)
+      .map(toPeer)
     const count = (wanted: Peer['status']) => peers.filter(({ status }) => status === wanted).length
     // Require at least two failed members, because with only one it is impossible to tell which side
     // was cut off.
     const isAlone = count('alive') === 0 && count('failed') > 1
-    if (this.#hasSlept() || (this.#isAlone && !isAlone)) this.#placement.wasAway(clock.nowMs())
+    if (this.#hasSlept() || (this.#isAlone && !isAlone))
+      this.#placement.resetAfterAbsence(clock.nowMs())
     this.#isAlone = isAlone
     if (peers.length > 0)
       this.#hasKnownPeers = count('left') < peers.length || peers.some(({ locals }) => locals.size > 0)
     return peers
   }
 
-  #observe(): World {
+  #observe(): PlacementInput {
     const { serf, tags, memory, overrides, joinsOthers } = this.#deps
     const peers = this.#peers
     const services = [...this.#services.values()]
-    const balancer = balancerViewIn(tags.announcer())
+    const balancer = toBalancerAnnouncement(tags.announcer())
     const others = peers.flatMap(peer => (peer.status === 'alive' ? (peer.balancer ?? []) : []))
     const { usedBytes, totalBytes } = memory.now()
     const facts = {
       peers,
       balancers: balancer === undefined ? others : [balancer, ...others],
       freeBytes:
-        totalBytes - usedBytes - services.reduce((sum, service) => sum + service.promisedBytes(), 0),
+        totalBytes -
+        usedBytes -
+        services.reduce((sum, service) => sum + service.computeReservedBytes(), 0),
       totalBytes,
       isLeaving: this.#isLeaving,
     }
@@ -422,7 +432,7 @@ export class Scheduler {
     const { service, cause } = effect
     const replica = effect.kind === 'start' ? supervisor.addReplica(service) : effect.replica
     if (replica === undefined) return false
-    if (effect.kind === 'stop') supervisor.removeReplica(replica, urgencyOf(cause))
+    if (effect.kind === 'stop') supervisor.removeReplica(replica, toUrgency(cause))
     else this.#keepBelowMax(service)
     const why = {
       code: effect.kind === 'start' ? 'replica-starts' : 'replica-stops',
@@ -443,27 +453,27 @@ export class Scheduler {
 
   async #ask({ id, service, hosts }: Extract<PlacementEffect, { kind: 'ask' }>): Promise<void> {
     const { clock, peers } = this.#deps
-    const tell = (host: string, local: LocalReplicas) => {
-      this.#placement.answered(id, host, local, clock.nowMs())
+    const deliverResponse = (host: string, local: LocalReplicas) => {
+      this.#placement.handleResponse(id, host, local, clock.nowMs())
       this.wake()
     }
-    let counted: ReturnType<InTraffic['ask']> | undefined
+    let counted: ReturnType<RotationCounter['ask']> | undefined
     const onResponse = (host: string, local: LocalReplicas) => {
       const { pool, marked = 0 } = this.#locals.get(service) ?? {}
-      if (pool === undefined || marked === 0) return tell(host, local)
+      if (pool === undefined || marked === 0) return deliverResponse(host, local)
       // A drain may only rely on replicas that are in rotation, and counting them takes time. In the
       // meantime, report zero serving replicas, so that placement immediately learns that the host is
       // alive.
-      tell(host, { ...local, serving: 0 })
-      counted ??= this.#inTraffic.ask(pool)
+      deliverResponse(host, { ...local, serving: 0 })
+      counted ??= this.#rotationCounter.ask(pool)
       void counted.then(countOf =>
-        tell(host, { ...local, serving: Math.min(local.serving, countOf(host)) }),
+        deliverResponse(host, { ...local, serving: Math.min(local.serving, countOf(host)) }),
       )
     }
     await peers.askNodes(LOCAL_REPLICAS_CALL, hosts, service, onResponse)
   }
 
-  #answer(service: string): Promise<LocalReplicas> | undefined {
+  #handleReplicasQuery(service: string): Promise<LocalReplicas> | undefined {
     // Respond even without the service, because hosts also probe load balancers. They treat a load
     // balancer that doesn't respond as dead, and ignore which servers it reports as up.
     if (!this.#services.has(service)) return Promise.resolve(emptyLocalReplicas())
@@ -474,7 +484,7 @@ export class Scheduler {
 
   #isHandingOver(service: string): boolean {
     const own = this.#locals.get(service)
-    return own !== undefined && isHandingOver(own, stayingHosts(this.#peers, service))
+    return own !== undefined && isHandingOver(own, listUndrainedPeerReplicas(this.#peers, service))
   }
 
   /**
@@ -485,8 +495,8 @@ export class Scheduler {
   #keepBelowMax(service: string): void {
     const { pool, scale } = this.#services.get(service)?.template ?? {}
     if (pool === undefined || scale === undefined) return
-    const others = stayingHosts(this.#peers, service)
-    this.#deps.supervisor.hurryAbove(
+    const others = listUndrainedPeerReplicas(this.#peers, service)
+    this.#deps.supervisor.hurryExcessReplicas(
       service,
       scale.max - sumOf(others, 'serving') - sumOf(others, 'starting'),
     )
@@ -499,7 +509,7 @@ export class Scheduler {
   #freeCapacityIfNeeded(): void {
     for (const [service, own] of this.#locals) {
       if (own.pool === undefined) continue
-      const locals = [own, ...stayingHosts(this.#peers, service)]
+      const locals = [own, ...listUndrainedPeerReplicas(this.#peers, service)]
       const isShort = sumOf(locals, 'serving') + sumOf(locals, 'starting') < own.desired
       if (isShort && !own.isDrained && sumOf(locals, 'capacity') === 0)
         this.#deps.supervisor.hurry(service)
@@ -511,7 +521,7 @@ export class Scheduler {
     for (const service of services) {
       const locals = [
         this.#locals.get(service.name) ?? [],
-        stayingHosts(this.#peers, service.name),
+        listUndrainedPeerReplicas(this.#peers, service.name),
       ].flat()
       const [serving, coming] = [
         sumOf(locals, 'serving'),
@@ -534,12 +544,12 @@ export class Scheduler {
       this.#nextMeasureMs = Math.min(this.#nextMeasureMs, clock.nowMs() + FIRST_MEASURE_MS)
     if (clock.nowMs() < this.#nextMeasureMs || sumOf([...locals.values()], 'serving') === 0) return
     this.#nextMeasureMs = clock.nowMs() + MEASURE_MS
-    const note = (measured: Awaited<ReturnType<HostMemory['byInstance']>>) => {
-      for (const service of this.#services.values()) service.noteMemory(measured)
+    const recordUsage = (measured: Awaited<ReturnType<HostMemory['byInstance']>>) => {
+      for (const service of this.#services.values()) service.recordMemoryUsage(measured)
     }
     memory
       .byInstance()
-      .then(note, (failure: unknown) =>
+      .then(recordUsage, (failure: unknown) =>
         log.debug({ reason: messageOf(failure) }, "cannot measure the replicas' memory usage"),
       )
   }
@@ -552,10 +562,10 @@ export class Scheduler {
     }
     // Use a fixed time (0) for the comparison, because the durations in placement's state would
     // otherwise differ on every pass.
-    const json = JSON.stringify([facts, this.#placement.saved(0)])
+    const json = JSON.stringify([facts, this.#placement.toSaved(0)])
     if (json === this.#savedJson) return
     this.#savedJson = json
-    this.#saved = { ...facts, atMs: clock.wallMs(), placement: this.#placement.saved(clock.nowMs()) }
+    this.#saved = { ...facts, atMs: clock.wallMs(), placement: this.#placement.toSaved(clock.nowMs()) }
     this.#written = this.#file
       .write(this.#saved)
       .catch((failure: unknown) =>
@@ -567,12 +577,12 @@ export class Scheduler {
   }
 }
 
-function urgencyOf({ code }: ReplicaCause): Urgency {
+function toUrgency({ code }: ReplicaCause): Urgency {
   if (code === 'too-many' || code === 'not-needed') return 'unasked'
   if (code === 'starts-fail') return 'failed'
   return code === 'host-drained' ? 'graceful' : 'urgent'
 }
 
-function templatesOf(supervisor: Supervisor): Template[] {
+function listScaledTemplates(supervisor: Supervisor): Template[] {
   return supervisor.wanted('configuration').filter((spec): spec is Template => spec.scale !== undefined)
 }

@@ -1,5 +1,5 @@
 /** Messages that explain why a replica starts, stops or counts as failed. */
-import { count, ifKnown, say, sentenceMaker, type Sentences } from '../../base/tools/index.ts'
+import { count, ifKnown, say, createSentenceFormatter, type Sentences } from '../../base/tools/index.ts'
 import type { ReplicaCause } from '../placement/index.ts'
 import { SERVICE_REASONS, type ServiceMessage } from '../../host/supervisor/sentences.ts'
 
@@ -16,14 +16,14 @@ export type ReplicaMessage =
 
 export const REPLICA_SENTENCES: Sentences<ReplicaMessage> = {
   'replica-starts': ({ replica, cause }) =>
-    say`starting replica ${replica}${ifKnown` because ${placementCause(cause)}`}`,
+    say`starting replica ${replica}${ifKnown` because ${describeCause(cause)}`}`,
   'replica-stops': ({ replica, cause }) =>
-    say`stopping replica ${replica}${ifKnown` because ${placementCause(cause)}`}`,
+    say`stopping replica ${replica}${ifKnown` because ${describeCause(cause)}`}`,
   'replica-unreachable':
     'it was ready on its host, but the load balancers did not get a successful response from it. It may be hanging, or a firewall may be blocking its port (`port: auto` uses ports 20000 to 29999)',
 }
 
-export const toSentence = sentenceMaker<ReplicaMessage | ServiceMessage>({
+export const toSentence = createSentenceFormatter<ReplicaMessage | ServiceMessage>({
   code: { ...REPLICA_SENTENCES, ...SERVICE_REASONS },
 })
 
@@ -31,7 +31,7 @@ export const toSentence = sentenceMaker<ReplicaMessage | ServiceMessage>({
  * Describes why a replica starts or stops. Returns undefined for a cause that this version of Muster
  * doesn't know.
  */
-function placementCause(cause: ReplicaCause | undefined): string | undefined {
+function describeCause(cause: ReplicaCause | undefined): string | undefined {
   switch (cause?.code) {
     case 'too-few':
       return say`the cluster has fewer than ${count(cause.desired, 'replica')}`

@@ -1,7 +1,7 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { closeSync, existsSync, openSync } from 'node:fs'
 import { join } from 'node:path'
-import { identify, type ProcessIdentity } from '../../base/tools/index.ts'
+import { identifyProcess, type ProcessIdentity } from '../../base/tools/index.ts'
 
 /** A child process that the kernel kills when this process exits, even after a `kill -9`. */
 export class ChildProgram {
@@ -26,14 +26,14 @@ export class ChildProgram {
     const file = log === undefined ? undefined : openSync(log, 'a', 0o600)
     const output = file ?? 'pipe'
     this.child = spawn(findProgram('setpriv'), ['--pdeathsig', 'KILL', ...command], {
-      env: { ...plainEnvironment(), ...env },
+      env: { ...buildChildEnvironment(), ...env },
       stdio: ['ignore', output, output],
     })
     if (file !== undefined) closeSync(file)
     const { pid } = this.child
     if (pid === undefined) throw new Error(`${command.join(' ')} could not be started`)
     // A short command may have exited already. It then gets an identity that matches no process.
-    this.identity = identify(pid) ?? { pid, startTime: '', bootId: '' }
+    this.identity = identifyProcess(pid) ?? { pid, startTime: '', bootId: '' }
     // Wait for another turn of the event loop, because the last output may still be in the pipe when
     // `exit` fires.
     this.exited = new Promise(done =>
@@ -64,7 +64,7 @@ export function findProgram(name: string): string {
  * Returns this process's environment without the variables that configure an agent. Also omits
  * `NODE_EXTRA_CA_CERTS`, because it nearly doubles the startup time of Node 20.
  */
-function plainEnvironment(): NodeJS.ProcessEnv {
+function buildChildEnvironment(): NodeJS.ProcessEnv {
   const isDropped = (name: string) => /^(MUSTER|SERF)_|^NODE_EXTRA_CA_CERTS$/.test(name)
   return Object.fromEntries(Object.entries(process.env).filter(([name]) => !isDropped(name)))
 }

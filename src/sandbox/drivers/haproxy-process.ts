@@ -5,15 +5,15 @@ import { type ProcessIdentity, processIds } from '../../base/tools/index.ts'
  * Returns the PIDs of HAProxy's workers, including old workers that are finishing their connections
  * after a reload.
  */
-export function workersOf(master: ProcessIdentity): number[] {
-  const children = childrenOf(master.pid) ?? processIds()
-  return children.filter(pid => parentOf(pid) === master.pid)
+export function listWorkerPids(master: ProcessIdentity): number[] {
+  const children = readChildPids(master.pid) ?? processIds()
+  return children.filter(pid => readParentPid(pid) === master.pid)
 }
 
 /**
  * Returns the path of a process's executable. The path ends in ` (deleted)` if the file was replaced.
  */
-export function programOf(identity: ProcessIdentity): string {
+export function readExecutablePath(identity: ProcessIdentity): string {
   return readlinkSync(`/proc/${identity.pid}/exe`)
 }
 
@@ -21,7 +21,7 @@ export function programOf(identity: ProcessIdentity): string {
  * Returns the PIDs of a process's children, or undefined on a kernel without CONFIG_PROC_CHILDREN. The
  * fallback, scanning all processes, takes 50 times as long.
  */
-function childrenOf(pid: number): number[] | undefined {
+function readChildPids(pid: number): number[] | undefined {
   try {
     return readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8')
       .split(' ')
@@ -32,7 +32,7 @@ function childrenOf(pid: number): number[] | undefined {
   }
 }
 
-function parentOf(pid: number): number | undefined {
+function readParentPid(pid: number): number | undefined {
   try {
     const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
     const [state, parent] = stat.slice(stat.lastIndexOf(')') + 2).split(' ')

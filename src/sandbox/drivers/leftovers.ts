@@ -2,7 +2,7 @@ import { spawn } from 'node:child_process'
 import { readdirSync, readFileSync, rmSync } from 'node:fs'
 import {
   type Clock,
-  identify,
+  identifyProcess,
   type ProcessIdentity,
   signalProcess,
   sleep,
@@ -12,21 +12,21 @@ import {
  * An environment variable that is set in every process that a demo starts, directly or indirectly, so
  * that those processes can be found and killed.
  */
-export const MARK = 'DEMO_RUN_OF_MUSTER'
+export const DEMO_MARKER_ENV = 'DEMO_RUN_OF_MUSTER'
 const SWEEP_MS_MAX = 5000
 const SWEEP_EVERY_MS = 50
 
 /** Kills all processes of the demo with the ID `run`, and deletes its directory. */
-export async function sweep(run: string, directory: string, clock: Clock): Promise<void> {
+export async function cleanUpDemo(run: string, directory: string, clock: Clock): Promise<void> {
   await killMarked(run, clock)
   rmSync(directory, { recursive: true, force: true, maxRetries: 3 })
 }
 
-/** Kills all processes whose `MARK` environment variable equals `run`, including orphaned ones. */
+/** Kills all processes whose `DEMO_MARKER_ENV` environment variable equals `run`, including orphaned ones. */
 export async function killMarked(run: string, clock: Clock): Promise<void> {
   const untilMs = clock.nowMs() + SWEEP_MS_MAX
   for (;;) {
-    const found = processesWith(MARK, run)
+    const found = findProcessesWithEnv(DEMO_MARKER_ENV, run)
     if (found.length === 0 || clock.nowMs() > untilMs) break
     for (const identity of found) signalProcess(identity, 'SIGKILL')
     await sleep(clock, SWEEP_EVERY_MS)
@@ -34,18 +34,18 @@ export async function killMarked(run: string, clock: Clock): Promise<void> {
 }
 
 /** Finds the processes that have the environment variable `name` set to `value`. */
-export function processesWith(name: string, value: string): ProcessIdentity[] {
+export function findProcessesWithEnv(name: string, value: string): ProcessIdentity[] {
   const mark = `${name}=${value}`
   return readdirSync('/proc')
     .filter(name => /^\d+$/.test(name))
     .flatMap(name => {
       // Identify the process first, so that a reused PID is never signaled.
-      const identity = identify(Number(name))
-      return identity !== undefined && environmentOf(name).includes(mark) ? [identity] : []
+      const identity = identifyProcess(Number(name))
+      return identity !== undefined && readEnvironment(name).includes(mark) ? [identity] : []
     })
 }
 
-function environmentOf(pid: string): string[] {
+function readEnvironment(pid: string): string[] {
   try {
     return readFileSync(`/proc/${pid}/environ`, 'utf8').split('\0')
   } catch {
@@ -83,5 +83,5 @@ export async function runGuard(run: string, directory: string, clock: Clock): Pr
       .on('error', () => resolve())
       .resume(),
   )
-  await sweep(run, directory, clock)
+  await cleanUpDemo(run, directory, clock)
 }

@@ -6,7 +6,7 @@ import { withDeadline } from '../deadline.ts'
 import { MUSTER } from '../programs.ts'
 import { get } from './get.ts'
 import { startGuard } from './leftovers.ts'
-import { freePorts } from './ports.ts'
+import { findFreePorts } from './ports.ts'
 import { Sandbox, type SandboxTemplate } from './sandbox.ts'
 
 export interface SandboxOptions {
@@ -59,10 +59,10 @@ export async function startSandbox(
   if (options.plainServer === true) await sandbox.addPlainServer()
   const agents = [balancer, ...sandbox.servers.map(server => server.agent)]
   try {
-    await withDeadline(clock, START_MS_MAX, signal, ended => allServe(sandbox, clock, ended))
+    await withDeadline(clock, START_MS_MAX, signal, ended => waitUntilAllServe(sandbox, clock, ended))
   } catch (cause) {
     signal.throwIfAborted()
-    for (const { name } of agents) say(`Log of ${name}:\n${sandbox.lastLinesOf(name)}`)
+    for (const { name } of agents) say(`Log of ${name}:\n${sandbox.readLogTail(name)}`)
     throw new Error(
       `the sandbox did not come up within ${START_MS_MAX / 1000} s: ${messageOf(cause)}`,
       {
@@ -82,7 +82,7 @@ export async function createSandbox(
   { scope, clock, random, say }: SandboxDeps,
 ): Promise<Sandbox> {
   const ips = Array.from({ length: options.servers + 4 }, (_, i) => `127.0.0.${i + 1}`)
-  const ports = await freePorts(ips, say)
+  const ports = await findFreePorts(ips, say)
   const directory = mkdtempSync(
     join(tmpdir().length > DIRECTORY_BYTES_MAX ? '/tmp' : tmpdir(), 'muster-demo-'),
   )
@@ -97,7 +97,7 @@ export async function createSandbox(
  * Sends requests to the site until every server has responded, and then waits for the API of the load
  * balancer's agent.
  */
-async function allServe(sandbox: Sandbox, clock: Clock, signal: AbortSignal): Promise<void> {
+async function waitUntilAllServe(sandbox: Sandbox, clock: Clock, signal: AbortSignal): Promise<void> {
   const missing = new Set(sandbox.servers.map(server => server.name))
   while (missing.size > 0) {
     const name = await get(sandbox.site, signal).then(

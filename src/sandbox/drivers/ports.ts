@@ -18,16 +18,16 @@ const TRIES_MAX = 200
  * `ips`, so that all hosts can use the same ports.
  * @param say Called with a message for each default port that is already in use.
  */
-export async function freePorts(
+export async function findFreePorts(
   ips: readonly string[],
   say: (sentence: string) => void,
 ): Promise<Ports> {
   const first = ips.slice(0, 1)
-  const site = await freePort('site', PORTS.site, first, [], say)
-  const stats = await freePort('statistics', PORTS.stats, first, [site], say)
-  const web = await freePort('servers', PORTS.web, ips, [site, stats], say)
-  const gossip = await freePort('gossip', PORTS.gossip, ips, [site, stats, web], say)
-  const rpc = await freePort('RPC', PORTS.rpc, ips, [site, stats, web, gossip], say)
+  const site = await findFreePort('site', PORTS.site, first, [], say)
+  const stats = await findFreePort('statistics', PORTS.stats, first, [site], say)
+  const web = await findFreePort('servers', PORTS.web, ips, [site, stats], say)
+  const gossip = await findFreePort('gossip', PORTS.gossip, ips, [site, stats, web], say)
+  const rpc = await findFreePort('RPC', PORTS.rpc, ips, [site, stats, web, gossip], say)
   return { site, stats, web, gossip, rpc }
 }
 
@@ -35,7 +35,7 @@ export async function freePorts(
  * Returns the first port, starting at `wanted`, that is free on all `ips` and isn't in `used`.
  * @throws If no such port is found within `TRIES_MAX` ports.
  */
-export async function freePort(
+export async function findFreePort(
   purpose: string,
   wanted: number,
   ips: readonly string[],

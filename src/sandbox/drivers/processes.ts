@@ -6,13 +6,16 @@ import { type Clock, isAlive, type ProcessIdentity, sleep } from '../../base/too
  * HAProxy on a busy machine may still send a request to one of those sockets. Such a request counts as
  * having been in flight at the time of the kill.
  */
-const NEWS_MS = 20
+const SOCKET_CLOSE_DELAY_MS = 20
 
 /** Waits until killed processes are gone and their peers have noticed. */
-export async function untilGone(clock: Clock, identities: readonly ProcessIdentity[]): Promise<void> {
+export async function waitUntilGone(
+  clock: Clock,
+  identities: readonly ProcessIdentity[],
+): Promise<void> {
   while (identities.some(identity => isAlive(identity) || hasThreads(identity.pid)))
     await sleep(clock, 2)
-  await sleep(clock, NEWS_MS)
+  await sleep(clock, SOCKET_CLOSE_DELAY_MS)
 }
 
 /**

@@ -12,14 +12,19 @@ import {
 import { getPriority, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type AgentStatus, apiRequest, NotFoundError } from '../../cluster/api/index.ts'
-import { type Clock, identify, type ProcessIdentity, signalProcess } from '../../base/tools/index.ts'
+import {
+  type Clock,
+  identifyProcess,
+  type ProcessIdentity,
+  signalProcess,
+} from '../../base/tools/index.ts'
 import { get } from './get.ts'
 import { carefulTemplate, handWrittenTemplate } from '../templates.ts'
-import { MARK, processesWith, sweep } from './leftovers.ts'
+import { DEMO_MARKER_ENV, findProcessesWithEnv, cleanUpDemo } from './leftovers.ts'
 import { MUSTER, WEBAPP } from '../programs.ts'
 import { ChildProgram } from './child-program.ts'
 import { canListen, type Ports } from './ports.ts'
-import { untilGone } from './processes.ts'
+import { waitUntilGone } from './processes.ts'
 
 export interface SandboxConfig {
   readonly directory: string
@@ -154,13 +159,13 @@ export class Sandbox implements AsyncDisposable {
    */
   changeQueueTimeout(ms: number): void {
     this.#queueMs = ms
-    this.#rewrite(this.balancerAgent, config => {
+    this.#updateAgentConfig(this.balancerAgent, config => {
       config.balancer = { ...config.balancer, pools: this.#pools() }
     })
   }
 
   /** Returns the contents of HAProxy's current configuration file. */
-  haproxyFile(): string {
+  readHaproxyConfig(): string {
     return readFileSync(join(this.directory, 'balancer/s/haproxy.cfg'), 'utf8')
   }
 
@@ -171,7 +176,7 @@ export class Sandbox implements AsyncDisposable {
     const env = this.#webEnv(name, host)
     const web = { command, env, pool: 'web', port: this.ports.web, ready: { http: '/' } }
     const agent = this.#startAgent(name, host, { services: { web } })
-    return this.#added({ name, host, agent, plain: undefined })
+    return this.#registerServer({ name, host, agent, plain: undefined })
   }
 
   /**
@@ -183,7 +188,7 @@ export class Sandbox implements AsyncDisposable {
     const plain = this.#run(`${name}-web`, [process.execPath, WEBAPP], this.#webEnv(name, host))
     const node = { tags: this.#plainTags(1) }
     const agent = this.#startAgent(name, host, { node })
-    return this.#added({ name, host, agent, plain })
+    return this.#registerServer({ name, host, agent, plain })
   }
 
   /**
@@ -191,7 +196,7 @@ export class Sandbox implements AsyncDisposable {
    * configuration and sends SIGHUP.
    */
   changeWeight(server: SandboxServer, weight: number): void {
-    this.#rewrite(server.agent, config => {
+    this.#updateAgentConfig(server.agent, config => {
       config.node = { ...config.node, tags: this.#plainTags(weight) }
     })
   }
@@ -200,7 +205,7 @@ export class Sandbox implements AsyncDisposable {
    * Reads a server's current weight from HAProxy's statistics. Returns undefined if HAProxy doesn't
    * have the server.
    */
-  async weightOf(server: SandboxServer): Promise<number | undefined> {
+  async readWeight(server: SandboxServer): Promise<number | undefined> {
     const { body } = await get(`${this.statsUrl};csv`)
     const [head = [], ...rows] = body.split('\n').map(line => line.split(','))
     const [name, weight] = ['svname', 'weight'].map(column => head.indexOf(column))
@@ -233,7 +238,7 @@ export class Sandbox implements AsyncDisposable {
   /** Returns HAProxy's master process, as reported by the load balancer's agent. */
   async haproxy(): Promise<ProcessIdentity> {
     const pid = (await this.balancerAgent.status()).balancer?.haproxy.pid
-    const identity = pid === undefined ? undefined : identify(pid)
+    const identity = pid === undefined ? undefined : identifyProcess(pid)
     if (identity === undefined) throw new Error('HAProxy is not running')
     return identity
   }
@@ -271,7 +276,7 @@ export class Sandbox implements AsyncDisposable {
     const kept = mkdtempSync(join(tmpdir(), 'muster-prove-logs-'))
     const logs = readdirSync(this.directory).filter(name => name.endsWith('.log'))
     for (const name of logs) copyFileSync(join(this.directory, name), join(kept, name))
-    writeFileSync(join(kept, 'haproxy.cfg'), this.haproxyFile())
+    writeFileSync(join(kept, 'haproxy.cfg'), this.readHaproxyConfig())
     return kept
   }
 
@@ -281,7 +286,7 @@ export class Sandbox implements AsyncDisposable {
   }
 
   /** Restarts a stopped server, and adds it back to `servers`. */
-  returnServer(server: SandboxServer): void {
+  restartServer(server: SandboxServer): void {
     this.restartAgent(server)
     this.servers.push(server)
   }
@@ -298,7 +303,7 @@ export class Sandbox implements AsyncDisposable {
   /** Kills a server's agent with SIGKILL. Its web server keeps running. */
   async killAgent(server: SandboxServer): Promise<void> {
     signalProcess(server.agent.process.identity, 'SIGKILL')
-    await untilGone(this.#clock, [server.agent.process.identity])
+    await waitUntilGone(this.#clock, [server.agent.process.identity])
   }
 
   /**
@@ -306,7 +311,7 @@ export class Sandbox implements AsyncDisposable {
    * @returns A function that resumes them.
    */
   async freeze(server: SandboxServer): Promise<() => void> {
-    const web = await this.webOf(server)
+    const web = await this.findWebProcess(server)
     const all = [web, server.agent.process.identity].filter(identity => identity !== undefined)
     for (const identity of all) signalProcess(identity, 'SIGSTOP')
     return () => {
@@ -329,10 +334,10 @@ export class Sandbox implements AsyncDisposable {
    * @returns The killed process, once it is gone.
    */
   async killWeb(server: SandboxServer): Promise<ProcessIdentity> {
-    const web = await this.webOf(server)
+    const web = await this.findWebProcess(server)
     if (web === undefined) throw new Error(`${server.name} has no web process`)
     signalProcess(web, 'SIGKILL')
-    await untilGone(this.#clock, [web])
+    await waitUntilGone(this.#clock, [web])
     return web
   }
 
@@ -341,11 +346,11 @@ export class Sandbox implements AsyncDisposable {
    * both are gone.
    */
   async killServer(server: SandboxServer): Promise<void> {
-    const web = await this.webOf(server)
+    const web = await this.findWebProcess(server)
     this.#forget(server)
     const all = [server.agent.process.identity, web].filter(identity => identity !== undefined)
     for (const identity of all) signalProcess(identity, 'SIGKILL')
-    await untilGone(this.#clock, all)
+    await waitUntilGone(this.#clock, all)
   }
 
   /**
@@ -363,28 +368,28 @@ export class Sandbox implements AsyncDisposable {
   async killHost({ name, process: { identity } }: SandboxAgent): Promise<void> {
     // Freeze the agent first, or it would tell the load balancer that its replicas died.
     signalProcess(identity, 'SIGSTOP')
-    const all = processesWith(HOST_MARK, `${this.#config.run}/${name}`)
+    const all = findProcessesWithEnv(HOST_MARK, `${this.#config.run}/${name}`)
     for (const member of all) signalProcess(member, 'SIGKILL')
-    await untilGone(this.#clock, all)
+    await waitUntilGone(this.#clock, all)
   }
 
   /** Kills the load balancer's agent with SIGKILL. HAProxy keeps running. */
   async killBalancerAgent(): Promise<void> {
     signalProcess(this.balancerAgent.process.identity, 'SIGKILL')
-    await untilGone(this.#clock, [this.balancerAgent.process.identity])
+    await waitUntilGone(this.#clock, [this.balancerAgent.process.identity])
   }
 
   /** Returns a server's web process, or undefined if none is running. */
-  async webOf(server: SandboxServer): Promise<ProcessIdentity | undefined> {
+  async findWebProcess(server: SandboxServer): Promise<ProcessIdentity | undefined> {
     if (server.plain !== undefined) return server.plain.identity
     const status = await server.agent.status()
     const pid = status.services.find(service => service.name === 'web')?.pid
-    return pid === undefined ? undefined : identify(pid)
+    return pid === undefined ? undefined : identifyProcess(pid)
   }
 
   /** Returns the last lines of an agent's log. */
-  lastLinesOf(name: string, lines = 15): string {
-    const text = readFileSync(this.#logOf(name), 'utf8').trimEnd()
+  readLogTail(name: string, lines = 15): string {
+    const text = readFileSync(this.#logPath(name), 'utf8').trimEnd()
     return text.split('\n').slice(-lines).join('\n')
   }
 
@@ -392,17 +397,17 @@ export class Sandbox implements AsyncDisposable {
    * Returns the IDs of the POST requests that the sample applications executed. An ID appears once for
    * each execution.
    */
-  executed(): string[] {
+  readExecutedIds(): string[] {
     return readdirSync(this.directory)
       .filter(name => name.endsWith('.ledger'))
       .flatMap(name => readFileSync(join(this.directory, name), 'utf8').split('\n').filter(Boolean))
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    // Kill the direct children first. A child that was only just forked doesn't have the `MARK`
-    // environment variable yet, so `sweep` could miss it.
+    // Kill the direct children first. A child that was only just forked doesn't have the `DEMO_MARKER_ENV`
+    // environment variable yet, so `cleanUpDemo` could miss it.
     await Promise.all(this.#children.map(child => child.end('SIGKILL')))
-    await sweep(this.#config.run, this.directory, this.#clock)
+    await cleanUpDemo(this.#config.run, this.directory, this.#clock)
   }
 
   #startAgent(
@@ -452,7 +457,11 @@ export class Sandbox implements AsyncDisposable {
    */
   #run(name: string, command: readonly string[], env: Record<string, string>): ChildProgram {
     const detached = ['nice', '-n', `${0 - getPriority()}`, 'setsid', ...command]
-    const child = new ChildProgram(detached, { ...env, [MARK]: this.#config.run }, this.#logOf(name))
+    const child = new ChildProgram(
+      detached,
+      { ...env, [DEMO_MARKER_ENV]: this.#config.run },
+      this.#logPath(name),
+    )
     this.#children.push(child)
     return child
   }
@@ -482,11 +491,11 @@ export class Sandbox implements AsyncDisposable {
     return join(this.directory, 'site.hbs')
   }
 
-  #logOf(name: string): string {
+  #logPath(name: string): string {
     return join(this.directory, `${name}.log`)
   }
 
-  #added(server: Omit<SandboxServer, 'ip' | 'port'>): SandboxServer {
+  #registerServer(server: Omit<SandboxServer, 'ip' | 'port'>): SandboxServer {
     const added = { ...server, ip: this.ip(server.host), port: this.ports.web }
     this.servers.push(added)
     return added
@@ -509,7 +518,7 @@ export class Sandbox implements AsyncDisposable {
   }
 
   /** Changes an agent's configuration file, and sends SIGHUP so that the agent reloads it. */
-  #rewrite(
+  #updateAgentConfig(
     { directory, process: { identity } }: SandboxAgent,
     change: (config: WrittenConfig) => void,
   ): void {

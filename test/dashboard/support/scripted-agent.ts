@@ -16,7 +16,7 @@ import type {
   HealthReport,
   TrafficSample,
 } from '../../../src/cluster/api/index.ts'
-import { summaryOf } from '../../../src/cluster/api/index.ts'
+import { summarizeReport } from '../../../src/cluster/api/index.ts'
 import { BAD_TEXT, EARLIER_DEPLOYS, erring, NOW_MS, REPORTS } from './reports.ts'
 
 const PAGE = new URL('../../../dist/page.html.br', import.meta.url)
@@ -188,7 +188,7 @@ export class ScriptedAgent implements AsyncDisposable {
     const { newer = [], active = [] } = application
     return {
       ...application,
-      summary: summaryOf({ ...this.#report, recent: undefined }, application),
+      summary: summarizeReport({ ...this.#report, recent: undefined }, application),
       alerts,
       services: [
         { name: 'web', variables: ['DATABASE_URL', 'SESSION_SECRET', 'NODE_ENV'], replicas },

@@ -18,8 +18,8 @@ import {
   toRawRequest,
 } from '../../../src/cluster/api/index.ts'
 import { loadResponseSchema } from '../../../src/cluster/api/server.ts'
-import { pathsOf } from '../../../src/replicas/applications/schema.ts'
-import { tokenFor } from '../../../src/replicas/backups/drivers/pull.ts'
+import { applicationPaths } from '../../../src/replicas/applications/schema.ts'
+import { derivePullToken } from '../../../src/replicas/backups/drivers/pull.ts'
 import { Repository } from '../../../src/replicas/backups/drivers/repository.ts'
 import { ALL_ROUTES } from '../../../src/agent/routes.ts'
 import { askPeer } from '../../support/ask-peer.ts'
@@ -212,7 +212,7 @@ async function deployApplication(lb: string): Promise<void> {
   const [application, release] = ['shop', '0123456789ab']
   const { stateDir, node } = await ask(lb, 'GET /internal/application', { application })
   await ask(lb, 'GET /internal/single-points', { application })
-  const paths = pathsOf(stateDir, application)
+  const paths = applicationPaths(stateDir, application)
   const services = { shop_jobs: { command: 'sleep 1000', pre_deploy: 'echo migrated' } }
   mkdirSync(paths.releases, { recursive: true })
   writeFileSync(paths.release(release), JSON.stringify({ databases: [], settings: { services } }))
@@ -256,7 +256,7 @@ async function useBackups(lb: string, ip: string): Promise<void> {
   await ask(lb, 'POST /internal/backups', { application })
   await ask(lb, 'GET /internal/backups', { application })
   await ask(lb, 'GET /internal/backup-hosts', { application })
-  const piece = { application, token: tokenFor(password), path: 'keys/', offset: 0, length: 100 }
+  const piece = { application, token: derivePullToken(password), path: 'keys/', offset: 0, length: 100 }
   const keys = [Buffer.from(cluster.encrypt, 'base64')] as const
   const { body } = await askPeer(
     'lb',

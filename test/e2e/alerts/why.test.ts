@@ -7,7 +7,7 @@ import { mkdirSync, renameSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { apiRequest, type WhyReport, whyLines } from '../../../src/cluster/api/index.ts'
+import { apiRequest, type WhyReport, buildWhyLines } from '../../../src/cluster/api/index.ts'
 import { isFault } from '../../../src/base/tools/index.ts'
 import { Machines } from '../../harness/machines.ts'
 import { MUSTER, programPath } from '../../harness/programs.ts'
@@ -60,7 +60,7 @@ async function says(agent: TierAgent, what: string | undefined, sentence: RegExp
   const asked = () => apiRequest(join(agent.directory, 'a.sock'), 'GET /v1/why', subject)
   const fits = (report: WhyReport) =>
     sentence.test(
-      whyLines(report)
+      buildWhyLines(report)
         .map(({ text }) => text)
         .join('\n'),
     )

@@ -11,7 +11,7 @@ import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
 import { apiRequest, type HistoryPage, type RequestOf } from '../../../src/cluster/api/index.ts'
 import { Scope } from '../../../src/base/tools/index.ts'
-import { rpcSocketOf } from '../../../src/cluster/api/index.ts'
+import { toRpcSocketPath } from '../../../src/cluster/api/index.ts'
 import { connectRpc, type RpcClient } from '../../../src/gossip/serf/index.ts'
 import { MUSTER, WEBAPP } from '../../harness/programs.ts'
 import { LONG_TIMEOUT_CHECK, Tier, type TierAgent, untilReady } from '../../harness/tier.ts'
@@ -272,7 +272,7 @@ async function standUp(
   const clients = new Map<string, RpcClient>()
   for (const { name, socket } of tagged) {
     const client = await eventually(
-      () => connectRpc(rpcSocketOf(socket), { timeoutMs: 5_000 }),
+      () => connectRpc(toRpcSocketPath(socket), { timeoutMs: 5_000 }),
       connected => connected !== undefined,
     )
     scope.defer(() => client[Symbol.dispose]())

@@ -9,7 +9,7 @@ import { docker } from './engine.ts'
 import { IMAGE } from '../../harness/docker-engine.ts'
 import { sentencesIn, Tier, type TierAgent, untilReady } from '../../harness/tier.ts'
 import { eventually } from '../../harness/wait.ts'
-import { apiRequest, whyLines } from '../../../src/cluster/api/index.ts'
+import { apiRequest, buildWhyLines } from '../../../src/cluster/api/index.ts'
 
 /** Starts a site as its owner would. Its page is its name. */
 function run(name: string, options: string, image = IMAGE): void {
@@ -211,7 +211,7 @@ function twoBalancers(tier: Tier, more: object = {}) {
 }
 
 const whyOf = async ({ socket }: TierAgent, what: string) =>
-  whyLines(await apiRequest(socket, 'GET /v1/why', { what }))
+  buildWhyLines(await apiRequest(socket, 'GET /v1/why', { what }))
     .map(({ text }) => text)
     .join('\n')
 

@@ -1,6 +1,6 @@
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { IMAGE, TestEngine } from '../../harness/docker-engine.ts'
-import { dockerIn } from '../../../src/deploy/index.ts'
+import { createDockerReader } from '../../../src/deploy/index.ts'
 import { offerFor } from '../../support/offer-for.ts'
 
 test("the generated muster.yaml uses the base image's port, working directory and volume, without running a build command", async () => {
@@ -9,7 +9,9 @@ test("the generated muster.yaml uses the base image's port, working directory an
   vi.stubEnv('DOCKER_HOST', `unix://${engine.socket}`)
   onTestFinished(() => void vi.unstubAllEnvs())
   const files = { Dockerfile: 'FROM base\nCOPY . .\nRUN exit 1', '.env.example': 'UPLOAD_DIR=uploads' }
-  expect(await offerFor(files, undefined, { docker: dockerIn('.', console.log) })).toMatchObject({
+  expect(
+    await offerFor(files, undefined, { docker: createDockerReader('.', console.log) }),
+  ).toMatchObject({
     open: '',
     web: { port: 5000, volumes: ['state:/state', 'srv-uploads:/srv/uploads'] },
   })

@@ -8,7 +8,7 @@ import { docker } from './engine.ts'
 import { IMAGE } from '../../harness/docker-engine.ts'
 import {
   type Clock,
-  identify,
+  identifyProcess,
   messageOf,
   seededRandom,
   silentLog,
@@ -19,10 +19,10 @@ import type { ServiceReason } from '../../../src/host/supervisor/reason.ts'
 import type { Runtime } from '../../../src/host/supervisor/runtime.ts'
 import { makeServiceSpec, type ServiceSpec } from '../../../src/host/supervisor/spec.ts'
 import { ContainerRuntime } from '../../../src/host/supervisor/drivers/container/container-runtime.ts'
-import { volumeUserOf } from '../../../src/host/supervisor/drivers/volume-user.ts'
+import { toVolumeUser } from '../../../src/host/supervisor/drivers/volume-user.ts'
 import { detectDataMounts, VolumeGuard } from '../../../src/host/volumes/index.ts'
 import {
-  pathsOf,
+  buildServicePaths,
   ProcessRuntime,
 } from '../../../src/host/supervisor/drivers/process/process-runtime.ts'
 
@@ -66,7 +66,7 @@ function agentFor(
   socket = docker.socket,
   clock = systemClock,
 ): Agent {
-  const paths = pathsOf('web', own, own)
+  const paths = buildServicePaths('web', own, own)
   const lines: string[] = []
   const reasons: ServiceReason[] = []
   const events = {
@@ -83,7 +83,7 @@ function agentFor(
           'web',
           spec,
           paths,
-          { engine, guard: new VolumeGuard(engine), volumeUserOf: each => volumeUserOf(each, socket) },
+          { engine, guard: new VolumeGuard(engine), volumeUserOf: each => toVolumeUser(each, socket) },
           { ...deps, clock, owner },
           events,
         )
@@ -290,7 +290,7 @@ test.for(['SIGKILL', 'SIGTERM'] as const)(
     runtime.signal(signal, 'all')
     if (signal === 'SIGKILL')
       await vi.waitFor(() => expect(reasons).toEqual([{ code: 'killed', signal }]), LONG_TIMEOUT)
-    await vi.waitFor(() => expect(identify(pid)).toBeUndefined(), LONG_TIMEOUT)
+    await vi.waitFor(() => expect(identifyProcess(pid)).toBeUndefined(), LONG_TIMEOUT)
   },
 )
 

@@ -11,7 +11,7 @@ import type { Machine } from '../../harness/machine-tier.ts'
 import { ask } from '../../harness/tier.ts'
 import { eventually, until } from '../../harness/wait.ts'
 import { apiRequest, RefusedError } from '../../../src/cluster/api/index.ts'
-import { tableOf, tableText } from '../../../src/balancer/vip/files.ts'
+import { toNftTableName, forwardingTableText } from '../../../src/balancer/vip/files.ts'
 
 async function untilSaid(machine: Machine, sentence: RegExp): Promise<void> {
   await eventually(
@@ -278,19 +278,22 @@ test("a stray packet doesn't loop forever while the virtual IP moves back, and t
 
   // Give both load balancers the nftables table that they briefly have while the virtual IP moves back.
   const tableFor = ({ host }: Machine) =>
-    tableText(tier.address, { interface: 'data', source: tier.ip(host) }).replaceAll('muster_', 'loop_')
+    forwardingTableText(tier.address, { interface: 'data', source: tier.ip(host) }).replaceAll(
+      'muster_',
+      'loop_',
+    )
   await on(tier, first.host, `nft '${tableFor(second)}'`)
   await on(tier, second.host, `nft '${tableFor(first)}'`)
   await on(
     tier,
     first.host,
-    `nft 'insert rule ${tableOf(tier.address).replace('muster_', 'loop_')} unknown counter'`,
+    `nft 'insert rule ${toNftTableName(tier.address).replace('muster_', 'loop_')} unknown counter'`,
   )
   using socket = await openSocket(tier)
   await on(
     tier,
     second.host,
-    `nft 'flush set ${tableOf(tier.address).replace('muster_', 'loop_')} opened'`,
+    `nft 'flush set ${toNftTableName(tier.address).replace('muster_', 'loop_')} opened'`,
   )
   await on(
     tier,

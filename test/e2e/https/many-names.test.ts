@@ -17,8 +17,8 @@ import { TestAuthority } from '../../harness/authority.ts'
 import { DeployTier } from '../../harness/deploy-tier.ts'
 import { CLUSTER_KEY, sentencesIn, Tier, type TierAgent } from '../../harness/tier.ts'
 import { eventually, until } from '../../harness/wait.ts'
-import { accountOf } from '../../../src/balancer/acme/account.ts'
-import { pemOf } from '../../../src/balancer/acme/certificate.ts'
+import { deriveAcmeAccount } from '../../../src/balancer/acme/account.ts'
+import { formatCertificatePem } from '../../../src/balancer/acme/certificate.ts'
 
 const BALANCER_KEY = Buffer.alloc(32, 9).toString('base64')
 
@@ -117,7 +117,7 @@ async function saveCertificates(
   )
   const folder = join(tier.directory, 'lb-2/s/certificates')
   mkdirSync(folder, { recursive: true })
-  const authority = `${directory}#${accountOf(BALANCER_KEY).thumbprint.slice(0, 8)}`
+  const authority = `${directory}#${deriveAcmeAccount(BALANCER_KEY).thumbprint.slice(0, 8)}`
   const key = KeyObject.from(keys.privateKey).export({ format: 'pem', type: 'pkcs8' }).toString()
   const common = {
     issuer: 'CN=root',
@@ -131,7 +131,10 @@ async function saveCertificates(
       extensions: [new SubjectAlternativeNameExtension([{ type: 'dns', value: name }])],
     }
     const certificate = await X509CertificateGenerator.create({ ...common, ...own }, crypto)
-    writeFileSync(join(folder, `${name}.pem`), pemOf(authority, certificate.toString('pem'), key))
+    writeFileSync(
+      join(folder, `${name}.pem`),
+      formatCertificatePem(authority, certificate.toString('pem'), key),
+    )
   }
   return root.toString('pem')
 }

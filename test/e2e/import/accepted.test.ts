@@ -6,9 +6,9 @@ import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { expect, test } from 'vitest'
-import { balancerConfigOf } from '../../../src/agent/balancer/balancer-config.ts'
+import { toBalancerConfig } from '../../../src/agent/balancer/balancer-config.ts'
 import { balancer } from '../../../src/balancer/haproxy/config/schema.ts'
-import { filesOf } from '../../../src/balancer/haproxy/index.ts'
+import { renderPreviewFiles } from '../../../src/balancer/haproxy/index.ts'
 import { loadTemplate } from '../../../src/balancer/haproxy/load-template.ts'
 import { loadConfig } from '../../../src/config/index.ts'
 import { importFile, type SourceFile } from '../../../src/operator/import/index.ts'
@@ -24,7 +24,7 @@ async function renderImported(file: SourceFile): Promise<string> {
   const { config: _, ...settings } = balancer.parse({ pools: Object.fromEntries(pools) })
   const place = { node: { name: 'lb', ip: '10.0.0.1' }, configPath: '/x', runDir: '/run/muster' }
   const template = { path: 'haproxy.cfg.hbs', source }
-  return (await filesOf({ ...settings, ...place, template })).sample
+  return (await renderPreviewFiles({ ...settings, ...place, template })).sample
 }
 
 /**
@@ -59,7 +59,7 @@ test('no setting that an import writes is reported as unused', async () => {
     const config = loadConfig({ files: [{ kind: 'file', path }] })
     const settings = config.balancer as NonNullable<typeof config.balancer>
     const render = await loadTemplate(
-      balancerConfigOf(config, { settings, template: source }, '10.0.0.1'),
+      toBalancerConfig(config, { settings, template: source }, '10.0.0.1'),
     )
     expect(render.unusedSettings, file.path).toEqual([])
   }

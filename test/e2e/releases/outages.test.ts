@@ -10,7 +10,7 @@ import { chmodSync, readFileSync, writeFileSync } from 'node:fs'
 import { createServer, request, type RequestListener, type Server } from 'node:http'
 import { networkInterfaces } from 'node:os'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { apiRequest, summaryOf } from '../../../src/cluster/api/index.ts'
+import { apiRequest, summarizeReport } from '../../../src/cluster/api/index.ts'
 import { DeployTier } from '../../harness/deploy-tier.ts'
 import { TestProcess } from '../../harness/test-process.ts'
 import { eventually } from '../../harness/wait.ts'
@@ -181,7 +181,7 @@ test.for(Object.entries(ROWS).map(([name, row]) => [row.title, row.status, name]
           ?.join()
           .includes(urlOf(name)) ?? false,
       isNotified: readMessages().includes(urlOf(name)),
-      dashboard: summaryOf({ ...report, recent: traffic?.recent }, scope).status,
+      dashboard: summarizeReport({ ...report, recent: traffic?.recent }, scope).status,
     }).toEqual({ status, doctorNamesIt: status !== 'ok', isNotified: dashboard !== 'ok', dashboard })
   },
 )

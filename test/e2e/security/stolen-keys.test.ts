@@ -11,7 +11,7 @@ import { expect, onTestFinished, test } from 'vitest'
 import { TestAuthority } from '../../harness/authority.ts'
 import { LONG_TIMEOUT_CHECK, Tier, type TierAgent, untilReady } from '../../harness/tier.ts'
 import { eventually } from '../../harness/wait.ts'
-import { accountOf } from '../../../src/balancer/acme/account.ts'
+import { deriveAcmeAccount } from '../../../src/balancer/acme/account.ts'
 import { orderCertificate } from '../../../src/balancer/acme/drivers/order.ts'
 import { apiRequest } from '../../../src/cluster/api/index.ts'
 import { systemClock } from '../../../src/base/tools/index.ts'
@@ -48,7 +48,7 @@ async function servedKey(tier: Tier, authority: TestAuthority): Promise<string |
  * from `key`.
  */
 function orderWith(key: string, { settings }: TestAuthority) {
-  const request = { host: NAME, settings, account: accountOf(key), replaces: undefined }
+  const request = { host: NAME, settings, account: deriveAcmeAccount(key), replaces: undefined }
   const deps = { clock: systemClock, runCommand: () => Promise.resolve(undefined) }
   const order = { ...request, earlier: undefined, onOrder: () => Promise.resolve() }
   return orderCertificate(order, deps, new AbortController().signal)

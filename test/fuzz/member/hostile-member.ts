@@ -14,7 +14,7 @@ import {
 } from '../../../src/base/tools/index.ts'
 import { type ApiEndpoint, toRawRequest } from '../../../src/cluster/api/index.ts'
 import { loadResponseSchema, PeerClient, startPeerApi } from '../../../src/cluster/api/server.ts'
-import { exchange } from '../../../src/gossip/memberlist/drivers/exchange.ts'
+import { exchangeOverTcp } from '../../../src/gossip/memberlist/drivers/exchange.ts'
 import {
   decodeMessage,
   encodeMessage,
@@ -181,7 +181,7 @@ export class HostileMember implements AsyncDisposable {
     })
     const config = { keyring: this.#keyring, random, compress: false, clock: systemClock }
     const list = { type: 'pushPull', join: random.below(2) === 0, nodes, userState } as const
-    await exchange(this.#victim(), list, 5_000, config, this.#stopping.signal)
+    await exchangeOverTcp(this.#victim(), list, 5_000, config, this.#stopping.signal)
   }
 
   #message(): PacketMessage {

@@ -14,7 +14,7 @@ function worldWith(path: string, text: string) {
     exists: (asked: string) => asked === path,
     isFile: () => false,
     hostName: () => 'host-1',
-    addressesOf: () => ['10.0.0.9'],
+    listInterfaceAddresses: () => ['10.0.0.9'],
     ownAddressesText: () => 'none',
     ipOf: () => undefined,
     workingDirectory: () => '/home/me',

@@ -314,7 +314,10 @@ const snapshots = target({
     const record = new Snapshot(random.below(2) === 0)
     const skipped = record.replay(text)
     const again = new Snapshot(false)
-    assert(again.replay(record.compacted()) === 0, 'the compacted file has lines that make no sense')
+    assert(
+      again.replay(record.formatCompacted()) === 0,
+      'the compacted file has lines that make no sense',
+    )
     assert(
       JSON.stringify([again.clocks, [...again.nodes]]) ===
         JSON.stringify([record.clocks, [...record.nodes]]),

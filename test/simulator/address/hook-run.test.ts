@@ -140,7 +140,7 @@ test('if the host that has the traffic dies during a network partition, the oper
   const { site, toggle } = await open('DNS', SHOP)
   await toggle('b', 'path')
   expect(await toggle('b', 'dead')).toEqual([])
-  site.agents.get('a')?.failover.take(false)
+  site.agents.get('a')?.failover.takeOver(false)
   await site.run(2_000)
   expect(site.servedAt()).toEqual(['shop'])
 })
@@ -148,7 +148,7 @@ test('if the host that has the traffic dies during a network partition, the oper
 test("the end of a network partition doesn't undo the operator's move", async () => {
   const { site, toggle } = await open('DNS', SHOP)
   await toggle('b', 'path')
-  site.agents.get('a')?.failover.take(false)
+  site.agents.get('a')?.failover.takeOver(false)
   await site.run(2_000)
   expect(await toggle('b', 'path')).toEqual(['shop to a'])
 })

@@ -4,7 +4,7 @@ import {
   LocalBalancer,
   type PoolHosts,
   PortChecks,
-  SplitDetector,
+  PartitionDetector,
 } from '../../../src/balancer/vip/index.ts'
 import { type Random, seededRandom, silentLog } from '../../../src/base/tools/index.ts'
 import { VirtualClock } from '../virtual-clock.ts'
@@ -157,7 +157,7 @@ export class HookSite {
       )
     const deps = {
       node: { name, ip: name },
-      probes: { answersVisitors: probe, isOpen: probe },
+      probes: { isHaproxyResponding: probe, isOpen: probe },
       hosts: () =>
         this.hosts.map(host => ({
           node: seen.has(host) ? host : undefined,
@@ -171,7 +171,7 @@ export class HookSite {
       wake: () => pass(),
     }
     const [detector, portChecks] = [
-      new SplitDetector(balancer.others, deps),
+      new PartitionDetector(balancer.others, deps),
       new PortChecks(balancer.others, deps),
     ]
     const failover = new HookFailover(balancer.add(ip, undefined, clock.nowMs()), {
@@ -200,7 +200,7 @@ export class HookSite {
     const pass = () => {
       if (!isRunning()) return
       const nowMs = clock.nowMs()
-      const split = detector.follow(nowMs)
+      const split = detector.update(nowMs)
       const livePools = pools().filter(
         ({ servers, wakesOn }) => wakesOn.some(isUp) || servers.some(({ isReady }) => isReady),
       ).length
@@ -214,7 +214,7 @@ export class HookSite {
             failover: FAILOVER,
             configured: [ip],
             addresses: new Map([[ip, failover.observe(name.toUpperCase(), FAILOVER.drain, nowMs)]]),
-            ports: portChecks.follow(nowMs),
+            ports: portChecks.update(nowMs),
             split,
           },
           nowMs,
@@ -246,9 +246,9 @@ export class HookSite {
     const theirs = this.agents.get(other)?.balancer
     if (theirs === undefined) return
     const report = { ...theirs.report(nowMs), version: nowMs }
-    balancer.others.takeReport(report, nowMs)
+    balancer.others.receiveReport(report, nowMs)
     if (!report.reached?.includes(name))
-      theirs.others.takeReport({ ...balancer.report(nowMs), version: nowMs }, nowMs, true)
+      theirs.others.receiveReport({ ...balancer.report(nowMs), version: nowMs }, nowMs, true)
   }
 
   #route(all: readonly string[], to: string): void {

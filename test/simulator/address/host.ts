@@ -7,7 +7,7 @@ import {
   LocalBalancer,
   type Report,
   type WantedVip,
-  withoutDurations,
+  toJsonWithoutDurations,
 } from '../../../src/balancer/vip/index.ts'
 import { INTERVAL_MS, Vrrp } from './vrrp.ts'
 
@@ -144,7 +144,7 @@ export class Host {
       if (agent === undefined || this.agent !== agent) return onEnd()
       const nowMs = clock.nowMs()
       if (!agent.election.isMovingAway(nowMs)) drainsUntilMs ??= nowMs + FAILOVER.drain
-      const mustWait = agent.election.isFinishing(nowMs) && nowMs < (drainsUntilMs ?? 0)
+      const mustWait = agent.election.isFinishingConnections(nowMs) && nowMs < (drainsUntilMs ?? 0)
       if (drainsUntilMs === undefined || mustWait) return void clock.after(20, look)
       this.keepalived?.setPriority(0)
       this.cutPower()
@@ -239,7 +239,7 @@ export class Host {
     const claim = balancer.nextGossipClaim(nowMs)
     if (claim !== undefined) this.#lan.sendClaim(this, claim.to)
     const report = balancer.report(nowMs)
-    const text = withoutDurations(report)
+    const text = toJsonWithoutDurations(report)
     if (text === published.text && nowMs - published.atMs < PASS_EVERY_MS) return
     if (text !== published.text) this.#version++
     agent.published = { text, atMs: nowMs }

@@ -20,7 +20,7 @@ function start(balancers: number) {
 }
 
 function problemsOf({ agent }: Host, site: Site) {
-  return agent?.balancer.problemsOf(agent.election, [], site.clock.nowMs())
+  return agent?.balancer.listProblems(agent.election, [], site.clock.nowMs())
 }
 
 test('after a power loss, keepalived moves the virtual IP even if no agent is running', () => {

@@ -101,7 +101,7 @@ export class Site implements Lan {
       if (to === from || !this.#passes('reports', from, to)) continue
       if (this.random.float() < this.reportLoss) continue
       this.clock.after(5, () => {
-        if (to.power === 'on' && to.agent?.balancer.others.takeReport(report, this.clock.nowMs()))
+        if (to.power === 'on' && to.agent?.balancer.others.receiveReport(report, this.clock.nowMs()))
           to.pass()
       })
     }
@@ -113,7 +113,7 @@ export class Site implements Lan {
     )
     for (const to of receivers)
       to.after(this.random.below(400), () =>
-        to.agent?.balancer.others.takeGossipClaim(from.name, [IP], this.clock.nowMs()),
+        to.agent?.balancer.others.receiveGossipClaim(from.name, [IP], this.clock.nowMs()),
       )
   }
 

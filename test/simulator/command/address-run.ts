@@ -1,5 +1,5 @@
 import { EXIT } from '../../../src/cli/output/exit.ts'
-import { formatOf, print, printJson, printMessage } from '../../../src/cli/output/output.ts'
+import { resolveOutputFormat, print, printJson, printMessage } from '../../../src/cli/output/output.ts'
 import { type AddressOutcome, runAddress } from '../address/random-run.ts'
 import { sum } from '../statistics.ts'
 import { runHookTests } from './hook-run.ts'
@@ -22,7 +22,7 @@ export async function runAddressTests(options: AddressOptions): Promise<void> {
     printMessage(`seed ${run.seed}: ${run.problems.join('; ')}\n  replay: ${replay}`)
   }
   const moves = sum(runs.map(run => run.moves))
-  if (formatOf(options) === 'json') printJson({ study: 'address', runs })
+  if (resolveOutputFormat(options) === 'json') printJson({ study: 'address', runs })
   else print(`${runs.length - wrong.length} of ${runs.length} runs were right, with ${moves} moves`)
   if (wrong.length > 0) process.exitCode ??= EXIT.failed
 }

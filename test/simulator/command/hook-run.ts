@@ -1,5 +1,5 @@
 import { EXIT } from '../../../src/cli/output/exit.ts'
-import { formatOf, print, printJson, printMessage } from '../../../src/cli/output/output.ts'
+import { resolveOutputFormat, print, printJson, printMessage } from '../../../src/cli/output/output.ts'
 import { type HookOutcome, LIMITS, runHook } from '../address/hook-run.ts'
 import { sum } from '../statistics.ts'
 import type { AddressOptions } from './options.ts'
@@ -16,7 +16,7 @@ export async function runHookTests(options: AddressOptions): Promise<void> {
       `seed ${seed}: ${problems.join('; ')}\n  replay: npm run sim -- address --hook --seed=${seed}`,
     )
   if (wrong.length > 0) process.exitCode ??= EXIT.failed
-  if (formatOf(options) === 'json') return printJson({ study: 'hook', runs })
+  if (resolveOutputFormat(options) === 'json') return printJson({ study: 'hook', runs })
   print(
     `${runs.length - wrong.length} of ${runs.length} runs were right, with ${sum(runs.map(run => run.moves))} moves`,
   )

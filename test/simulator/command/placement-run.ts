@@ -1,5 +1,5 @@
 import { EXIT } from '../../../src/cli/output/exit.ts'
-import { formatOf, print, printJson, printMessage } from '../../../src/cli/output/output.ts'
+import { resolveOutputFormat, print, printJson, printMessage } from '../../../src/cli/output/output.ts'
 import { type PlacementOutcome, runPlacement } from '../placement/random-run.ts'
 import { percentile, sum } from '../statistics.ts'
 import type { PlacementOptions } from './options.ts'
@@ -19,7 +19,7 @@ export async function runPlacementTests(options: PlacementOptions): Promise<void
     const replay = `npm run sim -- placement --seed=${run.seed}${trustsGossip ? ' --trust-gossip' : ''}`
     printMessage(`seed ${run.seed}: ${problemOf(run)}\n  replay: ${replay}`)
   }
-  if (formatOf(options) === 'json') printJson({ study: 'placement', runs })
+  if (resolveOutputFormat(options) === 'json') printJson({ study: 'placement', runs })
   else if (runs.length > 0) print(summaryOf(runs))
   if (wrong.length > 0) process.exitCode ??= EXIT.failed
 }

@@ -1,6 +1,6 @@
 import { systemRandom } from '../../../src/base/tools/index.ts'
 import { EXIT } from '../../../src/cli/output/exit.ts'
-import { formatOf, print, printJson, printMessage } from '../../../src/cli/output/output.ts'
+import { resolveOutputFormat, print, printJson, printMessage } from '../../../src/cli/output/output.ts'
 import { type Swarm, swarm } from '../index.ts'
 import { replayOf, type SwarmOptions } from './options.ts'
 import { runJobs } from './run-jobs.ts'
@@ -16,7 +16,7 @@ export async function runSwarm(options: SwarmOptions): Promise<void> {
   const { members, core, seed } = options
   const runs = seed === undefined ? await runMany(options) : [runWithSteps({ members, core, seed })]
   const agreed = runs.filter(({ failure }) => failure === undefined).length
-  if (formatOf(options) === 'json') printJson({ members, core, runs })
+  if (resolveOutputFormat(options) === 'json') printJson({ members, core, runs })
   else print(`${agreed} of ${runs.length} clusters of ${members} always agreed again`)
   if (agreed < runs.length) process.exitCode ??= EXIT.failed
 }

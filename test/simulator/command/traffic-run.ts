@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs'
-import { formatOf, print, printJson } from '../../../src/cli/output/output.ts'
+import { resolveOutputFormat, print, printJson } from '../../../src/cli/output/output.ts'
 import { formatTable } from '../../../src/cli/output/table.ts'
 import { compareScalers } from '../scaling/compare.ts'
 import { APPLICATIONS } from '../scaling/site.ts'
@@ -16,7 +16,8 @@ export async function runTrafficStudy(options: TrafficOptions): Promise<void> {
       return compareScalers(run).map(comparison => ({ trace, server, ...comparison }))
     }),
   )
-  if (formatOf(options) === 'json') return printJson({ study: 'traffic', startSeconds, seed, results })
+  if (resolveOutputFormat(options) === 'json')
+    return printJson({ study: 'traffic', startSeconds, seed, results })
   const rows = results.map(({ trace, server, hpa, lateShare, meanReplicas, turnsPerHour }) => [
     trace,
     server,

@@ -6,10 +6,10 @@ import type { DeployId, LeaseRequest } from '../../../src/replicas/applications/
 import {
   Application,
   CompleteReleases,
-  domainsOf,
+  listDomainChanges,
   type ReleaseSet,
-  servicesOf,
-  settingsOf,
+  listServiceChanges,
+  computeReleaseSetSettings,
 } from '../../../src/replicas/applications/index.ts'
 import type { Deploy, Release, SavedApplication } from '../../../src/replicas/applications/schema.ts'
 import { DeployRecord } from '../../../src/replicas/rollout/record.ts'
@@ -212,7 +212,7 @@ export class Host {
     switch (endpoint) {
       case 'POST /internal/lease': {
         const application = this.agent?.application
-        const isWorking = !(await application?.follow(request))
+        const isWorking = !(await application?.handleLeaseRequest(request))
         if (request.stage === 'closed' && !isWorking) this.offered.delete(keyOf(request))
         const lease = application?.report().lease
         if (lease && !this.offered.has(keyOf(lease)))
@@ -222,8 +222,8 @@ export class Host {
         const replicasOf = (name: string) => Number(name in this.services)
         return {
           isWorking,
-          services: servicesOf(...releases, replicasOf),
-          domains: domainsOf(...releases),
+          services: listServiceChanges(...releases, replicasOf),
+          domains: listDomainChanges(...releases),
         }
       }
       case 'GET /v1/rollout': {
@@ -277,7 +277,7 @@ export class Host {
       problems.add(`${this.name} stops its workers, but has missed no deploy`)
     this.hasWorkers = releaseSet?.hasWorkers === true
     const wanted = Object.entries(
-      releaseSet === undefined ? {} : settingsOf(releaseSet, releaseOf).services,
+      releaseSet === undefined ? {} : computeReleaseSetSettings(releaseSet, releaseOf).services,
     )
     const services = wanted.map(([name, { command }]) => {
       const release = String(command)

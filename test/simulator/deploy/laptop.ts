@@ -1,8 +1,8 @@
 /** Plans and runs the real switch of `muster deploy`. SSH and `muster receive` are models. */
 import { messageOf, sleep } from '../../../src/base/tools/index.ts'
 import { runSwitch } from '../../../src/deploy/drivers/switch.ts'
-import { type Caller, onEach, type Output } from '../../../src/deploy/drivers/work.ts'
-import { switchFor, type SwitchMember } from '../../../src/deploy/plan/switch.ts'
+import { type Caller, runOnEachHost, type Output } from '../../../src/deploy/drivers/work.ts'
+import { planSwitch, type SwitchMember } from '../../../src/deploy/plan/switch.ts'
 import { APP, type Host, type Job, keyOf, type Fleet, releaseOf } from './host.ts'
 
 const SILENT: Output = {
@@ -35,7 +35,7 @@ export class Laptop {
       for (let tries = 0; tries < 3; tries++) {
         await this.#store(hosts)
         const members = await Promise.all(hosts.map(host => this.#memberOf(host)))
-        const input = switchFor(members, offer, () => releaseOf(id))
+        const input = planSwitch(members, offer, () => releaseOf(id))
         const outcome = input === undefined ? 'unchanged' : await runSwitch(input, pace, work)
         if (outcome !== 'overtaken') return outcome
       }
@@ -49,7 +49,7 @@ export class Laptop {
   async #store(hosts: readonly Host[]): Promise<void> {
     const builder = hosts[this.#fleet.random.below(hosts.length)] as Host
     await this.#call(builder, 'build')
-    await onEach(
+    await runOnEachHost(
       hosts.map(own => ({ host: own.name, own })),
       async ({ own }) => {
         await this.#call(builder, 'readTree')

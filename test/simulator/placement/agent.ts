@@ -1,11 +1,11 @@
 import { assert, type Timer } from '../../../src/base/tools/index.ts'
-import { balancerViewIn } from '../../../src/cluster/tags/index.ts'
+import { toBalancerAnnouncement } from '../../../src/cluster/tags/index.ts'
 import {
   type PlacementEffect,
   type OwnService,
   Placement,
-  readSavedPlacement,
-  type World,
+  parseSavedPlacement,
+  type PlacementInput,
 } from '../../../src/replicas/placement/index.ts'
 import {
   emptyLocalReplicas,
@@ -41,7 +41,7 @@ export class Agent {
   /** Maps a host to the time of the first ask since its last response. */
   readonly #unansweredSinceMs = new Map<string, number>()
   #balancerEntries: Entries | undefined
-  #balancer: World['balancer']
+  #balancer: PlacementInput['balancer']
   #tagsJson = ''
   #timer: Timer | undefined
   #isWoken = false
@@ -59,7 +59,7 @@ export class Agent {
     }
     const { disk } = machine
     const nowMs = fleet.clock.nowMs()
-    const saved = disk && readSavedPlacement(JSON.parse(JSON.stringify(disk.saved)), nowMs - disk.atMs)
+    const saved = disk && parseSavedPlacement(JSON.parse(JSON.stringify(disk.saved)), nowMs - disk.atMs)
     this.#placement = new Placement(saved, nowMs)
     if (machine.isBalancer) this.#check(new HealthChecks(fleet, machine.name))
     this.#pass()
@@ -76,7 +76,7 @@ export class Agent {
   }
 
   noteSleep(sleptMs: number): void {
-    if (sleptMs > SLEEP_MS) this.#placement.wasAway(this.#fleet.clock.nowMs())
+    if (sleptMs > SLEEP_MS) this.#placement.resetAfterAbsence(this.#fleet.clock.nowMs())
     this.wake()
   }
 
@@ -117,7 +117,7 @@ export class Agent {
         wanted: Object.fromEntries(this.#fleet.wanted),
         down: Object.fromEntries(down.map(name => [name, true] as const)),
       }
-      this.#balancer = balancerViewIn({
+      this.#balancer = toBalancerAnnouncement({
         tags: { role: BALANCER_ROLE, ...recordTags(this.#balancerEntries) },
       })
       this.wake()
@@ -151,11 +151,11 @@ export class Agent {
     this.#changed.clear()
     const isAlone =
       this.#peers.size > 1 && [...this.#peers.values()].every(({ status }) => status === 'failed')
-    if (this.#isAlone && !isAlone) this.#placement.wasAway(this.#fleet.clock.nowMs())
+    if (this.#isAlone && !isAlone) this.#placement.resetAfterAbsence(this.#fleet.clock.nowMs())
     this.#isAlone = isAlone
   }
 
-  #observe(): World {
+  #observe(): PlacementInput {
     const { name, isHost } = this.#machine
     return {
       self: name,
@@ -205,7 +205,7 @@ export class Agent {
     const take = (local: LocalReplicas | undefined) => {
       if (this.#isStopped || local === undefined) return
       this.#unansweredSinceMs.delete(host)
-      this.#placement.answered(id, host, local, clock.nowMs())
+      this.#placement.handleResponse(id, host, local, clock.nowMs())
       this.wake()
     }
     if (config.trustsGossip) {

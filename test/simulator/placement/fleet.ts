@@ -1,5 +1,5 @@
 import { assert, type Random } from '../../../src/base/tools/index.ts'
-import { peerOf } from '../../../src/cluster/tags/index.ts'
+import { toPeer } from '../../../src/cluster/tags/index.ts'
 import type { PlacementEffect } from '../../../src/replicas/placement/index.ts'
 import type { Peer } from '../../../src/cluster/tags/local-replicas.ts'
 import type { SerfMember } from '../../../src/gossip/serf/index.ts'
@@ -89,7 +89,7 @@ export class Fleet implements FleetPart {
 
   peerOf(member: SerfMember): Peer {
     const key = JSON.stringify([member.name, member.status, member.tags])
-    const peer = this.#peers.get(key) ?? withCachedVerdicts(peerOf(member))
+    const peer = this.#peers.get(key) ?? withCachedVerdicts(toPeer(member))
     this.#peers.set(key, peer)
     return peer
   }

@@ -75,6 +75,6 @@ export class Machine implements MachinePart {
 
   save(placement: Placement): void {
     const atMs = this.#fleet.clock.nowMs()
-    this.disk = { saved: placement.saved(atMs), atMs }
+    this.disk = { saved: placement.toSaved(atMs), atMs }
   }
 }

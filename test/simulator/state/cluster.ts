@@ -149,7 +149,7 @@ export class StateCluster {
     }
     const exchange = async () => {
       await travel()
-      const response = await to?.agent?.state.answer(request)
+      const response = await to?.agent?.state.respondToSync(request)
       await travel()
       return { response }
     }

@@ -9,9 +9,9 @@ import { setTimeout as pause } from 'node:timers/promises'
 import {
   AppDirectory,
   copyFiles,
-  fromArchive,
-  fromItself,
-  fromWrittenFiles,
+  createArchiveSource,
+  createVolumeCopySource,
+  createWrittenFilesSource,
   packFiles,
   Replacement,
   runConfined,
@@ -54,16 +54,19 @@ const sources = {
   },
   'another host': staged => {
     const chunks = packFiles(new AppDirectory(`${fixtures}/new`))
-    return fromArchive({ format: 'tar', chunks })(staged, signal)
+    return createArchiveSource({ format: 'tar', chunks })(staged, signal)
   },
   'an archive': staged =>
-    fromArchive({ format: 'tar', chunks: readInHalves(`${staged.disk}/files`) })(staged, signal),
+    createArchiveSource({ format: 'tar', chunks: readInHalves(`${staged.disk}/files`) })(
+      staged,
+      signal,
+    ),
   'a copy for a new image': async staged => {
-    await fromItself(volumes)(staged, signal)
+    await createVolumeCopySource(volumes)(staged, signal)
     const upgrade = 'cd /files; printf new >page; mv uploads/old.jpg uploads/new.jpg'
     await runConfined(['sh', '-ec', upgrade], { write: { '/files': staged.files } })
   },
-  'written files': fromWrittenFiles(volumes, [
+  'written files': createWrittenFilesSource(volumes, [
     { into: 'uploads', read: () => packFiles(new AppDirectory(`${fixtures}/written`)) },
   ]),
 } satisfies Record<string, Source>
@@ -76,7 +79,7 @@ const replaced = { reason: 'replaced', generation: 1 } as const
 const changes = job.volumes.map(volume => ({ volume, images: [], replaced }))
 await replacement.commit(changes, { stop: 1, release: 'r', movedFiles: [] })
 phase = 'settle'
-await replacement.settle(job.isFinal)
+await replacement.completeOrUndo(job.isFinal)
 
 function finishStep(what: string): void {
   fs.writeSync(1, `${phase}: ${what}\n`)

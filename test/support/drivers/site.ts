@@ -37,7 +37,7 @@ export async function siteWith(
   const requests = () =>
     readFileSync(accessLog, 'latin1')
       .split('\n')
-      .flatMap(line => balancer.readAccessLine(line) ?? [])
+      .flatMap(line => balancer.parseAccessLine(line) ?? [])
   const urls = { http: `http://${SITE_IP}:${port}`, https: `https://${SITE_IP}:${tlsPort}` }
   return { balancer, config, port, tlsPort, setServers, requests, ...urls }
 }

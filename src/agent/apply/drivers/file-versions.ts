@@ -10,7 +10,7 @@ export type FileVersions = ReadonlyMap<string, string>
  * Returns a version string for each path, which changes whenever the file does. The version is
  * `missing` if the file can't be found.
  */
-export async function readVersions(paths: readonly string[]): Promise<FileVersions> {
+export async function readFileVersions(paths: readonly string[]): Promise<FileVersions> {
   const versions = new Map<string, string>()
   for (const path of paths) {
     const file = await stat(path, { bigint: true }).catch(() => undefined)

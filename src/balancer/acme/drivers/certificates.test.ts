@@ -11,8 +11,8 @@ import { TestAuthority } from '../../../../test/harness/authority.ts'
 import { Tier } from '../../../../test/harness/tier.ts'
 import { eventually } from '../../../../test/harness/wait.ts'
 import { deferred, Scope, silentLog, systemClock, systemRandom } from '../../../base/tools/index.ts'
-import { accountOf } from '../account.ts'
-import { pemOf } from '../certificate.ts'
+import { deriveAcmeAccount } from '../account.ts'
+import { formatCertificatePem } from '../certificate.ts'
 import { OrderError } from '../problem.ts'
 import type { OrderAttempt } from '../shared-state.ts'
 import { Certificates } from './certificates.ts'
@@ -185,7 +185,9 @@ test('a load balancer does not copy a certificate that no known authority signed
   const [, issuer = ''] = good.pem.match(/-----BEGIN CERTIFICATE.*?END CERTIFICATE-----/gs) ?? []
   // The issuer is a real authority, but it didn't sign this certificate.
   const chain = `${readFileSync(certificate, 'utf8')}${issuer}`
-  const hosts = [{ host: HOST, pem: pemOf(good.authority, chain, readFileSync(key, 'utf8')) }]
+  const hosts = [
+    { host: HOST, pem: formatCertificatePem(good.authority, chain, readFileSync(key, 'utf8')) },
+  ]
   const { status, history } = await startBalancer(() => [{ node: 'other', nowMs: 0, hosts }])
   expect(status()?.certificate).toBeUndefined()
   expect(history).toEqual([
@@ -224,7 +226,7 @@ test.for(['/order-plz', '/chalZ', '/finalize-order'])(
 const ORDER_DEPS = { clock: systemClock, runCommand: () => Promise.resolve(undefined) }
 const NEVER = new AbortController().signal
 const requestFor = (host: string) => {
-  const account = accountOf(Buffer.from(KEY).toString('base64'))
+  const account = deriveAcmeAccount(Buffer.from(KEY).toString('base64'))
   return {
     host,
     settings: settings(),

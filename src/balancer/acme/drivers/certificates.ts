@@ -3,12 +3,17 @@ import { setImmediate } from 'node:timers/promises'
 import tls from 'node:tls'
 import { isDeepStrictEqual } from 'node:util'
 import { type Deps, messageOf, readRegularFile, shell, sleep } from '../../../base/tools/index.ts'
-import { type AcmeAccount, accountOf } from '../account.ts'
-import { authoritiesIn, type Certificate, isSignedBy, shortIdOf } from '../certificate.ts'
+import { type AcmeAccount, deriveAcmeAccount } from '../account.ts'
+import {
+  parseTrustedCertificates,
+  type Certificate,
+  isSignedBy,
+  toShortFingerprint,
+} from '../certificate.ts'
 import { byUrgency, HostState, isFailedChallenge } from '../host-state.ts'
 import { type Applicant, Limits, type LimitWait } from '../limits.ts'
 import { makeProblem, OrderError, type OrderProblem } from '../problem.ts'
-import { KNOWN_MAX } from '../routes.ts'
+import { KNOWN_CERTIFICATES_MAX } from '../routes.ts'
 import type { AcmeSettings } from '../schema.ts'
 import {
   type OrderAttempt,
@@ -148,7 +153,7 @@ export class Certificates {
    * respond.
    */
   #silentSinceMs: number | undefined
-  #haveAllAnswered = true
+  #haveAllResponded = true
   /**
    * The ACME account derived from the previous balancer key. It is only set while certificates from
    * that account are still in use.
@@ -164,7 +169,7 @@ export class Certificates {
    * The IDs of the certificates in the other load balancers' last responses. They aren't requested
    * again, even if they weren't copied.
    */
-  #seen: readonly string[] = []
+  #seenCertificateIds: readonly string[] = []
   #limits: Limits
   /** The domains whose orders are delayed by a rate limit. */
   #waits: ReadonlyMap<string, LimitWait> = new Map()
@@ -176,7 +181,7 @@ export class Certificates {
   #lastCertificateMs = 0
   #ordering: (Applicant & { readonly stop: AbortController; done?: Promise<void> }) | undefined
   /** The reason why this load balancer cannot save its certificate files or load them into HAProxy. */
-  #ownProblem: OrderProblem | undefined
+  #localProblem: OrderProblem | undefined
   #isDiskChecked = false
   #changedAtMs: number
   #wake = new AbortController()
@@ -203,7 +208,7 @@ export class Certificates {
     if (hosts.length === 0) return
     const { files, clock, log } = this.#deps
     const { directory, ca } = this.#withAccount(settings)
-    this.#distrust()
+    this.#invalidateCaches()
     this.#limits.merge(await files.readLimits(log).catch(() => undefined), 0)
     const saved = await files.read(
       hosts.filter(host => !this.#states.has(host)),
@@ -247,20 +252,20 @@ export class Certificates {
 
   /** Starts the next pass of `run` without the usual pause. That pass also repairs damaged files. */
   wake(): void {
-    this.#distrust()
-    this.#passSoon()
+    this.#invalidateCaches()
+    this.#triggerPass()
   }
 
   /**
    * Makes the next pass check the files on disk again, and request the other load balancers'
    * certificates again.
    */
-  #distrust(): void {
-    this.#seen = []
+  #invalidateCaches(): void {
+    this.#seenCertificateIds = []
     this.#isDiskChecked = false
   }
 
-  #passSoon(): void {
+  #triggerPass(): void {
     this.#changedAtMs = this.#deps.clock.nowMs()
     this.#wake.abort()
   }
@@ -301,7 +306,7 @@ export class Certificates {
    */
   sharedState(known: ReadonlySet<string> = new Set()): AcmeState {
     const hosts = [...this.#states.values()].map(({ host, certificate, active, attempt }) => {
-      const id = certificate && shortIdOf(certificate)
+      const id = certificate && toShortFingerprint(certificate)
       const pem = known.has(id ?? '') ? undefined : certificate?.pem
       return { host, id, pem, active: active?.fingerprint, attempt }
     })
@@ -335,7 +340,7 @@ export class Certificates {
         certificate === undefined ? [] : [node, ...having.map(({ name }) => name)].sort()
       const orderedBy =
         this.#ordering?.host === host ? node : others.find(({ ordering }) => ordering === host)?.name
-      const problem = orderedBy === undefined ? this.#shownProblem(state) : undefined
+      const problem = orderedBy === undefined ? this.#findProblemToReport(state) : undefined
       const isPending = state.isDue(nowMs) || certificate !== state.certificate
       const isNew = state.isNew(nowMs, this.#lastCertificateMs)
       return { host, certificate, isPending, isNew, balancers, orderedBy, problem }
@@ -358,12 +363,12 @@ export class Certificates {
    * order duplicate certificates.
    */
   silentBalancers(): readonly string[] {
-    return this.#hosts.length === 0 || this.#waitsForResponse() ? [] : this.#silent
+    return this.#hosts.length === 0 || this.#isWaitingForResponse() ? [] : this.#silent
   }
 
-  #shownProblem(state: HostState): CertificateStatus['problem'] {
+  #findProblemToReport(state: HostState): CertificateStatus['problem'] {
     const { node, clock } = this.#deps
-    if (this.#ownProblem !== undefined) return { ...this.#ownProblem, by: node }
+    if (this.#localProblem !== undefined) return { ...this.#localProblem, by: node }
     if (!state.isDue(clock.wallMs())) return undefined
     const [problem, wait] = [state.problem(node), this.#waits.get(state.host)]
     const untilMs = Math.max(state.nextOrderMs(node), wait?.untilMs ?? 0)
@@ -385,7 +390,7 @@ export class Certificates {
     if (signal.aborted) return
     const { account, problem: diskProblem } = await this.#save()
     const haproxyProblem = account && (await this.#activate(account, updateHaproxy))
-    this.#setOwnProblem(haproxyProblem ?? diskProblem)
+    this.#setLocalProblem(haproxyProblem ?? diskProblem)
     if (account === undefined || diskProblem !== undefined) return
     const queue = this.#wantedStates()
       .filter(state => state.isDue(clock.wallMs()))
@@ -393,27 +398,27 @@ export class Certificates {
     if (queue.length > 0) this.#suffixes ??= await import('tldts')
     if (signal.aborted) return
     this.#waits = this.#limits.forecast(
-      queue.map(state => this.#applicantOf(state)),
+      queue.map(state => this.#toApplicant(state)),
       clock.wallMs(),
     )
     const next = queue.find(state => this.#isOrderDue(state))
-    this.#startSelfChecks(queue, next?.isDoubtful !== false, account, signal)
+    this.#startSelfChecks(queue, next?.isLikelyToFail !== false, account, signal)
     if (next === undefined) return
     // Abort the order for a domain that is likely to fail if a working domain is waiting, because the
     // certificate authority can take a minute to give up on a misconfigured domain. A later attempt
     // resumes the aborted order.
-    if (this.#ordering?.isDoubtful && !next.isDoubtful && next.host !== this.#ordering.host)
+    if (this.#ordering?.isLikelyToFail && !next.isLikelyToFail && next.host !== this.#ordering.host)
       this.#ordering.stop.abort()
     if (this.#ordering !== undefined || !this.#mayOrder(next)) return
-    this.#ordering = { ...this.#applicantOf(next), stop: new AbortController() }
+    this.#ordering = { ...this.#toApplicant(next), stop: new AbortController() }
     this.#ordering.done = this.#orderUnlessAnotherDoes(next, account, this.#ordering.stop.signal)
     this.#changedAtMs = clock.nowMs()
   }
 
-  #applicantOf({ host, isRenewal, isDoubtful }: HostState): Applicant {
+  #toApplicant({ host, isRenewal, isLikelyToFail }: HostState): Applicant {
     const name = host.replace(/^\*\./, '')
     const domain = this.#suffixes?.getDomain(name, { allowPrivateDomains: true }) ?? name
-    return { host, domain, isRenewal, isDoubtful }
+    return { host, domain, isRenewal, isLikelyToFail }
   }
 
   /**
@@ -424,7 +429,10 @@ export class Certificates {
   async #copyFromOthers(ca = this.#settings.ca): Promise<void> {
     const { clock, askOthers } = this.#deps
     const own = [...this.#states.values()].flatMap(({ certificate }) => certificate ?? [])
-    const known = [...new Set([...own.map(shortIdOf), ...this.#seen])].slice(0, KNOWN_MAX)
+    const known = [...new Set([...own.map(toShortFingerprint), ...this.#seenCertificateIds])].slice(
+      0,
+      KNOWN_CERTIFICATES_MAX,
+    )
     const { asked, isJoining } = await askOthers(known)
     const answeredAtMs = clock.wallMs()
     let copies = 0
@@ -445,23 +453,25 @@ export class Certificates {
         this.#states.get(shared.host)?.mergeAttempt(shared, aheadMs)
       }
       this.#limits.merge(other.limits, aheadMs)
-      this.#remember(other, aheadMs)
+      this.#updateLastKnown(other, aheadMs)
     }
     this.#others = others
-    this.#seen = [...others.values()].flatMap(({ hosts }) => hosts.flatMap(({ id }) => id ?? []))
+    this.#seenCertificateIds = [...others.values()].flatMap(({ hosts }) =>
+      hosts.flatMap(({ id }) => id ?? []),
+    )
     this.#limits.prune(clock.wallMs())
     for (const state of this.#states.values()) state.correctTimes(clock.wallMs())
     this.#silent = asked.map(({ name }) => name).filter(name => !others.has(name))
-    this.#haveAllAnswered = this.#silent.length === 0 && !isJoining
+    this.#haveAllResponded = this.#silent.length === 0 && !isJoining
     // Don't restart the wait while an order is due. Any member can claim to be a load balancer, and
     // could otherwise delay the order forever by repeatedly appearing and disappearing.
-    if (!this.#haveAllAnswered) this.#silentSinceMs ??= clock.nowMs()
-    else if (!this.#wantedStates().some(state => this.#isPauseOver(state)))
+    if (!this.#haveAllResponded) this.#silentSinceMs ??= clock.nowMs()
+    else if (!this.#wantedStates().some(state => this.#isDueAndPastBackoff(state)))
       this.#silentSinceMs = undefined
   }
 
   /** Stores another load balancer's clock offset and certificate expiry times in `#lastKnown`. */
-  #remember({ node, hosts }: AcmeState, aheadMs: number): void {
+  #updateLastKnown({ node, hosts }: AcmeState, aheadMs: number): void {
     const ends = hosts.flatMap(({ host, active }) => {
       const { certificate, active: own } = this.#states.get(host) ?? {}
       const same = [certificate, own].find(
@@ -481,11 +491,16 @@ export class Certificates {
    */
   #copyCertificate(shared: SharedHost, from: string, ownRoots: string): void {
     const state = this.#states.get(shared.host)
-    const newer = state?.newerCertificate(shared)
+    const newer = state?.findNewerCertificate(shared)
     if (state === undefined || newer === undefined) return
     const { host, certificate: own } = state
-    this.#publicRoots ??= authoritiesIn(tls.rootCertificates)
-    if (!isSignedBy(newer, [...authoritiesIn([own?.pem ?? '', ownRoots]), ...this.#publicRoots])) {
+    this.#publicRoots ??= parseTrustedCertificates(tls.rootCertificates)
+    if (
+      !isSignedBy(newer, [
+        ...parseTrustedCertificates([own?.pem ?? '', ownRoots]),
+        ...this.#publicRoots,
+      ])
+    ) {
       const refusal =
         'it was not signed by a known certificate authority. If you run your own, add its root certificate to acme.ca'
       return this.#recordOnce(from, 'copy', host, newer, refusal)
@@ -523,7 +538,7 @@ export class Certificates {
     if (secret === undefined) return settings
     return {
       ...settings,
-      directory: `${settings.directory}#${accountOf(secret).thumbprint.slice(0, 8)}`,
+      directory: `${settings.directory}#${deriveAcmeAccount(secret).thumbprint.slice(0, 8)}`,
     }
   }
 
@@ -543,20 +558,20 @@ export class Certificates {
     try {
       if (!this.#isDiskChecked) {
         this.#isDiskChecked = true
-        await files.findChanged()
-        await files.makeFirstFiles(this.#deps.log)
+        await files.forgetChangedFiles()
+        await files.createInitialFiles(this.#deps.log)
       }
       const saved = await files.readSecret()
       const known = this.#sharedSecret() ?? saved
       const secret = known ?? randomBytes(32).toString('base64')
       // Save a new secret first, so that its account can't be lost.
       if (known === undefined) await files.saveSecret(secret)
-      account = accountOf(secret)
+      account = deriveAcmeAccount(secret)
       const isOutdated = ({ certificate, authority }: HostState) =>
         certificate !== undefined && certificate.authority !== authority
       const isMoving = saved !== undefined && saved !== secret && states.some(isOutdated)
-      this.#formerAccount = isMoving ? accountOf(saved) : undefined
-      await files.saveTexts(files.textsFor(account.thumbprint, states))
+      this.#formerAccount = isMoving ? deriveAcmeAccount(saved) : undefined
+      await files.saveTexts(files.buildHaproxyTexts(account.thumbprint, states))
       await files.saveLimits(this.#limits)
       await files.saveAttempts(states)
       if (!isMoving) await files.saveSecret(secret)
@@ -576,7 +591,7 @@ export class Certificates {
     // Copied now, because an order can complete during the update.
     const newest = states.map(({ certificate }) => certificate)
     try {
-      await updateHaproxy(this.#deps.files.textsFor(thumbprint, states))
+      await updateHaproxy(this.#deps.files.buildHaproxyTexts(thumbprint, states))
       for (const [index, state] of states.entries()) state.active = newest[index]
       return undefined
     } catch (failure) {
@@ -584,9 +599,9 @@ export class Certificates {
     }
   }
 
-  #setOwnProblem(problem: OrderProblem | undefined): void {
-    const isNew = problem !== undefined && problem.code !== this.#ownProblem?.code
-    this.#ownProblem = problem
+  #setLocalProblem(problem: OrderProblem | undefined): void {
+    const isNew = problem !== undefined && problem.code !== this.#localProblem?.code
+    this.#localProblem = problem
     if (!isNew) return
     const failed =
       problem.code === 'acme-disk'
@@ -617,12 +632,12 @@ export class Certificates {
         ? {}
         : await selfCheck(state.host, thumbprint, clock, AbortSignal.any([signal]))
       this.#selfChecking.delete(state)
-      const [isFirst, wasDoubtful] = [state.selfCheckAtMs === undefined, state.isDoubtful]
+      const [isFirst, wasLikelyToFail] = [state.selfCheckAtMs === undefined, state.isLikelyToFail]
       state.recordSelfCheck(result, clock.wallMs())
-      const isNews = state.isDoubtful
+      const isNews = state.isLikelyToFail
         ? isFirst && this.#selfChecking.size === 0
-        : isFirst || wasDoubtful
-      if (isNews && isUrgent) this.#passSoon()
+        : isFirst || wasLikelyToFail
+      if (isNews && isUrgent) this.#triggerPass()
     }
     const next = queue
       .filter(state => state.needsSelfCheck(clock.wallMs()) && !this.#selfChecking.has(state))
@@ -647,14 +662,14 @@ export class Certificates {
     const mayOrder = this.#mayOrder(state) && !signal.aborted
     if (mayOrder) await this.#order(state, account, signal)
     this.#ordering = undefined
-    if (mayOrder) this.#passSoon()
+    if (mayOrder) this.#triggerPass()
   }
 
   async #order(state: HostState, account: AcmeAccount, signal: AbortSignal): Promise<void> {
     const { files, clock, log, node } = this.#deps
     const { host, certificate: replaces } = state
     const settings = this.#settings
-    const [limits, applicant] = [this.#limits, this.#applicantOf(state)]
+    const [limits, applicant] = [this.#limits, this.#toApplicant(state)]
     const attempt = state.beginAttempt(node, clock.wallMs())
     const onOrder = async (order: OrderAttempt['order']) => {
       attempt.order = order
@@ -713,25 +728,27 @@ export class Certificates {
     const isOtherOrdering = [...this.#others.values()].some(({ ordering }) =>
       this.#states.has(ordering ?? ''),
     )
-    return !this.#waitsForResponse() && !isOtherOrdering && this.#isOrderDue(state)
+    return !this.#isWaitingForResponse() && !isOtherOrdering && this.#isOrderDue(state)
   }
 
   #isOrderDue(state: HostState): boolean {
-    if (!this.#isPauseOver(state) || state.selfCheckAtMs === undefined) return false
-    return this.#limits.waitOf(this.#applicantOf(state), this.#deps.clock.wallMs()) === undefined
+    if (!this.#isDueAndPastBackoff(state) || state.selfCheckAtMs === undefined) return false
+    return (
+      this.#limits.findLongestWait(this.#toApplicant(state), this.#deps.clock.wallMs()) === undefined
+    )
   }
 
   /**
    * Returns true if the domain needs a new certificate, and the delay after its last order attempt has
    * passed.
    */
-  #isPauseOver(state: HostState): boolean {
+  #isDueAndPastBackoff(state: HostState): boolean {
     const { clock, node } = this.#deps
     return state.isDue(clock.wallMs()) && state.nextOrderMs(node) <= clock.wallMs()
   }
 
-  #waitsForResponse(): boolean {
-    const sinceMs = this.#haveAllAnswered ? undefined : this.#silentSinceMs
+  #isWaitingForResponse(): boolean {
+    const sinceMs = this.#haveAllResponded ? undefined : this.#silentSinceMs
     return sinceMs !== undefined && this.#deps.clock.nowMs() - sinceMs < SILENCE_MS_MAX
   }
 

@@ -11,11 +11,11 @@ import {
 } from '../../../base/tools/index.ts'
 import { attemptSchema } from '../shared-state.ts'
 import type { HostState } from '../host-state.ts'
-import { leafOf, readCertificate } from '../certificate.ts'
+import { parseLeafCertificate, readCertificate } from '../certificate.ts'
 import { type Limits, limitsSchema, type SavedLimits } from '../limits.ts'
 
 /**
- * Serializes all writes in this process, so that the empty files that `makeFirstFiles` creates can't
+ * Serializes all writes in this process, so that the empty files that `createInitialFiles` creates can't
  * overwrite newer ones.
  */
 const writes = new JobQueue()
@@ -79,15 +79,16 @@ export class CertificateFiles {
    * Creates the files that HAProxy's configuration refers to, if they are missing or damaged.
    * @throws The operating system's error.
    */
-  async makeFirstFiles(log: Log): Promise<void> {
+  async createInitialFiles(log: Log): Promise<void> {
     await writes.run(async () => {
-      await putAsideUnless(async path => (await stat(path)).isDirectory(), this.#directory, log)
+      await moveAsideUnless(async path => (await stat(path)).isDirectory(), this.#directory, log)
       // Move an empty or malformed secret aside, because anyone could derive the account key from an
       // empty secret.
-      await readGood(this.#secretPath, text => SECRET.exec(text) ?? undefined, log)
+      await readOrMoveAside(this.#secretPath, text => SECRET.exec(text) ?? undefined, log)
       for (const path of [this.accountMap, this.list])
-        if ((await readGood(path, text => text, log)) === undefined) await this.#replace(path, '')
-      if ((await readGood(this.placeholder, leafOf, log)) !== undefined) return
+        if ((await readOrMoveAside(path, text => text, log)) === undefined)
+          await this.#replace(path, '')
+      if ((await readOrMoveAside(this.placeholder, parseLeafCertificate, log)) !== undefined) return
       const { makePlaceholder } = await import('./placeholder.ts')
       await this.#replace(this.placeholder, await makePlaceholder())
     })
@@ -101,10 +102,14 @@ export class CertificateFiles {
   read(hosts: readonly string[], log: Log) {
     return inBatches(hosts, async host => {
       const [pemPath, attemptPath] = [this.pemPath(host), this.#attemptPath(host)]
-      const stamp = await stampOf(pemPath)
-      const certificate = await readGood(pemPath, text => readCertificate(host, text), log)
+      const stamp = await readChangeStamp(pemPath)
+      const certificate = await readOrMoveAside(pemPath, text => readCertificate(host, text), log)
       if (certificate !== undefined) this.#saved.set(pemPath, { text: certificate.pem, stamp })
-      return { host, certificate, attempt: await readGood(attemptPath, jsonOf(attemptSchema), log) }
+      return {
+        host,
+        certificate,
+        attempt: await readOrMoveAside(attemptPath, createJsonParser(attemptSchema), log),
+      }
     })
   }
 
@@ -113,11 +118,11 @@ export class CertificateFiles {
    * @throws The operating system's error.
    */
   readLimits(log: Log): Promise<SavedLimits | undefined> {
-    return readGood(this.#limitsPath, jsonOf(limitsSchema), log)
+    return readOrMoveAside(this.#limitsPath, createJsonParser(limitsSchema), log)
   }
 
   /** Returns the contents of the account map and certificate files that HAProxy needs. */
-  textsFor(thumbprint: string, states: readonly HostState[]): HaproxyTexts {
+  buildHaproxyTexts(thumbprint: string, states: readonly HostState[]): HaproxyTexts {
     const pems = states.flatMap(({ host, certificate }) =>
       certificate ? [[this.pemPath(host), certificate.pem] as const] : [],
     )
@@ -156,9 +161,9 @@ export class CertificateFiles {
    * Removes files that another process changed or deleted from the cache, so that the next save repairs
    * them.
    */
-  async findChanged(): Promise<void> {
+  async forgetChangedFiles(): Promise<void> {
     const check = async ([path, { stamp }]: [string, SavedFile]) =>
-      stamp === (await stampOf(path)) || this.#saved.delete(path)
+      stamp === (await readChangeStamp(path)) || this.#saved.delete(path)
     await Promise.all([...this.#saved].map(check))
   }
 
@@ -202,7 +207,7 @@ export class CertificateFiles {
       await inBatches(changed, async ([path, text]) => {
         if (text === undefined) await rm(path, { force: true, recursive: true })
         else if ((await readText(path)) !== text) await this.#replace(path, text)
-        this.#saved.set(path, { text, stamp: await stampOf(path) })
+        this.#saved.set(path, { text, stamp: await readChangeStamp(path) })
       })
     })
   }
@@ -213,7 +218,7 @@ export class CertificateFiles {
 
   async #replace(path: string, text: string): Promise<void> {
     await makeDirectory(this.#directory, 0o700)
-    await putAsideUnless(async () => !(await stat(path)).isDirectory(), path)
+    await moveAsideUnless(async () => !(await stat(path)).isDirectory(), path)
     await writeFileAtomic(path, text, 0o600)
   }
 }
@@ -236,7 +241,7 @@ async function inBatches<T, Result>(items: readonly T[], work: (item: T) => Prom
  * Returns a string that changes whenever the file is written, or an empty string if the file doesn't
  * exist.
  */
-function stampOf(path: string): Promise<string> {
+function readChangeStamp(path: string): Promise<string> {
   return lstat(path).then(
     ({ ino, size, ctimeMs }) => `${ino} ${size} ${ctimeMs}`,
     () => '',
@@ -248,14 +253,14 @@ function stampOf(path: string): Promise<string> {
  * to `PATH.damaged` and returns undefined.
  * @throws The errors that `readText` throws.
  */
-async function readGood<T>(path: string, parse: (text: string) => T | undefined, log: Log) {
+async function readOrMoveAside<T>(path: string, parse: (text: string) => T | undefined, log: Log) {
   const text = await readText(path)
   const parsed = text === undefined ? undefined : parse(text)
-  if (parsed === undefined) await putAsideUnless(async () => false, path, log)
+  if (parsed === undefined) await moveAsideUnless(async () => false, path, log)
   return parsed
 }
 
-function jsonOf<T>(schema: z.ZodType<T>): (text: string) => T | undefined {
+function createJsonParser<T>(schema: z.ZodType<T>): (text: string) => T | undefined {
   return text => {
     try {
       return schema.parse(JSON.parse(text))
@@ -269,7 +274,7 @@ function jsonOf<T>(schema: z.ZodType<T>): (text: string) => T | undefined {
  * Renames `path` to `PATH.damaged` if it exists and `isGood` rejects it. Never throws, because the next
  * write will report any problem.
  */
-async function putAsideUnless(isGood: (path: string) => Promise<boolean>, path: string, log?: Log) {
+async function moveAsideUnless(isGood: (path: string) => Promise<boolean>, path: string, log?: Log) {
   try {
     await lstat(path)
     if (await isGood(path)) return

@@ -6,7 +6,7 @@ import { Agent } from 'node:https'
 import acme, { type Authorization, type Order } from 'acme-client'
 import { backoffMs, type Clock, messageOf, readRegularFile, sleep } from '../../../base/tools/index.ts'
 import type { AcmeAccount } from '../account.ts'
-import { type Certificate, lifetimeMs, pemOf, readCertificate } from '../certificate.ts'
+import { type Certificate, lifetimeMs, formatCertificatePem, readCertificate } from '../certificate.ts'
 import type { PauseScope } from '../limits.ts'
 import { OrderError } from '../problem.ts'
 import type { AcmeSettings } from '../schema.ts'
@@ -74,7 +74,11 @@ export async function orderCertificate(
   signal: AbortSignal,
 ): Promise<Certificate> {
   const { directory: directoryUrl, ca } = request.settings
-  const authorityMs = limitHttp(ca === undefined ? undefined : await readCa(ca), deps.clock, signal)
+  const authorityMs = configureHttpClient(
+    ca === undefined ? undefined : await readCa(ca),
+    deps.clock,
+    signal,
+  )
   const clientOf = ({ key }: AcmeAccount) => new acme.Client({ directoryUrl, accountKey: key })
   const { host, account, formerAccount } = request
   if (formerAccount) await unlessRefused(withdrawAuthorizations(clientOf(formerAccount), host))
@@ -122,8 +126,8 @@ class Ordering {
       if (failure instanceof OrderError) failure.scope = 'all'
       throw failure
     })
-    this.#checkClock()
-    const { order, key } = (await this.#earlierOrder()) ?? (await this.#newOrder())
+    this.#assertClockIsCorrect()
+    const { order, key } = (await this.#findEarlierOrder()) ?? (await this.#createOrder())
     if (order.status === 'pending')
       for (const authorization of await this.#client.getAuthorizations(order))
         await this.#authorize(order, authorization)
@@ -132,7 +136,10 @@ class Ordering {
       await this.#client.finalizeOrder(order, csr)
     }
     const chain = await this.#client.getCertificate(await this.#waitWhileOrderIs(order, 'processing'))
-    const certificate = readCertificate(host, pemOf(settings.directory, String(chain), key))
+    const certificate = readCertificate(
+      host,
+      formatCertificatePem(settings.directory, String(chain), key),
+    )
     if (certificate !== undefined && certificate.renewAtMs > this.#deps.authorityMs())
       return certificate
     throw new OrderError(
@@ -158,7 +165,7 @@ class Ordering {
    * that this host's clock is wrong. Without this check, every new certificate would immediately appear
    * to be due for renewal.
    */
-  #checkClock(): void {
+  #assertClockIsCorrect(): void {
     const { replaces, settings } = this.#request
     if (replaces?.authority !== settings.directory) return
     const nowMs = this.#deps.authorityMs()
@@ -166,7 +173,7 @@ class Ordering {
       throw new OrderError('acme-clock', new Date(nowMs).toISOString())
   }
 
-  async #earlierOrder(): Promise<{ order: Order; key: string } | undefined> {
+  async #findEarlierOrder(): Promise<{ order: Order; key: string } | undefined> {
     const { earlier } = this.#request
     if (earlier === undefined) return undefined
     // The lookup can be refused if the certificate authority has forgotten the order, or if a new
@@ -175,7 +182,7 @@ class Ordering {
     return order === undefined || order.status === 'invalid' ? undefined : { order, key: earlier.key }
   }
 
-  async #newOrder(): Promise<{ order: Order; key: string }> {
+  async #createOrder(): Promise<{ order: Order; key: string }> {
     const { host, onOrder } = this.#request
     const key = (await acme.crypto.createPrivateEcdsaKey()).toString()
     const order = await this.#client.createOrder({ identifiers: [{ type: 'dns', value: host }] })
@@ -202,10 +209,11 @@ class Ordering {
       const checked = await this.#waitWhile('pending', read)
       if (checked.status === 'valid') return
       const error = checked.challenges.find(offered => offered.type === type)?.error
-      const isBlocked = type === 'http-01' && typeOf(error) === 'urn:ietf:params:acme:error:connection'
+      const isBlocked =
+        type === 'http-01' && readProblemType(error) === 'urn:ietf:params:acme:error:connection'
       throw new OrderError(
         isBlocked ? 'acme-blocked' : 'acme-challenge',
-        detailOf(error) ?? `the authorization is ${checked.status}`,
+        readProblemDetail(error) ?? `the authorization is ${checked.status}`,
       )
     } finally {
       // Ignore a failed cleanup, because a leftover TXT record does no harm.
@@ -228,7 +236,7 @@ class Ordering {
   async #waitWhileOrderIs(order: Order, status: 'pending' | 'processing'): Promise<Order> {
     const next = await this.#waitWhile(status, () => this.#client.getOrder(order))
     if (['ready', 'processing', 'valid'].includes(next.status)) return next
-    throw new OrderError('acme-refused', detailOf(next.error) ?? `the order is ${next.status}`)
+    throw new OrderError('acme-refused', readProblemDetail(next.error) ?? `the order is ${next.status}`)
   }
 
   /** Polls a resource of the authority, such as an order, until its status differs from `status`. */
@@ -256,8 +264,8 @@ class Ordering {
  * Awaits a request to the certificate authority, and returns undefined if the authority refuses it.
  * @throws Any other error, including a refusal because of a rate limit.
  */
-function unlessRefused<T>(asking: Promise<T>): Promise<T | undefined> {
-  return asking.catch((failure: unknown) => {
+function unlessRefused<T>(request: Promise<T>): Promise<T | undefined> {
+  return request.catch((failure: unknown) => {
     const isRefused = failure instanceof OrderError && failure.problem.code === 'acme-refused'
     if (isRefused && failure.retryAfterMs === undefined) return undefined
     throw failure
@@ -276,7 +284,7 @@ function readCa(path: string): Promise<string> {
  * @returns A function that returns the time in the `Date` header of the certificate authority's last
  *   response, in milliseconds since the Unix epoch.
  */
-function limitHttp(ca: string | undefined, clock: Clock, signal: AbortSignal) {
+function configureHttpClient(ca: string | undefined, clock: Clock, signal: AbortSignal) {
   const { interceptors } = acme.axios
   // Remove the previous order's interceptors, and also the library's built-in ones, which would retry
   // requests after delays that are unbounded and can't be aborted.
@@ -305,15 +313,15 @@ function limitHttp(ca: string | undefined, clock: Clock, signal: AbortSignal) {
     response => {
       authorityMs = Date.parse(String(response.headers['date'])) || clock.wallMs()
       const { status, data, headers } = response
-      const isBadNonce = typeOf(data) === 'urn:ietf:params:acme:error:badNonce'
+      const isBadNonce = readProblemType(data) === 'urn:ietf:params:acme:error:badNonce'
       // The library immediately retries a request with a bad nonce.
       if (status < 300 || isBadNonce) return response
       const code = status < 500 ? 'acme-refused' : 'acme-unreachable'
       const pauseMs =
         retryAfterMs(headers['retry-after'], authorityMs) ??
         (status === 429 ? RATE_LIMIT_PAUSE_MS : undefined)
-      const detail = detailOf(data) ?? `status ${status}`
-      const scope = status >= 500 ? 'all' : scopeOf(detail)
+      const detail = readProblemDetail(data) ?? `status ${status}`
+      const scope = status >= 500 ? 'all' : parseRateLimitScope(detail)
       throw new OrderError(code, detail, { retryAfterMs: pauseMs, scope })
     },
     (failure: Error & { code?: string }) => {
@@ -332,7 +340,7 @@ function limitHttp(ca: string | undefined, clock: Clock, signal: AbortSignal) {
  * Determines from an error message which rate limit was reached. Let's Encrypt only identifies the
  * limit through a link to its documentation.
  */
-function scopeOf(detail: string): PauseScope | undefined {
+function parseRateLimitScope(detail: string): PauseScope | undefined {
   if (detail.includes('#new-orders-per-account')) return 'orders'
   return detail.includes('#new-certificates-per-registered-domain') ? 'domain' : undefined
 }
@@ -348,12 +356,12 @@ function retryAfterMs(header: unknown, nowMs: number): number | undefined {
   return ms > 0 ? ms : undefined
 }
 
-function typeOf(problem: unknown): unknown {
+function readProblemType(problem: unknown): unknown {
   return (problem as { type?: unknown } | null | undefined)?.type
 }
 
 /** Returns the `detail` field of a problem document (RFC 7807). */
-function detailOf(problem: unknown): string | undefined {
+function readProblemDetail(problem: unknown): string | undefined {
   const { detail } = (problem ?? {}) as { detail?: unknown }
   return typeof detail === 'string' ? detail : undefined
 }

@@ -29,7 +29,7 @@ export async function selfCheck(
     return makeProblem('acme-no-response', failure === 'refused' ? 'connection refused' : problem, ip)
   }
   try {
-    const addresses = await addressesOf(host, options)
+    const addresses = await resolveAddresses(host, options)
     const problems = await Promise.all(addresses.slice(0, ADDRESSES_MAX).map(askAddress))
     const otherServer = problems.find(problem => problem?.code === 'acme-wrong-response')
     const ip = addresses[problems.indexOf(undefined)]
@@ -45,7 +45,7 @@ export async function selfCheck(
  * lookups while a query goes unanswered.
  * @throws The resolver's error.
  */
-async function addressesOf(
+async function resolveAddresses(
   host: string,
   { clock, signal }: { clock: Clock; signal: AbortSignal },
 ): Promise<string[]> {

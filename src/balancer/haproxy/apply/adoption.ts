@@ -1,9 +1,9 @@
 import { formatAddress } from '../../../base/tools/index.ts'
-import { EXTRA } from '../config/config.ts'
+import { EXTRA_SETTING } from '../config/config.ts'
 import {
   type ObservedServer,
   type TemplateServer,
-  refusalOf,
+  findRefusalReason,
   SERVER_NAME,
   type ServerTable,
 } from '../../pool/index.ts'
@@ -17,7 +17,7 @@ interface AdoptionContext {
 }
 
 /** The state that the previous agent on this node left behind. */
-export interface FormerState {
+export interface PreviousAgentState {
   /**
    * The contents of HAProxy's configuration file. A comment at the end of each `server` line contains
    * the member's name.
@@ -44,14 +44,14 @@ export interface FormerState {
  */
 export function adoptServers(
   context: AdoptionContext,
-  { text, loaded, servers, savedServers = [] }: FormerState,
+  { text, loaded, servers, savedServers = [] }: PreviousAgentState,
 ): void {
-  const members = membersIn(text)
+  const members = parseMemberNames(text)
   const lines = serverLines(loaded)
   if (context.layout.identifiesMembers)
     for (const key of (servers ?? lines).keys())
       adoptServer(context, key, lines.get(key), members.get(key), servers?.get(key))
-  for (const server of savedServers) adoptSaved(context, server)
+  for (const server of savedServers) adoptSavedServer(context, server)
 }
 
 /**
@@ -68,8 +68,8 @@ function adoptServer(
 ): void {
   const [pool = '', server = ''] = key.split('/')
   const tracksAnotherServer = line?.track !== undefined
-  const isUsersOwn = member?.startsWith(EXTRA) === true
-  if (!layout.hasPool(pool) || tracksAnotherServer || isUsersOwn) return
+  const isUserDefined = member?.startsWith(EXTRA_SETTING) === true
+  if (!layout.hasPool(pool) || tracksAnotherServer || isUserDefined) return
   layout.adoptSlot(pool, server, undefined) // record the slot as free until a server is found in it
   const { ip, port } = observed ?? line ?? {}
   if (ip === undefined || port === undefined || port < 1) return
@@ -90,12 +90,17 @@ function adoptServer(
  * Adds a server that the previous agent saved, if the table doesn't have it or only knows it by its
  * slot's name.
  */
-function adoptSaved({ table, layout, nowMs }: AdoptionContext, saved: unknown): void {
+function adoptSavedServer({ table, layout, nowMs }: AdoptionContext, saved: unknown): void {
   const { pool, name, ip, port, weight, targetState } = (saved ?? {}) as TemplateServer // validated below
   if (targetState === 'maint') return // an untrusted peer may have taken over the server's address
   const server = { pool, name, ip, port, weight }
-  const areTexts = [pool, name, ip].every(value => typeof value === 'string')
-  if (!areTexts || refusalOf({ ...server, host: name }) !== undefined || !layout.hasPool(pool)) return
+  const areStrings = [pool, name, ip].every(value => typeof value === 'string')
+  if (
+    !areStrings ||
+    findRefusalReason({ ...server, host: name }) !== undefined ||
+    !layout.hasPool(pool)
+  )
+    return
   const known = table.get(pool, formatAddress(server))
   if (known === undefined || /^slot\d+$/.test(known.wanted.name)) table.adopt(server, nowMs)
 }
@@ -104,7 +109,7 @@ function adoptSaved({ table, layout, nowMs }: AdoptionContext, saved: unknown): 
  * Maps each `backend/server` in HAProxy's configuration file to its member's name, which is in a
  * comment at the end of the `server` line.
  */
-function membersIn(text: string): Map<string, string> {
+function parseMemberNames(text: string): Map<string, string> {
   const members = new Map<string, string>()
   let backend = ''
   for (const line of text.split('\n')) {

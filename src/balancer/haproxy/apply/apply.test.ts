@@ -10,7 +10,7 @@ import { systemClock } from '../../../base/tools/index.ts'
 import { HaproxyControl } from '../drivers/haproxy-control.ts'
 import { UnknownReplyError } from '../config/errors.ts'
 import type { Balancer } from '../balancer.ts'
-import { requestCounter } from '../drivers/queries.ts'
+import { createRequestCounter } from '../drivers/queries.ts'
 import type { Receipt } from './receipts.ts'
 import { socketPaths } from '../config/config.ts'
 import {
@@ -585,7 +585,7 @@ test('the status lists old workers with their connections, and the oldest is sto
   const old = () => balancer.status().haproxy.oldWorkers
   await until(() => old().length === 2 && old().every(({ sessions }) => sessions >= 1))
   const endpoint = `127.0.21.2:${a.server.port}`
-  const left = await requestCounter(socketPaths(made.config), systemClock)([endpoint])
+  const left = await createRequestCounter(socketPaths(made.config), systemClock)([endpoint])
   expect(left.get(endpoint)?.sessions).toBe(0) // Idle client connections don't count as a server's sessions.
   for (const agent of kept) agent.destroy()
 })
@@ -602,7 +602,7 @@ test("a server's request count includes the requests in all old workers", async 
   balancer.setServers([a.server])
   await until(() => balancer.status().pools[0]?.servers[0]?.state === 'ready')
   const endpoint = `127.0.21.2:${a.server.port}`
-  const leftOn = requestCounter(socketPaths(made.config), systemClock)
+  const leftOn = createRequestCounter(socketPaths(made.config), systemClock)
   const left = async () => (await leftOn([endpoint], 'ages')).get(endpoint)?.sessions
   const responses: Promise<{ body: string }>[] = []
   for (let i = 1; i <= 10; i++) {

@@ -1,16 +1,20 @@
 import type { Clock } from '../../../base/tools/index.ts'
-import { attachmentOf, readAttachments, readListedCertificates } from '../drivers/files.ts'
+import { parseAttachment, readAttachments, readListedCertificates } from '../drivers/files.ts'
 import type { HaproxyControl } from '../drivers/haproxy-control.ts'
 import {
   type Attachment,
   type AttachmentCommand,
-  attachmentChanges,
+  planAttachmentChanges,
   type Attachments,
-  references,
+  listReferences,
   withDigests,
 } from '../file/attachments.ts'
 import type { Structure } from '../file/config-structure.ts'
-import { findReplacement, hasExpired, withReplacements } from '../file/expired-certificates.ts'
+import {
+  findReplacement,
+  hasExpired,
+  replaceExpiredCertificates,
+} from '../file/expired-certificates.ts'
 import type { Observation } from '../plan/change.ts'
 
 const CHECK_SPACING_MS = 10_000
@@ -71,7 +75,7 @@ export class AttachedFiles {
     const hasLostReplacements = workerPid !== this.#checkedWorkerPid && this.#hasExpired(this.#loaded)
     this.#checkedWorkerPid = workerPid
     const isDue = rereadsFiles || hasLostReplacements || nowMs >= this.#nextCheckMs
-    const named = isDue ? references(config) : []
+    const named = isDue ? listReferences(config) : []
     if (isDue) this.#nextCheckMs = nowMs + CHECK_SPACING_MS
     if (isDue) this.#hasNoFiles = named.length === 0
     if (isDue && named.length === 0) this.#loaded = undefined
@@ -80,7 +84,7 @@ export class AttachedFiles {
     const wantedAttachments = rereadsFiles
       ? await this.#withReplacements(await readAttachments(named))
       : loaded
-    const shown = await this.#control.attachments(
+    const shown = await this.#control.readLoadedAttachments(
       [...wantedAttachments].map(([path, { kind }]) => ({ path, kind })),
     )
     // HAProxy can't report the contents of files of kind `other`, so take their contents from `loaded`.
@@ -109,12 +113,12 @@ export class AttachedFiles {
    */
   async setTexts(texts: ReadonlyMap<string, string>): Promise<AttachmentCommand[] | undefined> {
     const control = this.#control
-    const named = references(control.loaded).filter(({ path }) => texts.has(path))
+    const named = listReferences(control.loaded).filter(({ path }) => texts.has(path))
     const wanted = new Map(
-      named.map(({ kind, path }) => [path, attachmentOf(kind, texts.get(path) ?? '')]),
+      named.map(({ kind, path }) => [path, parseAttachment(kind, texts.get(path) ?? '')]),
     )
-    const { commands, reasons } = attachmentChanges(
-      await control.attachments(named),
+    const { commands, reasons } = planAttachmentChanges(
+      await control.readLoadedAttachments(named),
       wanted,
       control.takesPayload,
     )
@@ -129,7 +133,7 @@ export class AttachedFiles {
    * reload.
    */
   async readLoaded(config: Structure): Promise<void> {
-    this.#loaded = await readAttachments(references(config))
+    this.#loaded = await readAttachments(listReferences(config))
   }
 
   /**
@@ -144,13 +148,15 @@ export class AttachedFiles {
       const former = known?.get(path)
       return former?.kind === 'certificate' && former.pem === pem
         ? former
-        : attachmentOf('certificate', pem)
+        : parseAttachment('certificate', pem)
     }
     const ordered = new Map([...pems].map(([path, pem]) => [path, parse(path, pem)]))
     this.#ordered = ordered
     const nowMs = this.#clock.wallMs()
-    const own = this.#loaded ?? NO_FILES
-    return new Map([...pems].filter(([path]) => !findReplacement(ordered.get(path), own, nowMs)))
+    const loadedFiles = this.#loaded ?? NO_FILES
+    return new Map(
+      [...pems].filter(([path]) => !findReplacement(ordered.get(path), loadedFiles, nowMs)),
+    )
   }
 
   /**
@@ -165,10 +171,14 @@ export class AttachedFiles {
     if (before === undefined || !this.#hasExpired(before)) return []
     const wanted = await this.#withReplacements(before)
     this.#loaded = wanted
-    const changed = [...wanted].filter(([path, file]) => pemOf(file) !== pemOf(before.get(path)))
+    const changed = [...wanted].filter(
+      ([path, file]) => getCertificatePem(file) !== getCertificatePem(before.get(path)),
+    )
     if (changed.length === 0) return []
-    const shown = await this.#control.attachments(changed.map(([path, { kind }]) => ({ path, kind })))
-    const { commands } = attachmentChanges(shown, wanted)
+    const shown = await this.#control.readLoadedAttachments(
+      changed.map(([path, { kind }]) => ({ path, kind })),
+    )
+    const { commands } = planAttachmentChanges(shown, wanted)
     await this.#control.send(commands)
     return commands
   }
@@ -179,7 +189,7 @@ export class AttachedFiles {
     // would read the user's file again.
     if (list === undefined || !this.#control.takesPayload || !this.#hasExpired(files)) return files
     this.#ordered ??= await readListedCertificates(list)
-    return withReplacements(files, this.#ordered, this.#clock.wallMs())
+    return replaceExpiredCertificates(files, this.#ordered, this.#clock.wallMs())
   }
 
   #hasExpired(files = NO_FILES): boolean {
@@ -188,6 +198,6 @@ export class AttachedFiles {
   }
 }
 
-function pemOf(file: Attachment | undefined): string | undefined {
+function getCertificatePem(file: Attachment | undefined): string | undefined {
   return file?.kind === 'certificate' ? file.pem : undefined
 }

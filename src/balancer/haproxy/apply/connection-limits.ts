@@ -2,7 +2,7 @@ import { groupBy, sumOf } from '../../../base/tools/index.ts'
 import { isBusy, poolOf, type Traffic } from '../../pool/index.ts'
 import { HIGH_MAXCONN } from '../config/config.ts'
 import type { PoolSettings } from '../config/schema.ts'
-import { nameIn, type Structure } from '../file/config-structure.ts'
+import { sectionName, type Structure } from '../file/config-structure.ts'
 import type { RuntimeCommand } from '../runtime/commands.ts'
 
 /** The traffic to one address in all backends of its pool, since the last sample. */
@@ -45,7 +45,7 @@ export interface ConnectionSample {
  * Counts a server's sessions that probably don't occupy one of the application's workers, such as
  * WebSockets.
  */
-interface Unworked {
+interface WorkerlessSessions {
   readonly count: number
   /** How many more such sessions are expected before the next sample. */
   readonly expected: number
@@ -99,7 +99,7 @@ export class ConnectionLimits {
   /** The pools whose queue must serve the newest request first. */
   lifoPools: readonly string[] = []
   /** The sessions that need no worker, by `backend/server`. */
-  #unworked = new Map<string, Unworked>()
+  #workerless = new Map<string, WorkerlessSessions>()
   #overflows = new Map<string, Overflow>()
   /** The limits that were sent to the HAProxy worker process identified by `#workerPid`. */
   readonly #sent = new Map<string, number>()
@@ -113,8 +113,8 @@ export class ConnectionLimits {
     { spanMs, servers, pools }: ConnectionSample,
     settings: Readonly<Record<string, LimitSettings>>,
   ): boolean {
-    const [unworked, overflows] = [this.#unworked, this.#overflows]
-    this.#unworked = new Map()
+    const [workerless, overflows] = [this.#workerless, this.#overflows]
+    this.#workerless = new Map()
     this.#overflows = new Map()
     const sentBefore = this.#sent.size
     for (const traffic of servers) {
@@ -125,24 +125,25 @@ export class ConnectionLimits {
         const key = `${backend}/${server}`
         // The previous agent may have left a limit in place.
         if (maxconn < HIGH_MAXCONN && !this.#sent.has(key)) this.#sent.set(key, maxconn)
-        const overflow = overflowAfter(overflows.get(key), traffic, queued, spanMs)
+        const overflow = updateOverflowLimit(overflows.get(key), traffic, queued, spanMs)
         if (overflow !== undefined) this.#overflows.set(key, overflow)
-        if (this.#slotsOf(key, settings[pool]) === undefined) continue
+        if (this.#computeLimit(key, settings[pool]) === undefined) continue
         const count = Math.min(open, long + uploads)
-        const growth = Math.max(0, count - (unworked.get(key)?.count ?? 0))
+        const growth = Math.max(0, count - (workerless.get(key)?.count ?? 0))
         // If sessions that need no worker use up the whole limit, the queued requests are probably of
         // the same kind.
         const isBlocked = count >= (this.#sent.get(key) ?? Number.POSITIVE_INFINITY)
-        this.#unworked.set(key, { count, expected: growth + (isBlocked ? queued : 0) })
+        this.#workerless.set(key, { count, expected: growth + (isBlocked ? queued : 0) })
       }
     }
     this.lifoPools = [...groupBy(servers, ({ pool }) => pool)].flatMap(([pool, all]) => {
-      const isDeserted = sumOf(all, 'clientAborts') >= Math.max(ABORTS_MIN, sumOf(all, 'responses'))
+      const areClientsGivingUp =
+        sumOf(all, 'clientAborts') >= Math.max(ABORTS_MIN, sumOf(all, 'responses'))
       const hasQueue = (pools.get(pool)?.queued ?? 0) > 0
-      return hasQueue && (isDeserted || this.lifoPools.includes(pool)) ? pool : []
+      return hasQueue && (areClientsGivingUp || this.lifoPools.includes(pool)) ? pool : []
     })
-    const hasUnworked = [...this.#unworked.values()].some(({ count }) => count > 0)
-    return hasUnworked || this.#overflows.size > 0 || this.#sent.size > sentBefore
+    const hasWorkerless = [...this.#workerless.values()].some(({ count }) => count > 0)
+    return hasWorkerless || this.#overflows.size > 0 || this.#sent.size > sentBefore
   }
 
   /**
@@ -157,13 +158,15 @@ export class ConnectionLimits {
   ): RuntimeCommand[] {
     if (workerPid !== (this.#workerPid ?? workerPid)) this.forgetSent()
     this.#workerPid = workerPid
-    const isAnyLimited = Object.entries(settings).some(entry => this.#slotsOf(...entry) !== undefined)
+    const isAnyLimited = Object.entries(settings).some(
+      entry => this.#computeLimit(...entry) !== undefined,
+    )
     if (!isAnyLimited && this.#sent.size + this.#overflows.size === 0) return []
     const commands: RuntimeCommand[] = []
     for (const server of serversToLimit(loaded, settings)) {
-      const slots = this.#slotsOf(server, settings[poolOf(server)])
+      const slots = this.#computeLimit(server, settings[poolOf(server)])
       if (slots === undefined && !this.#sent.has(server)) continue
-      const { count = 0, expected = 0 } = this.#unworked.get(server) ?? {}
+      const { count = 0, expected = 0 } = this.#workerless.get(server) ?? {}
       const to = Math.min(HIGH_MAXCONN, (slots ?? HIGH_MAXCONN) + count + expected)
       if (this.#sent.get(server) !== to) commands.push({ kind: 'maxconn', server, to })
       this.#sent.set(server, to)
@@ -182,11 +185,11 @@ export class ConnectionLimits {
    * @returns Undefined if Muster sets no limit, in which case the limit in HAProxy's configuration file
    *   applies. Muster never sets a limit in TCP mode, where HAProxy only sees connections.
    */
-  #slotsOf(name: string, settings: LimitSettings | undefined): number | undefined {
+  #computeLimit(name: string, settings: LimitSettings | undefined): number | undefined {
     if (settings?.mode !== 'http' || (settings.max_connections ?? 0) > HIGH_MAXCONN) return undefined
     const declared = settings.max_connections ?? this.concurrencies.get(poolOf(name))
-    const found = this.#overflows.get(name)?.slots
-    return found === undefined ? declared : Math.min(found, declared ?? found)
+    const overflowLimit = this.#overflows.get(name)?.slots
+    return overflowLimit === undefined ? declared : Math.min(overflowLimit, declared ?? overflowLimit)
   }
 }
 
@@ -216,15 +219,15 @@ export function serversToLimit(
     if (title.startsWith('defaults')) defaults = ownLines
     const lines = [...defaults, ...ownLines]
     const servers = all.filter(({ name }) => name !== 'muster_queue')
-    const declared = settings[poolOf(nameIn(title))]?.max_connections
-    const isOwn = (limit: number) => limit !== declared && limit !== HIGH_MAXCONN
-    const hasOwnLimit =
+    const declared = settings[poolOf(sectionName(title))]?.max_connections
+    const isSetByUser = (limit: number) => limit !== declared && limit !== HIGH_MAXCONN
+    const hasUserLimit =
       servers.some(({ maxconn }) => maxconn !== undefined) ||
       lines.some(line =>
-        isOwn(Number(/^default-server.* maxconn (\d+)/.exec(line)?.[1] ?? HIGH_MAXCONN)),
+        isSetByUser(Number(/^default-server.* maxconn (\d+)/.exec(line)?.[1] ?? HIGH_MAXCONN)),
       )
     const canQueue = lines.some(line => line.startsWith('timeout queue '))
-    return canQueue && !hasOwnLimit ? servers.map(({ key }) => key) : []
+    return canQueue && !hasUserLimit ? servers.map(({ key }) => key) : []
   })
 }
 
@@ -236,7 +239,7 @@ export function serversToLimit(
  * which indicates a full listen backlog. The first limit is only an estimate, so it is raised while
  * requests are queued, as long as each increase produces more responses.
  */
-function overflowAfter(
+function updateOverflowLimit(
   before: Overflow | undefined,
   traffic: ServerTraffic,
   queued: number,

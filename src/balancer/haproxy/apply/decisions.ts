@@ -14,10 +14,10 @@ import {
   sleep,
 } from '../../../base/tools/index.ts'
 import {
-  allowedIn,
+  createAllowedServerTest,
   type Decided,
   type DetectionChange,
-  detectionChanges,
+  diffDetections,
   type DetectionSettings,
   type Detection,
   isServing,
@@ -31,12 +31,12 @@ import {
   ServerTable,
   type WantedServer,
 } from '../../pool/index.ts'
-import { hashes, livenessProbeOf, probeTargetOf } from '../config/config.ts'
+import { usesHashBalancing, buildLivenessProbe, buildProbeTarget } from '../config/config.ts'
 import type { PoolSettings } from '../config/schema.ts'
 import { backendOf, serverLines } from '../file/config-structure.ts'
 import type { Observation } from '../plan/change.ts'
 import type { Layout } from '../plan/layout.ts'
-import { adoptServers, type FormerState } from './adoption.ts'
+import { adoptServers, type PreviousAgentState } from './adoption.ts'
 import type { ConnectionSample } from './connection-limits.ts'
 
 /** A server's health checks started to fail or started to pass. */
@@ -107,8 +107,8 @@ export class Decisions {
     this.detectionListeners = new Listeners('detections', deps.log)
     this.checkListeners = new Listeners('checks', deps.log)
     this.table = new ServerTable(pool => this.#layout.probesMembersWithoutMuster(pool))
-    this.table.disabledAt = server => this.#layout.staticServers()?.disabledAt(server)
-    this.table.isAllowed = allowedIn(layout.config.pools)
+    this.table.disabledAt = server => this.#layout.staticServers()?.findDisablingLine(server)
+    this.table.isAllowed = createAllowedServerTest(layout.config.pools)
     this.#prober = new Prober(deps, {
       timeoutMs: PROBE_TIMEOUT_MS,
       isNeeded: key => this.table.needsProbe(key),
@@ -134,7 +134,7 @@ export class Decisions {
 
   setLayout(layout: Layout): void {
     this.#layout = layout
-    this.table.isAllowed = allowedIn(layout.config.pools)
+    this.table.isAllowed = createAllowedServerTest(layout.config.pools)
     this.#isStale = true
   }
 
@@ -177,7 +177,7 @@ export class Decisions {
     for (const [key, server] of observed ?? [])
       if (server.isChecking === true) checking.add(serverKey(poolOf(key), formatAddress(server)))
     const settingsOf = (pool: string) =>
-      detectionSettingsOf(this.#layout.config.pools[pool], this.deployingPools.has(pool))
+      toDetectionSettings(this.#layout.config.pools[pool], this.deployingPools.has(pool))
     table.outlierDetection.sample(
       table.all(),
       { traffic, checking },
@@ -185,11 +185,14 @@ export class Decisions {
       this.#deps.clock.nowMs(),
     )
     this.#updateLivenessProbes()
-    const reports = table.outlierDetection.reports(this.#layout.inOwnPools(table.all()))
-    const hasNews = !isDeepStrictEqual(reports, this.detections)
-    this.#isStale ||= hasNews
-    if (hasNews) for (const { pool } of [...reports, ...this.detections]) table.changedPools.add(pool)
-    return hasNews
+    const reports = table.outlierDetection.listDetections(
+      this.#layout.filterByConfiguredPools(table.all()),
+    )
+    const hasChanged = !isDeepStrictEqual(reports, this.detections)
+    this.#isStale ||= hasChanged
+    if (hasChanged)
+      for (const { pool } of [...reports, ...this.detections]) table.changedPools.add(pool)
+    return hasChanged
   }
 
   /**
@@ -236,7 +239,7 @@ export class Decisions {
       drainTimeoutMs: DRAIN_TIMEOUT_MS,
     }
     const decided = this.table.decide(times, pools)
-    for (const { wanted, decision } of this.#layout.inOwnPools(decided.removed))
+    for (const { wanted, decision } of this.#layout.filterByConfiguredPools(decided.removed))
       log.info(
         { pool: wanted.pool, server: wanted.name, reason: decision.reason },
         'server taken out of rotation',
@@ -246,7 +249,7 @@ export class Decisions {
       if (this.#removed.size < REMOVED_MAX) this.#removed.set(server.key, server)
     }
     this.#layout.assignSlots(decided.servers)
-    this.#reportDetections(this.#layout.inOwnPools(decided.servers), pools)
+    this.#reportDetections(this.#layout.filterByConfiguredPools(decided.servers), pools)
     this.#updateProbes()
     // Includes the servers that earlier decisions removed.
     return { ...decided, removed: [...this.#removed.values()] }
@@ -262,7 +265,7 @@ export class Decisions {
    * omitted the port so that HAProxy's address differs from them. Otherwise returns undefined.
    * @param server The server's name in HAProxy, such as `web/app-1`.
    */
-  endpointsOf(server: string): readonly string[] | undefined {
+  findAnnouncedEndpoints(server: string): readonly string[] | undefined {
     return this.#endpointsByServer.get(server)
   }
 
@@ -270,7 +273,7 @@ export class Decisions {
    * Returns the reason why a server's last probe failed, or undefined if it passed or the server isn't
    * being probed.
    */
-  probeProblemOf(key: string): string | undefined {
+  findProbeProblem(key: string): string | undefined {
     return this.#prober.problemOf(key)
   }
 
@@ -278,9 +281,9 @@ export class Decisions {
    * Adopts the previous agent's servers. If it is unknown which servers in HAProxy belong to members,
    * nothing is changed until this node has joined the cluster.
    */
-  takeOver(former: FormerState): void {
-    const { loaded, servers, savedServers } = former
-    adoptServers({ table: this.table, layout: this.#layout, nowMs: this.#deps.clock.nowMs() }, former)
+  takeOver(previous: PreviousAgentState): void {
+    const { loaded, servers, savedServers } = previous
+    adoptServers({ table: this.table, layout: this.#layout, nowMs: this.#deps.clock.nowMs() }, previous)
     if (servers === undefined) return
     const staticServers = this.#layout.staticServers()
     const isAnyServing = [...servers].some(
@@ -289,7 +292,7 @@ export class Decisions {
       ([key, { ip, admin, isUp }]) =>
         isIP(ip) !== 0 && !staticServers?.keys.has(key) && admin === 'ready' && isUp,
     )
-    const isAnyAdopted = this.#layout.inOwnPools(this.table.all()).length > 0
+    const isAnyAdopted = this.#layout.filterByConfiguredPools(this.table.all()).length > 0
     this.#areMembersUnknown = isAnyServing && savedServers === undefined && !isAnyAdopted
     this.#observe({ servers, loaded })
     // A new server stays in HAProxy's `drain` state until a probe succeeds, so any server in that state
@@ -307,15 +310,15 @@ export class Decisions {
     const nowMs = this.#deps.clock.nowMs()
     if (pools === undefined)
       for (const found of [this.#endpointsByServer, this.backupKeys]) found.clear()
-    for (const server of this.table.observe(this.#serverFinder(observed), nowMs, pools))
-      if (this.#layout.hasPool(server.wanted.pool)) this.checkListeners.notify(checkChangeOf(server))
+    for (const server of this.table.observe(this.#createServerFinder(observed), nowMs, pools))
+      if (this.#layout.hasPool(server.wanted.pool)) this.checkListeners.notify(toCheckChange(server))
   }
 
   /**
    * Returns a function that finds a server in HAProxy. The server's `sessions` include those in the pool's
    * second backend, `<pool>.unsafe`.
    */
-  #serverFinder(observed: ObservedServers): (server: Server) => ObservedServer | undefined {
+  #createServerFinder(observed: ObservedServers): (server: Server) => ObservedServer | undefined {
     const { servers, loaded } = observed
     const lines = serverLines(loaded)
     let search: ((server: Server) => string) | undefined // only created if a server is not in its slot
@@ -324,7 +327,7 @@ export class Decisions {
       const slot = `${pool}/${this.#layout.slotOf(server) ?? ''}`
       const inSlot = this.#layout.hasUserTemplate ? undefined : servers.get(slot)
       const isInSlot = inSlot?.ip === ip && inSlot.port === port && inSlot.admin !== 'maint'
-      const key = isInSlot ? slot : (search ??= this.#keyFinder(observed))(server)
+      const key = isInSlot ? slot : (search ??= this.#createKeyFinder(observed))(server)
       const state = isInSlot ? inSlot : servers.get(key)
       if (lines.get(key)?.backup === true) this.backupKeys.add(server.key)
       if (state?.sessions === undefined) return state
@@ -338,7 +341,7 @@ export class Decisions {
    * empty string if there is no match. If a custom template changed or omitted the port, the server is
    * found by its IP address.
    */
-  #keyFinder({ servers, loaded }: ObservedServers): (server: Server) => string {
+  #createKeyFinder({ servers, loaded }: ObservedServers): (server: Server) => string {
     const lines = serverLines(loaded)
     const backends = new Set(loaded.map(({ title }) => /^(?:backend|listen) (\S+)/.exec(title)?.[1]))
     // Skip servers with `track`, because they only mirror the health check results of other servers.
@@ -364,7 +367,7 @@ export class Decisions {
       const exact = byEndpoint.get(endpoint)
       const others = withoutPort.get(`${pool} ${wanted.ip}`) ?? (exact ? [] : findByName(wanted))
       for (const [key] of others)
-        this.#endpointsByServer.set(key, [...(this.endpointsOf(key) ?? []), endpoint])
+        this.#endpointsByServer.set(key, [...(this.findAnnouncedEndpoints(key) ?? []), endpoint])
       const matches = others.length === 0 ? (exact ?? []) : [...(exact ?? []), ...others]
       const inOwnBackend = matches.filter(([key]) => backendOf(key) === pool)
       const found =
@@ -379,9 +382,9 @@ export class Decisions {
     const isDecided = ({ pool }: Detection) => pools?.has(pool) !== false
     const acting = [
       ...this.detections.filter(detection => !isDecided(detection)),
-      ...this.table.outlierDetection.reports(servers).filter(isDecided),
+      ...this.table.outlierDetection.listDetections(servers).filter(isDecided),
     ]
-    const changes = detectionChanges(this.detections, acting)
+    const changes = diffDetections(this.detections, acting)
     this.detections = acting
     for (const change of changes) {
       const { isActing, ...what } = change
@@ -402,7 +405,7 @@ export class Decisions {
       const address = addressToProbe(server)
       if (address === undefined || !this.#layout.hasPool(wanted.pool)) continue
       const { ip, port } = address
-      const check = probeTargetOf(this.#layout.config.pools[wanted.pool], ip, port)
+      const check = buildProbeTarget(this.#layout.config.pools[wanted.pool], ip, port)
       // If the health check uses a different port, also probe the server's own port, because the host's
       // firewall may block that port for this load balancer.
       const needsOwnPort = wanted.state === 'ready' && check.port !== port
@@ -414,12 +417,12 @@ export class Decisions {
   #updateLivenessProbes(): void {
     if (this.#isStopped) return
     const targets = new Map<string, ProbeTarget[]>()
-    for (const key of this.table.outlierDetection.probed()) {
+    for (const key of this.table.outlierDetection.listServersToProbe()) {
       const { wanted, observed } = this.table.byKey(key) ?? {}
       const settings = this.#layout.config.pools[wanted?.pool ?? '']
       if (wanted === undefined || settings === undefined) continue
       // A template can give the server another port.
-      targets.set(key, [livenessProbeOf(settings, observed?.port ? observed : wanted)])
+      targets.set(key, [buildLivenessProbe(settings, observed?.port ? observed : wanted)])
     }
     this.#livenessProber.setTargets(targets)
   }
@@ -436,18 +439,18 @@ function addressToProbe(server: Readonly<Server>) {
   return server.liveness === 'failed' ? server.uncheckedAddress : undefined
 }
 
-function detectionSettingsOf(
+function toDetectionSettings(
   settings: PoolSettings | undefined,
   isDeploying: boolean,
 ): DetectionSettings | undefined {
   if (settings?.outliers !== true) return undefined
   const { mode, check, timeouts, sticky } = settings
-  const canVisitorsChoose = sticky !== null || hashes(settings) || isDeploying
-  const outliers = { checkMs: check.timeout, serverMs: timeouts.server, canVisitorsChoose }
+  const canClientsChoose = sticky !== null || usesHashBalancing(settings) || isDeploying
+  const outliers = { checkMs: check.timeout, serverMs: timeouts.server, canClientsChoose }
   return { outliers: mode === 'http' ? outliers : undefined }
 }
 
-function checkChangeOf({ wanted, endpoint, observed }: Server): CheckChange {
+function toCheckChange({ wanted, endpoint, observed }: Server): CheckChange {
   const server = { pool: wanted.pool, server: wanted.name, address: endpoint }
   return observed?.isUp === true
     ? { ...server, before: 'down', after: 'ready', reason: { code: 'checks-pass' } }

@@ -8,7 +8,7 @@ test('the log recommends `muster drain` when someone takes a server out of rotat
   const logged: string[] = []
   const drift = new Drift({ ...silentLog, warn: (_, sentence) => void logged.push(sentence) })
   const memberInSlot = (subject: string) => (subject === 'web/slot1' ? 'web-1' : undefined)
-  const layout = { config: { drift: 'restore' }, memberInSlot } as Layout
+  const layout = { config: { drift: 'restore' }, findMemberInSlot: memberInSlot } as Layout
   const letsIn = { kind: 'state', server: 'web/slot1', to: 'ready' }
   const change = { plan: { kind: 'runtime', out: [], after: [letsIn] } } as unknown as Change
   drift.review(change, { inHaproxy: () => true, inFile: true }, layout, 0)

@@ -1,10 +1,10 @@
 /** Handles drift, which is any change to HAProxy or its configuration file that Muster didn't make. */
 import { backoffMs, type Log } from '../../../base/tools/index.ts'
-import { type Change, commandsOf } from '../plan/change.ts'
+import { type Change, listPlannedCommands } from '../plan/change.ts'
 import { poolOf } from '../../pool/index.ts'
 import type { Layout } from '../plan/layout.ts'
 import type { Plan } from '../plan/plan.ts'
-import { type RuntimeCommand, commandLine } from '../runtime/commands.ts'
+import { type RuntimeCommand, formatCommand } from '../runtime/commands.ts'
 
 /** A change to HAProxy or its configuration file that Muster didn't make. */
 export interface DriftReport {
@@ -87,7 +87,7 @@ export class Drift {
   readonly #restores = new Map<string, Restores>()
   /**
    * The servers and files in which Muster keeps a change that was made outside Muster. Each value is
-   * the state that Muster wanted instead (see `targetOf`).
+   * the state that Muster wanted instead (see `formatWantedState`).
    */
   readonly #kept = new Map<string, string>()
 
@@ -102,25 +102,27 @@ export class Drift {
   review(
     planned: Change,
     foreign: { readonly inHaproxy: (subject: string) => boolean; readonly inFile: boolean },
-    layout: Pick<Layout, 'config' | 'memberInSlot'>,
+    layout: Pick<Layout, 'config' | 'findMemberInSlot'>,
     nowMs: number,
   ): ReviewedChange {
     const { drift: policy } = layout.config
     this.#forgetOldTargets(planned, policy)
     const change = withoutCommandsFor(planned, new Set(this.#kept.keys()))
-    const subjects = subjectsOf(change.plan).filter(foreign.inHaproxy)
+    const subjects = listChangedSubjects(change.plan).filter(foreign.inHaproxy)
     if (foreign.inFile) subjects.push(FILE)
     const urgent = urgentSubjects(change.plan)
     const outcomeIfItStays = policy === 'adopt' ? 'kept' : 'left' // 'left' means left in place for a while
     const staying = new Map<string, number>()
     for (const subject of subjects) {
-      const reviewMs = urgent.has(subject) ? undefined : this.#nextReviewMs(subject, policy, nowMs)
+      const reviewMs = urgent.has(subject)
+        ? undefined
+        : this.#claimRestoreOrDefer(subject, policy, nowMs)
       const outcome = reviewMs === undefined ? 'restored' : outcomeIfItStays
-      this.#report(subject, layout.memberInSlot(subject), outcome, nowMs)
+      this.#report(subject, layout.findMemberInSlot(subject), outcome, nowMs)
       if (reviewMs === undefined) continue
       staying.set(subject, reviewMs)
       if (outcome === 'kept' && this.#kept.size < SUBJECTS_MAX)
-        this.#kept.set(subject, targetOf(planned, subject))
+        this.#kept.set(subject, formatWantedState(planned, subject))
     }
     const keepsConfiguration = staying.has(CONFIGURATION) || this.#kept.has(CONFIGURATION)
     return {
@@ -143,7 +145,7 @@ export class Drift {
    */
   #forgetOldTargets(planned: Change, policy: Policy): void {
     for (const [subject, target] of this.#kept) {
-      if (policy === 'adopt' && targetOf(planned, subject) === target) continue
+      if (policy === 'adopt' && formatWantedState(planned, subject) === target) continue
       this.#kept.delete(subject)
       const isAbout = ({ what }: DriftReport) => what === subject || what.startsWith(`${subject} (`)
       this.reports = this.reports.map(report =>
@@ -156,7 +158,7 @@ export class Drift {
    * Decides whether the drift in a server or file may be undone now. If so, counts the restore and
    * returns undefined. Otherwise returns the clock time of the next review, in milliseconds.
    */
-  #nextReviewMs(subject: string, policy: Policy, nowMs: number): number | undefined {
+  #claimRestoreOrDefer(subject: string, policy: Policy, nowMs: number): number | undefined {
     if (policy === 'adopt') return nowMs + REVIEW_SPACING_MS
     const noRestores = { inARow: 0, lastAtMs: nowMs, pauseCount: 0, pauseUntilMs: 0 }
     const restores = this.#restores.get(subject) ?? noRestores
@@ -198,20 +200,22 @@ export class Drift {
 /**
  * Lists what a plan changes: its servers and files, or the whole configuration if the plan is a reload.
  */
-function subjectsOf(plan: Plan): string[] {
-  return plan.kind === 'reload' ? [CONFIGURATION] : [...new Set(commandsOf(plan).map(subjectOf))]
+function listChangedSubjects(plan: Plan): string[] {
+  return plan.kind === 'reload'
+    ? [CONFIGURATION]
+    : [...new Set(listPlannedCommands(plan).map(getCommandSubject))]
 }
 
-function subjectOf(command: RuntimeCommand): string {
+function getCommandSubject(command: RuntimeCommand): string {
   if ('server' in command) return command.server
-  return 'path' in command ? command.path : commandLine(command)
+  return 'path' in command ? command.path : formatCommand(command)
 }
 
 /**
  * Returns the address and state that Muster wants for a server, as a string for comparison. Returns an
  * empty string if the subject is not a wanted server.
  */
-function targetOf({ wanted }: Change, subject: string): string {
+function formatWantedState({ wanted }: Change, subject: string): string {
   const server = wanted.servers.get(subject)
   return server === undefined ? '' : `${server.ip} ${server.port} ${server.admin}`
 }
@@ -223,7 +227,7 @@ function targetOf({ wanted }: Change, subject: string): string {
 function urgentSubjects(plan: Plan): Set<string> {
   if (plan.kind === 'nothing') return new Set()
   const addressChanges = plan.after.filter(({ kind }) => kind === 'addr')
-  return new Set([...plan.out, ...addressChanges].map(subjectOf))
+  return new Set([...plan.out, ...addressChanges].map(getCommandSubject))
 }
 
 /**
@@ -234,11 +238,11 @@ function urgentSubjects(plan: Plan): Set<string> {
 function withoutCommandsFor(change: Change, subjects: ReadonlySet<string>): Change {
   const { plan } = change
   if (subjects.size === 0 || plan.kind === 'nothing') return change
-  const addressChanges = commandsOf(plan).filter(({ kind }) => kind === 'addr')
-  const moved = new Set(addressChanges.map(subjectOf))
+  const addressChanges = listPlannedCommands(plan).filter(({ kind }) => kind === 'addr')
+  const moved = new Set(addressChanges.map(getCommandSubject))
   const remains = (command: RuntimeCommand) =>
-    !subjects.has(subjectOf(command)) || moved.has(subjectOf(command))
-  const remainsOrTakesOut = (command: RuntimeCommand) => takesOut(command) || remains(command)
+    !subjects.has(getCommandSubject(command)) || moved.has(getCommandSubject(command))
+  const remainsOrTakesOut = (command: RuntimeCommand) => takesOutOfRotation(command) || remains(command)
   const out = plan.out.filter(remainsOrTakesOut)
   if (plan.kind === 'reload')
     return { ...change, plan: { ...plan, out, after: plan.after.filter(remainsOrTakesOut) } }
@@ -248,6 +252,6 @@ function withoutCommandsFor(change: Change, subjects: ReadonlySet<string>): Chan
   return { ...change, plan: { kind: 'runtime', out, after } }
 }
 
-function takesOut(command: RuntimeCommand): boolean {
+function takesOutOfRotation(command: RuntimeCommand): boolean {
   return command.kind === 'state' && command.to !== 'ready'
 }

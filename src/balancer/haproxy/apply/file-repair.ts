@@ -72,7 +72,7 @@ export class FileRepair {
       try {
         const text = file()
         if (text === undefined) continue
-        const refusal = await this.#control.refusalOf(text)
+        const refusal = await this.#control.findConfigError(text)
         if (refusal !== undefined) {
           lastRefusal = refusal
           continue

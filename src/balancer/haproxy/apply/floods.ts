@@ -4,8 +4,8 @@
  * because during a flood its own probe has to wait too.
  */
 import { type Clock, parseHostPort, probe, sumOf } from '../../../base/tools/index.ts'
-import { type BalancerConfig, livenessProbeOf } from '../config/config.ts'
-import { type Flooder, poolVisitorOf } from '../drivers/blocking-visitors.ts'
+import { type BalancerConfig, buildLivenessProbe } from '../config/config.ts'
+import { type Flooder, parseClientKey } from '../drivers/blocking-visitors.ts'
 import type { HaproxyControl } from '../drivers/haproxy-control.ts'
 import { FLOOD_REQUESTS_MIN } from '../file/turns.ts'
 import type { ConnectionSample, ServerTraffic } from './connection-limits.ts'
@@ -19,7 +19,7 @@ const PAUSE_MS = 3_000
 
 interface FloodDeps {
   readonly clock: Clock
-  readonly control: Pick<HaproxyControl, 'flooders' | 'limitFlooder'>
+  readonly control: Pick<HaproxyControl, 'listFlooders' | 'limitFlooder'>
 }
 
 export class FloodWatch {
@@ -36,24 +36,30 @@ export class FloodWatch {
    */
   async sample({ servers }: ConnectionSample, { pools }: BalancerConfig): Promise<void> {
     const { clock, control } = this.#deps
-    if (clock.nowMs() < this.#nextMs || sumOf(servers, openIn) < FLOOD_REQUESTS_MIN) return
-    const judge = async ({ key, open }: Flooder) => {
-      const { pool } = poolVisitorOf(key)
-      const own = servers.filter(server => server.pool === pool)
+    if (clock.nowMs() < this.#nextMs || sumOf(servers, countPendingRequests) < FLOOD_REQUESTS_MIN)
+      return
+    const limitIfFlooding = async ({ key, open }: Flooder) => {
+      const { pool } = parseClientKey(key)
+      const poolServers = servers.filter(server => server.pool === pool)
       // Only probe a server that is responding. A server that responds to nobody has hung, which is not
       // this client's fault.
-      const [busiest] = own
+      const [busiest] = poolServers
         .filter(({ responses }) => responses > 0)
-        .sort((a, b) => openIn(b) - openIn(a))
+        .sort((a, b) => countPendingRequests(b) - countPendingRequests(a))
       const [settings, address] = [pools[pool], parseHostPort(busiest?.address ?? '', 0)]
-      if (settings === undefined || address === undefined || 2 * open < sumOf(own, openIn)) return
-      const target = livenessProbeOf(settings, { ip: address.host, port: address.port })
+      if (
+        settings === undefined ||
+        address === undefined ||
+        2 * open < sumOf(poolServers, countPendingRequests)
+      )
+        return
+      const target = buildLivenessProbe(settings, { ip: address.host, port: address.port })
       const { failure } = await probe(target, { timeoutMs: PROBE_MS, clock })
       if (failure === 'late') await control.limitFlooder(key)
     }
     this.#nextMs = Number.POSITIVE_INFINITY
     try {
-      await Promise.all((await control.flooders()).map(judge))
+      await Promise.all((await control.listFlooders()).map(limitIfFlooding))
     } finally {
       this.#nextMs = clock.nowMs() + PAUSE_MS
     }
@@ -61,6 +67,6 @@ export class FloodWatch {
 }
 
 /** Counts the requests that are waiting for a server's response. */
-export function openIn({ backends }: ServerTraffic): number {
+export function countPendingRequests({ backends }: ServerTraffic): number {
   return sumOf(backends, ({ open, long }) => open - long)
 }

@@ -7,7 +7,7 @@ import { endAll, get, rig, web } from '../../../../test/support/index.ts'
 import { formatAddress, systemClock } from '../../../base/tools/index.ts'
 import type { WantedServer } from '../../pool/index.ts'
 import { socketPaths } from '../config/config.ts'
-import { requestCounter } from '../drivers/queries.ts'
+import { createRequestCounter } from '../drivers/queries.ts'
 import { withSession } from '../drivers/runtime-socket.ts'
 import type { Receipt } from './receipts.ts'
 
@@ -104,7 +104,7 @@ test('fifty concurrent drains share one query to HAProxy, and each gets its own 
   const response = get(port, 'POST')
   await until(() => answer !== undefined)
   let looks = 0
-  const count = requestCounter(
+  const count = createRequestCounter(
     socketPaths(config),
     systemClock,
     slot => void (looks += Number(slot === 'd/slot1')),

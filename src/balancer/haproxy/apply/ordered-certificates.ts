@@ -1,6 +1,6 @@
-import { attachmentOf } from '../drivers/files.ts'
+import { parseAttachment } from '../drivers/files.ts'
 import type { HaproxyControl } from '../drivers/haproxy-control.ts'
-import { type AttachmentCommand, attachmentChanges } from '../file/attachments.ts'
+import { type AttachmentCommand, planAttachmentChanges } from '../file/attachments.ts'
 
 /**
  * The maximum number of certificates to handle in one step, because no server can be changed while a
@@ -42,7 +42,7 @@ export class OrderedCertificates {
     const control = this.#control
     const { workerPid } = control
     if (workerPid !== this.#workerPid) {
-      const paths = await control.listedCertificates(list)
+      const paths = await control.readCertificateList(list)
       if (paths === undefined) return 'done'
       this.#listed = new Map(paths.map(path => [path, undefined]))
     }
@@ -57,7 +57,9 @@ export class OrderedCertificates {
       ...due.filter(isUnknown).slice(0, STEP_MAX.comparisons),
     ]
     this.#workerPid = undefined // if an error follows, the list must be read from HAProxy again
-    const shown = await control.attachments(paths.map(path => ({ kind: 'certificate', path })))
+    const shown = await control.readLoadedAttachments(
+      paths.map(path => ({ kind: 'certificate', path })),
+    )
     const commands: AttachmentCommand[] = []
     for (const path of paths) {
       const pem = pems.get(path)
@@ -66,8 +68,8 @@ export class OrderedCertificates {
         continue
       }
       const have = new Map([[path, shown.get(path) ?? NO_CERTIFICATE]])
-      const want = new Map([[path, attachmentOf('certificate', pem)]])
-      const change = attachmentChanges(have, want, control.takesPayload)
+      const want = new Map([[path, parseAttachment('certificate', pem)]])
+      const change = planAttachmentChanges(have, want, control.takesPayload)
       if (change.reasons.length > 0) return 'needs-reload'
       if (!shown.has(path)) commands.push({ kind: 'new ssl cert', path })
       commands.push(...change.commands)

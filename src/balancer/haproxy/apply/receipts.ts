@@ -130,8 +130,8 @@ export class ReceiptLog {
   }
 
   /** Returns true if earlier receipts already reported the current state of all these servers. */
-  hasTold({ servers }: Pick<Change, 'servers'>): boolean {
-    return changesBetween(this.#serversBefore, servers).length === 0
+  hasReported({ servers }: Pick<Change, 'servers'>): boolean {
+    return listServerChanges(this.#serversBefore, servers).length === 0
   }
 
   /**
@@ -149,7 +149,7 @@ export class ReceiptLog {
     startedAtMs = this.#clock.nowMs(),
   ): Receipt {
     const isCovered = ({ wanted }: Readonly<Server>) => change.pools?.has(wanted.pool) !== false
-    const changes = changesBetween(
+    const changes = listServerChanges(
       this.#serversBefore.filter(isCovered),
       change.servers,
       change.removed,
@@ -163,7 +163,7 @@ export class ReceiptLog {
       causes: [...new Set([...postponed, ...causes, ...causesOfChanges])],
       method,
       reasons,
-      commands: shortened(commands),
+      commands: truncateCommands(commands),
       tookMs: this.#clock.nowMs() - startedAtMs,
       changes,
     }
@@ -178,7 +178,7 @@ export class ReceiptLog {
   }
 }
 
-function shortened(lines: readonly string[]): readonly string[] {
+function truncateCommands(lines: readonly string[]): readonly string[] {
   if (lines.length <= COMMANDS_MAX) return lines
   return [...lines.slice(0, COMMANDS_MAX), `… and ${lines.length - COMMANDS_MAX} more`]
 }
@@ -187,7 +187,7 @@ function shortened(lines: readonly string[]): readonly string[] {
  * Lists the servers that were added, removed or changed.
  * @param removed the removed servers, whose decisions give the reason for each removal
  */
-export function changesBetween(
+export function listServerChanges(
   before: readonly Readonly<Server>[],
   after: readonly Readonly<Server>[],
   removed: readonly Readonly<Server>[] = [],
@@ -200,14 +200,16 @@ export function changesBetween(
     .map((server): ServerChange => {
       const decision = removedServers.get(server.key)?.decision
       const reason: Reason = decision?.reason ?? { code: 'no-pool' } // the server's pool was removed
-      return { ...namesOf(server), before: stateOf(server), after: null, reason }
+      return { ...identifyServer(server), before: toStateAndWeight(server), after: null, reason }
     })
   const changes = after.flatMap((server): ServerChange[] => {
     const { weight, decision } = server
     const old = oldServers.get(server.key)
     if (old?.weight === weight && old.decision.targetState === decision.targetState) return []
-    const before = old === undefined ? null : stateOf(old)
-    return [{ ...namesOf(server), before, after: stateOf(server), reason: decision.reason }]
+    const before = old === undefined ? null : toStateAndWeight(old)
+    return [
+      { ...identifyServer(server), before, after: toStateAndWeight(server), reason: decision.reason },
+    ]
   })
   return [...removals, ...changes]
 }
@@ -216,10 +218,10 @@ function byKey(servers: readonly Readonly<Server>[]): ReadonlyMap<string, Readon
   return new Map(servers.map(server => [server.key, server]))
 }
 
-function namesOf({ wanted: { pool, name }, endpoint }: Readonly<Server>) {
+function identifyServer({ wanted: { pool, name }, endpoint }: Readonly<Server>) {
   return { pool, server: name, address: endpoint }
 }
 
-function stateOf({ decision, weight }: Readonly<Server>): StateAndWeight {
+function toStateAndWeight({ decision, weight }: Readonly<Server>): StateAndWeight {
   return { state: decision.targetState, weight }
 }

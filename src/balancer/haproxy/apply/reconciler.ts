@@ -11,46 +11,46 @@ import {
   ConfigRefusedError,
   PlanStaleError,
   type HaproxyProblem,
-  problemOf,
+  toHaproxyProblem,
   ReloadFailedError,
   RuntimeSocketError,
   UnknownReplyError,
 } from '../config/errors.ts'
 import type { HaproxyControl } from '../drivers/haproxy-control.ts'
 import { affinityCommands } from '../file/affinity.ts'
-import { nameIn, type Structure } from '../file/config-structure.ts'
+import { sectionName, type Structure } from '../file/config-structure.ts'
 import { structuralDifferences } from '../file/structural-differences.ts'
 import {
   type Change,
-  commandsOf,
+  listPlannedCommands,
   healthDownCommands,
-  idOf,
+  computeChangeId,
   isSameHaproxy,
-  linesOf,
+  formatPlannedCommands,
   type Observation,
-  planFor,
+  planChange,
   planForSlots,
   planWithoutReload,
 } from '../plan/change.ts'
 import type { CompiledConfig, Layout } from '../plan/layout.ts'
 import type { ReloadPlan } from '../plan/plan.ts'
-import { type RuntimeCommand, commandLine } from '../runtime/commands.ts'
-import type { FormerState } from './adoption.ts'
+import { type RuntimeCommand, formatCommand } from '../runtime/commands.ts'
+import type { PreviousAgentState } from './adoption.ts'
 import { AttachedFiles } from './attached-files.ts'
 import { ConnectionLimits, lateCheckCommands, type ConnectionSample } from './connection-limits.ts'
 import { type DecisionDeps, Decisions } from './decisions.ts'
 import { Drift } from './drift.ts'
 import { FloodWatch } from './floods.ts'
-import { RoomWatch } from './room.ts'
+import { ShareRenewer } from './room.ts'
 import { OrderedCertificates } from './ordered-certificates.ts'
-import { type Author, type PassCause, changesBetween, type Receipt, ReceiptLog } from './receipts.ts'
+import { type Author, type PassCause, listServerChanges, type Receipt, ReceiptLog } from './receipts.ts'
 
 interface ReconcilerDeps extends DecisionDeps {
   readonly control: HaproxyControl
 }
 
 /** A request to activate a new configuration. */
-export interface Order extends Author {
+export interface ActivationRequest extends Author {
   /**
    * The `id` of the `Preview` that the operator approved. If the actual change has a different ID, it
    * is refused.
@@ -105,7 +105,7 @@ const FULL_PASS = { pauseMs: 900, poolsMin: 4 }
 const RELOAD_SPACING_MS = 1_000
 /** Muster reloads HAProxy after an `UnknownReplyError`, but at most once per this interval. */
 const UNKNOWN_REPLY_SPACING_MS = 60_000
-const NEW_PROGRAM: PassCause = { what: 'a different HAProxy binary was installed' }
+const NEW_BINARY: PassCause = { what: 'a different HAProxy binary was installed' }
 const EXPIRY: Author = { actor: 'muster', causes: [{ what: 'a certificate file expired' }] }
 const NOT_RUNNING = 'HAProxy is not running; it will start with this file'
 const OLD_FILE_AT_RESTART =
@@ -140,7 +140,7 @@ export class Reconciler {
   readonly #receipts: ReceiptLog
   readonly #certificates: OrderedCertificates
   readonly #floods: FloodWatch
-  readonly #room: RoomWatch
+  readonly #shareRenewer: ShareRenewer
   #lastObserved: Observation | undefined
   /** The servers that Muster itself may have changed since `#lastObserved`. */
   #commanded = new Set<string>()
@@ -159,7 +159,7 @@ export class Reconciler {
   /**
    * True if the last pass found that the installed HAProxy binary differs from the one that is running.
    */
-  #hasNewProgram = false
+  #hasNewBinary = false
   /** Until this time on the monotonic clock, passes only cover the pools that changed. */
   #nextFullPassMs = Number.NEGATIVE_INFINITY
   /**
@@ -178,7 +178,7 @@ export class Reconciler {
     this.files = new AttachedFiles(deps.control, deps.clock, () => this.layout.config.acme?.list)
     this.#certificates = new OrderedCertificates(deps.control)
     this.#floods = new FloodWatch(deps)
-    this.#room = new RoomWatch(deps)
+    this.#shareRenewer = new ShareRenewer(deps)
     this.receiptListeners = new Listeners('receipts', deps.log)
     this.#receipts = new ReceiptLog(deps.clock, receipt => this.receiptListeners.notify(receipt))
     this.decisions = new Decisions(layout, deps, () => this.wake())
@@ -204,18 +204,20 @@ export class Reconciler {
     this.#deps.control.markPools('lifo', this.limits.lifoPools).catch(() => undefined)
     this.#deps.control.send(lateCheckCommands(sample)).catch(() => undefined)
     this.#renewAffinity().catch(() => undefined)
-    const hasNews = this.decisions.sample(sample, this.#lastObserved?.servers)
-    this.#freeSilentServers(sample).catch(() => undefined)
+    const hasNewDetections = this.decisions.sample(sample, this.#lastObserved?.servers)
+    this.#unblockSilentServers(sample).catch(() => undefined)
     this.#floods.sample(sample, this.layout.config).catch(() => undefined)
-    this.#room.sample(sample, this.decisions.table.all(), this.layout.config).catch(() => undefined)
-    return hasNews || hasNewLimits
+    this.#shareRenewer
+      .sample(sample, this.decisions.table.all(), this.layout.config)
+      .catch(() => undefined)
+    return hasNewDetections || hasNewLimits
   }
 
   /**
    * If outlier detection found servers that stopped responding, looks for a client that is blocking
    * them and limits that client.
    */
-  async #freeSilentServers({ servers }: ConnectionSample): Promise<void> {
+  async #unblockSilentServers({ servers }: ConnectionSample): Promise<void> {
     const { detections, table } = this.decisions
     const silent = detections.filter(
       found =>
@@ -227,17 +229,20 @@ export class Reconciler {
       const isSilent = silent.some(found => found.pool === pool && (found.server ?? name) === name)
       return isSilent ? backends.map(({ backend, server }) => `${backend}/${server}`) : []
     })
-    await this.#deps.control.limitVisitors(new Set(keys), this.layout.config.trusted_proxies)
+    await this.#deps.control.limitClientsBlockingServers(
+      new Set(keys),
+      this.layout.config.trusted_proxies,
+    )
   }
 
   /**
    * Takes over the previous agent's state. It also decides the servers' states immediately, because
    * `renderFile` needs them.
    */
-  takeOver(former: FormerState): void {
-    this.decisions.takeOver(former)
+  takeOver(previousState: PreviousAgentState): void {
+    this.decisions.takeOver(previousState)
     const { servers } = this.decisions.decideWithoutObserving()
-    this.#receipts.setInitialServers(this.layout.inOwnPools(servers))
+    this.#receipts.setInitialServers(this.layout.filterByConfiguredPools(servers))
   }
 
   /**
@@ -272,10 +277,13 @@ export class Reconciler {
     const { clock } = this.#deps
     const [countBefore, fullPassMs] = [this.commandCount, this.#nextFullPassMs]
     this.#nextFullPassMs = Number.NEGATIVE_INFINITY // so that a full pass follows if this one fails
-    const ofPools = clock.nowMs() < fullPassMs ? await this.#runForChangedPools() : undefined
-    if (ofPools !== undefined) this.#nextFullPassMs = fullPassMs
+    const partialPassResultMs =
+      clock.nowMs() < fullPassMs ? await this.#runForChangedPools() : undefined
+    if (partialPassResultMs !== undefined) this.#nextFullPassMs = fullPassMs
     const nextPassMs =
-      ofPools === undefined ? await this.#runForAll(signal) : Math.min(ofPools, fullPassMs)
+      partialPassResultMs === undefined
+        ? await this.#runForAll(signal)
+        : Math.min(partialPassResultMs, fullPassMs)
     this.#followUps = this.commandCount > countBefore ? this.#followUps + 1 : 0
     if (this.#followUps === 0) return nextPassMs
     this.#isAllApplied = false
@@ -294,12 +302,13 @@ export class Reconciler {
     if (2 * pools.size > Object.keys(layout.config.pools).length) return undefined
     const titles = new Set([...pools].flatMap(pool => [`backend ${pool}`, `backend ${pool}.unsafe`]))
     const loaded = control.loaded.filter(({ title }) => titles.has(title))
-    const backends = loaded.map(({ title }) => nameIn(title))
+    const backends = loaded.map(({ title }) => sectionName(title))
     const observed = { loaded, ...(await control.observe(decisions.needsStatistics, backends)) }
     // A server in the `.unsafe` backend tracks its counterpart in the main backend, so a command for
     // that counterpart changes both.
     const isForeign = (key: string) =>
-      !this.#commanded.has(key.replace('.unsafe/', '/')) && wasSet(key, this.#lastObserved, observed)
+      !this.#commanded.has(key.replace('.unsafe/', '/')) &&
+      hasServerChanged(key, this.#lastObserved, observed)
     if (
       observed.workerPid !== this.#lastObserved?.workerPid ||
       [...observed.servers.keys()].some(isForeign)
@@ -316,10 +325,15 @@ export class Reconciler {
     const startedAtMs = clock.nowMs()
     this.#lastCompleted = undefined
     this.#isFileBehind = true
-    await this.#send(commandsOf(plan))
+    await this.#send(listPlannedCommands(plan))
     const author = { actor: 'muster', causes: this.#receipts.causesOfDecision }
-    const change = { ...decided, servers: layout.inOwnPools(decided.servers), pools }
-    this.#receipts.issue(author, { method: 'runtime', commands: linesOf(plan) }, change, startedAtMs)
+    const change = { ...decided, servers: layout.filterByConfiguredPools(decided.servers), pools }
+    this.#receipts.issue(
+      author,
+      { method: 'runtime', commands: formatPlannedCommands(plan) },
+      change,
+      startedAtMs,
+    )
     return decided.recheckAtMs
   }
 
@@ -331,8 +345,8 @@ export class Reconciler {
     this.#lastObserved = observed
     this.#commanded = new Set()
     await this.#sendLimits(observed)
-    this.#hasNewProgram = await this.#deps.control.hasNewProgram()
-    const isDue = this.decisions.isDue || this.#hasNewProgram
+    this.#hasNewBinary = await this.#deps.control.hasNewBinary()
+    const isDue = this.decisions.isDue || this.#hasNewBinary
     if (this.#isAllApplied && !isDue && isSameHaproxy(previous, observed)) {
       this.#postponeFullPass()
       return NEVER
@@ -342,11 +356,11 @@ export class Reconciler {
     if (decided === undefined) return NEVER
     // Before a new server serves its first page.
     if (observed.workerPid !== undefined) await this.#renewAffinity()
-    const planned = planFor(
+    const planned = planChange(
       observed,
       decided,
       this.layout,
-      this.#hasNewProgram ? [NEW_PROGRAM.what] : [],
+      this.#hasNewBinary ? [NEW_BINARY.what] : [],
     )
     const postponedUntilMs = await this.#apply(planned, observed, previous, commanded, signal)
     const nextPassMs = Math.min(decided.recheckAtMs, postponedUntilMs)
@@ -441,10 +455,11 @@ export class Reconciler {
   ): Promise<number> {
     const { clock } = this.#deps
     const hasNewWorker = previous !== undefined && previous.workerPid !== observed.workerPid
-    const { author, isAltered } = this.#originOf(planned, hasNewWorker)
+    const { author, isAltered } = this.#identifyAuthor(planned, hasNewWorker)
     const inHaproxy = (subject: string) =>
-      isAltered || (!hasNewWorker && !commanded.has(subject) && wasSet(subject, previous, observed))
-    const foreign = { inHaproxy, inFile: this.#isEdited(observed) }
+      isAltered ||
+      (!hasNewWorker && !commanded.has(subject) && hasServerChanged(subject, previous, observed))
+    const foreign = { inHaproxy, inFile: this.#wasFileEdited(observed) }
     try {
       // A new worker assumes that every server is UP until its own health checks fail.
       if (hasNewWorker) await this.#send(healthDownCommands(previous, observed))
@@ -475,7 +490,7 @@ export class Reconciler {
         throw failure
       this.#nextReloadForUnknownReplyMs = clock.nowMs() + UNKNOWN_REPLY_SPACING_MS
       const reloadReasons = [messageOf(failure)]
-      const change = planFor(observed, planned, this.layout, reloadReasons)
+      const change = planChange(observed, planned, this.layout, reloadReasons)
       await this.#tryReload({ change, observed, author, signal })
       return NEVER
     }
@@ -487,13 +502,13 @@ export class Reconciler {
    * @returns the `author` for the receipt, and `isAltered`, which is true if someone else changed
    *   HAProxy's servers or configuration
    */
-  #originOf({ text, servers, removed, plan }: Change, hasNewWorker: boolean) {
-    if (this.#hasNewProgram) {
-      const causes = [NEW_PROGRAM, ...this.#receipts.causesOfDecision]
+  #identifyAuthor({ text, servers, removed, plan }: Change, hasNewWorker: boolean) {
+    if (this.#hasNewBinary) {
+      const causes = [NEW_BINARY, ...this.#receipts.causesOfDecision]
       return { author: { actor: 'muster', causes }, isAltered: false }
     }
     const last = this.#lastCompleted
-    const isSame = last?.text === text && changesBetween(last.servers, servers).length === 0
+    const isSame = last?.text === text && listServerChanges(last.servers, servers).length === 0
     const isNothingNew = isSame && removed.length === 0
     // A new worker doesn't know about earlier runtime commands, so its servers can differ even if
     // nobody changed them. However, if the plan needs a reload, someone else must have loaded a
@@ -518,9 +533,10 @@ export class Reconciler {
   /** Applies the part of a change that needs neither a reload nor a new file. */
   async #applyWithoutReload({ change, observed, author }: Job): Promise<void> {
     const plan = change.plan.kind === 'reload' ? planWithoutReload(change, observed) : change.plan
-    await this.#send(commandsOf(plan))
+    await this.#send(listPlannedCommands(plan))
     if (plan.kind === 'nothing') this.#receipts.forgetCausesOfDecision()
-    else this.#receipts.issue(author, { method: 'runtime', commands: linesOf(plan) }, change)
+    else
+      this.#receipts.issue(author, { method: 'runtime', commands: formatPlannedCommands(plan) }, change)
   }
 
   /**
@@ -533,17 +549,17 @@ export class Reconciler {
     const { plan, wanted } = change
     if (plan.kind === 'reload') return this.#reload(job, plan)
     const startedAtMs = this.#deps.clock.nowMs()
-    const hasReceipt = this.#isFileBehind && this.#receipts.hasTold(change)
+    const hasReceipt = this.#isFileBehind && this.#receipts.hasReported(change)
     const isFileChanged = !hasReceipt && this.#changesFile(change, observed)
-    await this.#send(commandsOf(plan)) // before writing the file, because some servers may be about to stop
+    await this.#send(listPlannedCommands(plan)) // before writing the file, because some servers may be about to stop
     const problem = await this.#writeFile(change.file)
     this.#deps.control.setLoaded(wanted.config)
     this.files.setLoaded(wanted.attachments ?? observed.wantedAttachments)
     this.#markCompleted(change)
     this.#receipts.clearPostponed()
-    this.problem = problem ?? this.#problemOfSavingLoadedConfig()
+    this.problem = problem ?? this.#findLoadedConfigWriteProblem()
     if (plan.kind === 'runtime') {
-      const work = { method: 'runtime', commands: linesOf(plan) } as const
+      const work = { method: 'runtime', commands: formatPlannedCommands(plan) } as const
       return this.#receipts.issue(author, work, change, startedAtMs)
     }
     if (isFileChanged && problem === undefined)
@@ -569,11 +585,15 @@ export class Reconciler {
     await this.#send(plan.after)
     control.setLoaded(change.wanted.config)
     this.#markCompleted(change)
-    this.problem = this.#problemOfSavingLoadedConfig()
+    this.problem = this.#findLoadedConfigWriteProblem()
     // Errors are ignored, because the reload already succeeded and the next pass checks the new
     // worker's certificates again.
     await this.#replaceExpiredCertificates().catch(() => undefined)
-    const work = { method: 'reload', reasons: plan.reasons, commands: linesOf(plan) } as const
+    const work = {
+      method: 'reload',
+      reasons: plan.reasons,
+      commands: formatPlannedCommands(plan),
+    } as const
     return this.#receipts.issue(author, work, change, startedAtMs)
   }
 
@@ -585,8 +605,8 @@ export class Reconciler {
       await this.#applyFully(job)
     } catch (failure) {
       if (failure instanceof RuntimeSocketError || job.signal.aborted) throw failure
-      this.#refused = { config: wanted.config, retryAtMs: clock.nowMs() + retryMsAfter(failure) }
-      const problem = problemOf(failure)
+      this.#refused = { config: wanted.config, retryAtMs: clock.nowMs() + chooseRetryDelayMs(failure) }
+      const problem = toHaproxyProblem(failure)
       const reasons = plan.kind === 'reload' ? plan.reasons : []
       if (problem.message !== this.problem?.message)
         log.error(
@@ -624,11 +644,11 @@ export class Reconciler {
   async flushFile(): Promise<void> {
     if (!this.#isFileBehind || this.#lastObserved === undefined) return
     const decided = { servers: this.decisions.table.snapshot(), removed: [] }
-    await this.#writeFile(planFor(this.#lastObserved, decided, this.layout).file)
+    await this.#writeFile(planChange(this.#lastObserved, decided, this.layout).file)
     this.#isFileBehind = false
   }
 
-  #isEdited({ file }: Observation): boolean {
+  #wasFileEdited({ file }: Observation): boolean {
     return file !== undefined && file !== this.#deps.control.fileText
   }
 
@@ -639,7 +659,7 @@ export class Reconciler {
    */
   #changesFile({ text, file }: Change, observed: Observation): boolean {
     if (observed.file === file) return false
-    const isGoneOrEdited = observed.file === undefined || this.#isEdited(observed)
+    const isGoneOrEdited = observed.file === undefined || this.#wasFileEdited(observed)
     return isGoneOrEdited || text !== this.#lastCompleted?.text
   }
 
@@ -649,7 +669,7 @@ export class Reconciler {
    */
   async #restoreFile(observed: Observation): Promise<void> {
     const { control, log } = this.#deps
-    if (!this.#isEdited(observed)) return
+    if (!this.#wasFileEdited(observed)) return
     const reason = await control.saveEditedFile(observed.file ?? '')
     if (reason !== undefined)
       log.warn(
@@ -665,7 +685,7 @@ export class Reconciler {
    */
   async #writeFile(text: string): Promise<HaproxyProblem | undefined> {
     const { control, log } = this.#deps
-    const problem = await problemOfWrite(
+    const problem = await catchWriteProblem(
       control.write(text),
       "HAProxy's configuration file",
       OLD_FILE_AT_RESTART,
@@ -675,10 +695,10 @@ export class Reconciler {
     return problem
   }
 
-  #problemOfSavingLoadedConfig(): HaproxyProblem | undefined {
+  #findLoadedConfigWriteProblem(): HaproxyProblem | undefined {
     const failure = this.#deps.control.loadedFileError
     if (failure === undefined) return undefined
-    return notWritten('the record of what HAProxy has loaded', failure)
+    return createWriteProblem('the record of what HAProxy has loaded', failure)
   }
 
   /**
@@ -689,7 +709,7 @@ export class Reconciler {
     if (!this.layout.hasUserTemplate) return
     const entered = servers.filter(({ decision }) => decision.targetState !== 'entering')
     const write = this.#deps.control.saveServers(entered.map(toTemplateServer))
-    const problem = await problemOfWrite(write, 'the server list for the next agent')
+    const problem = await catchWriteProblem(write, 'the server list for the next agent')
     this.problem ??= problem
   }
 
@@ -698,7 +718,7 @@ export class Reconciler {
    * @returns false if the change needs a reload
    */
   async setFiles(texts: ReadonlyMap<string, string>, author: Author): Promise<boolean> {
-    const commands = (await this.files.setTexts(texts))?.map(commandLine)
+    const commands = (await this.files.setTexts(texts))?.map(formatCommand)
     this.commandCount += commands?.length ?? 0
     if (commands?.length) this.#receipts.issue(author, { method: 'runtime', commands })
     return commands !== undefined
@@ -708,7 +728,7 @@ export class Reconciler {
    * Sends the next batch of the commands that `Balancer.setCertificates` needs, and issues a receipt.
    * Returns `partly` if it has to be called again.
    */
-  async setSomeCertificates(
+  async sendCertificateBatch(
     { accountMap, pems }: AcmeTexts,
     author: Author,
   ): Promise<'done' | 'partly' | 'needs-reload'> {
@@ -716,7 +736,7 @@ export class Reconciler {
     if (acme === undefined) return 'done'
     if (!(await this.setFiles(new Map([[acme.accountMap, accountMap]]), author))) return 'needs-reload'
     const step = await this.#certificates.step(acme.list, this.files.setOrdered(pems))
-    const commands = typeof step === 'string' ? [] : step.map(commandLine)
+    const commands = typeof step === 'string' ? [] : step.map(formatCommand)
     this.commandCount += commands.length
     if (commands.length > 0) this.#receipts.issue(author, { method: 'runtime', commands })
     if (step === 'done') await this.#replaceExpiredCertificates()
@@ -724,7 +744,7 @@ export class Reconciler {
   }
 
   async #replaceExpiredCertificates(): Promise<void> {
-    const commands = (await this.files.replaceExpired()).map(commandLine)
+    const commands = (await this.files.replaceExpired()).map(formatCommand)
     this.commandCount += commands.length
     if (commands.length > 0) this.#receipts.issue(EXPIRY, { method: 'runtime', commands })
   }
@@ -743,12 +763,12 @@ export class Reconciler {
     const isFileOnly = plan.kind === 'nothing' && (isDown || this.#changesFile(change, observed))
     const method = isFileOnly ? 'file' : plan.kind
     const before = observed.file ?? ''
-    const refusal = await this.#deps.control.refusalOf(file)
+    const refusal = await this.#deps.control.findConfigError(file)
     const reloadReasons = plan.kind === 'reload' ? plan.reasons : []
     return {
-      id: idOf(change),
+      id: computeChangeId(change),
       method,
-      commands: linesOf(plan),
+      commands: formatPlannedCommands(plan),
       before,
       after: method === 'nothing' ? before : file,
       reasons: isDown ? [NOT_RUNNING] : reloadReasons,
@@ -766,14 +786,14 @@ export class Reconciler {
    */
   async change(
     config: CompiledConfig,
-    order: Order,
+    order: ActivationRequest,
     isDown: boolean,
     signal: AbortSignal,
   ): Promise<Receipt | undefined> {
     const { control, clock } = this.#deps
     const reloadReasons = order.reload === true ? ['asked for'] : []
     const { layout, observed, change } = await this.#planConfig(config, isDown, reloadReasons)
-    if (order.expected !== undefined && order.expected !== idOf(change))
+    if (order.expected !== undefined && order.expected !== computeChangeId(change))
       throw new PlanStaleError(order.expected)
     if (change.plan.kind === 'reload') {
       await control.check(change.file) // before any server is taken out of rotation
@@ -808,7 +828,7 @@ export class Reconciler {
     if (decided === undefined) throw new RuntimeSocketError(OWN_SERVERS_UNKNOWN.message)
     const layout = this.layout.withConfig(config)
     layout.assignSlots(decided.servers)
-    return { layout, observed, change: planFor(observed, decided, layout, reloadReasons) }
+    return { layout, observed, change: planChange(observed, decided, layout, reloadReasons) }
   }
 
   #setLayout(layout: Layout): void {
@@ -828,7 +848,7 @@ const NO_HAPROXY: Omit<Observation, 'file'> = {
 }
 
 /** Returns true if a server's administrative state or weight changed between two observations. */
-function wasSet(
+function hasServerChanged(
   key: string,
   before: Observation | undefined,
   now: Pick<Observation, 'servers'>,
@@ -838,14 +858,14 @@ function wasSet(
   return old.admin !== server.admin || old.weight !== server.weight
 }
 
-function problemOfWrite(write: Promise<void>, file: string, consequence = '') {
+function catchWriteProblem(write: Promise<void>, file: string, consequence = '') {
   return write.then(
     () => undefined,
-    (failure: unknown) => notWritten(file, messageOf(failure) + consequence),
+    (failure: unknown) => createWriteProblem(file, messageOf(failure) + consequence),
   )
 }
 
-function notWritten(file: string, reason: string): HaproxyProblem {
+function createWriteProblem(file: string, reason: string): HaproxyProblem {
   return { code: 'BALANCER_UNWRITTEN', message: `${file} cannot be written: ${reason}` }
 }
 
@@ -854,7 +874,7 @@ function notWritten(file: string, reason: string): HaproxyProblem {
  * a rejected configuration later, for example once a port is free again. Failed reloads are retried
  * least often, because each one makes HAProxy refuse connections for 2 s.
  */
-function retryMsAfter(failure: unknown): number {
+function chooseRetryDelayMs(failure: unknown): number {
   if (failure instanceof ReloadFailedError) return 60_000
   return failure instanceof ConfigRefusedError ? 30_000 : 2_000
 }

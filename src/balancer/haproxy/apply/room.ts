@@ -11,11 +11,11 @@ import {
   sleep,
 } from '../../../base/tools/index.ts'
 import { isServing, type Server } from '../../pool/index.ts'
-import { type BalancerConfig, livenessProbeOf } from '../config/config.ts'
+import { type BalancerConfig, buildLivenessProbe } from '../config/config.ts'
 import type { HaproxyControl } from '../drivers/haproxy-control.ts'
-import { QUICK_MS } from '../file/turns.ts'
+import { QUICK_RESPONSE_MS } from '../file/turns.ts'
 import type { ConnectionSample } from './connection-limits.ts'
-import { openIn } from './floods.ts'
+import { countPendingRequests } from './floods.ts'
 
 /**
  * A pool is watched for `WATCH_MS`, which lasts until the next sample. In that time, its shares are
@@ -24,17 +24,17 @@ import { openIn } from './floods.ts'
 const WATCH_MS = 1_000
 const PAUSE_MS = 50
 
-interface RoomDeps {
+interface ShareRenewerDeps {
   readonly clock: Clock
-  readonly control: Pick<HaproxyControl, 'usedShares' | 'renewShares'>
+  readonly control: Pick<HaproxyControl, 'listUsedShares' | 'renewShares'>
 }
 
-export class RoomWatch {
-  readonly #deps: RoomDeps
+export class ShareRenewer {
+  readonly #deps: ShareRenewerDeps
   /** The pools in which shares are growing. */
   readonly #watched = new Map<string, { readonly target: ProbeTarget; readonly untilMs: number }>()
 
-  constructor(deps: RoomDeps) {
+  constructor(deps: ShareRenewerDeps) {
     this.#deps = deps
   }
 
@@ -50,11 +50,11 @@ export class RoomWatch {
   ): Promise<void> {
     const isOpen = (pool: string) => Boolean(sample.pools.get(pool)?.open)
     if (![...sample.pools.keys()].some(isOpen)) return
-    const pools = new Set((await this.#deps.control.usedShares()).map(({ pool }) => pool))
+    const pools = new Set((await this.#deps.control.listUsedShares()).map(({ pool }) => pool))
     await Promise.all(
       [...pools]
         .filter(isOpen)
-        .map(pool => this.#watch(pool, busiestOf(pool, sample, servers), config)),
+        .map(pool => this.#watch(pool, findBusiestServer(pool, sample, servers), config)),
     )
   }
 
@@ -64,7 +64,7 @@ export class RoomWatch {
     if (settings === undefined || server === undefined) return
     const isWatched = this.#watched.has(pool)
     this.#watched.set(pool, {
-      target: livenessProbeOf(settings, server),
+      target: buildLivenessProbe(settings, server),
       untilMs: clock.nowMs() + WATCH_MS,
     })
     if (isWatched) return
@@ -72,9 +72,9 @@ export class RoomWatch {
       for (;;) {
         const watched = this.#watched.get(pool)
         if (watched === undefined || clock.nowMs() > watched.untilMs) return
-        const shares = (await control.usedShares()).filter(share => share.pool === pool)
+        const shares = (await control.listUsedShares()).filter(share => share.pool === pool)
         if (shares.length > 0) {
-          const { failure } = await probe(watched.target, { timeoutMs: QUICK_MS, clock })
+          const { failure } = await probe(watched.target, { timeoutMs: QUICK_RESPONSE_MS, clock })
           if (failure === 'late' || !(await control.renewShares(pool, shares, config.trusted_proxies)))
             return
         }
@@ -90,13 +90,13 @@ export class RoomWatch {
  * Finds the pool's server with the most open requests. The candidates come from `servers`, because a
  * sample omits servers whose clients have all disconnected.
  */
-function busiestOf(
+function findBusiestServer(
   pool: string,
   sample: ConnectionSample,
   servers: readonly Server[],
 ): Address | undefined {
   const sampled = sample.servers.filter(server => server.pool === pool)
-  const open = new Map(sampled.map(server => [server.address, openIn(server)]))
+  const open = new Map(sampled.map(server => [server.address, countPendingRequests(server)]))
   const openAt = ({ wanted }: Server) => open.get(formatAddress(wanted)) ?? 0
   return servers
     .filter(server => server.wanted.pool === pool && isServing(server))

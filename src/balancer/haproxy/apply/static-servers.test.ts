@@ -7,7 +7,7 @@ import { settingsOf } from '../../../../test/support/balancer-settings.ts'
 import { until } from '../../../../test/harness/wait.ts'
 import { systemClock } from '../../../base/tools/index.ts'
 import { socketPaths } from '../config/config.ts'
-import { requestCounter } from '../drivers/queries.ts'
+import { createRequestCounter } from '../drivers/queries.ts'
 
 afterEach(endAll)
 
@@ -171,7 +171,9 @@ test('a server line without a port belongs to the member at that address, and a 
   await until(() => servers()[0]?.state === 'ready')
   expect((await readFile(made.config.configPath, 'utf8')).match(/127\.0\.21\.50/g)).toHaveLength(1)
   expect(balancer.status().pools[0]?.staticServers).toMatchObject([{ address: '127.0.21.51' }])
-  const count = requestCounter(socketPaths(made.config), systemClock, key => balancer.endpointsOf(key))
+  const count = createRequestCounter(socketPaths(made.config), systemClock, key =>
+    balancer.findAnnouncedEndpoints(key),
+  )
   const endpoint = `127.0.21.50:${server.port}`
   const isOpen = async () => (await count([endpoint])).get(endpoint)?.isOpen
   expect(await isOpen()).toBe(true)

@@ -53,7 +53,7 @@ export interface AcmeFiles {
    */
   readonly placeholder: string
   /**
-   * The path of a `crt-list` with all certificates that Muster has ordered. It matches `ORDERED_LIST`.
+   * The path of a `crt-list` with all certificates that Muster has ordered. It matches `ACME_LIST_PATTERN`.
    */
   readonly list: string
   /**
@@ -67,13 +67,13 @@ export interface AcmeFiles {
  * Matches the path of the `crt-list` of ACME certificates. This distinguishes it from a user's own
  * `crt-list`, which can only be changed by a reload.
  */
-export const ORDERED_LIST = /\/certificates\/ordered\.list$/
+export const ACME_LIST_PATTERN = /\/certificates\/ordered\.list$/
 
 /**
  * The name of the setting that holds custom configuration lines. In HAProxy's configuration file, each
  * custom line ends with a comment that starts with this name.
  */
-export const EXTRA = 'balancer.extra'
+export const EXTRA_SETTING = 'balancer.extra'
 
 /** The IDs of the `haproxy` user and group. */
 export interface WorkerUser {
@@ -92,12 +92,12 @@ const CONNECT_RETRIES = 30
  * Returns the value for HAProxy's `retries` option. The Lua action `muster_watch` enforces a lower
  * limit on the attempts that actually reach a server.
  */
-export function retriesOf({ retries, mode }: PoolSettings): number {
+export function computeRetries({ retries, mode }: PoolSettings): number {
   return CONNECT_RETRIES + (mode === 'tcp' ? 0 : retries.attempts)
 }
 
 /** Returns the values of `retry-on` for a backend whose requests may be retried `retriesMax` times. */
-export function retryOnOf({ hold }: PoolSettings, retriesMax: number): string {
+export function buildRetryOn({ hold }: PoolSettings, retriesMax: number): string {
   const afterDeath = retriesMax === 0 ? '' : ' empty-response'
   // The request queue responds with 425 once a server is up again.
   const afterWait = hold.time === 0 ? '' : ' 425'
@@ -135,7 +135,11 @@ export const RETRYABLE_BYTES_MAX = 14 * 1024
  * - the health checks have no HTTP request, or use `expect`
  * - the pool uses HTTP/2, TLS or the PROXY protocol, and has no separate `check.port`
  */
-export function probeTargetOf(pool: PoolSettings | undefined, ip: string, port: number): ProbeTarget {
+export function buildProbeTarget(
+  pool: PoolSettings | undefined,
+  ip: string,
+  port: number,
+): ProbeTarget {
   const check = pool?.check
   const checkedPort = check?.port ?? port
   const needsHaproxy = check?.port == null && pool !== undefined && !speaksPlainHttp(pool)
@@ -150,13 +154,13 @@ export function probeTargetOf(pool: PoolSettings | undefined, ip: string, port: 
  * because the kernel accepts connections even for a process that hangs. A server that expects TLS,
  * HTTP/2 or the PROXY protocol returns an error, which also counts as a response.
  */
-export function livenessProbeOf({ check }: PoolSettings, { ip, port }: Address): ProbeTarget {
+export function buildLivenessProbe({ check }: PoolSettings, { ip, port }: Address): ProbeTarget {
   const path = (check.port === null ? check.http : null) ?? '/'
   return { kind: 'http', ip, port, path, ...(check.host !== null && { host: check.host }) }
 }
 
 /** Returns true if the pool's `balance` algorithm chooses servers by a hash. */
-export function hashes({ balance }: PoolSettings): boolean {
+export function usesHashBalancing({ balance }: PoolSettings): boolean {
   return /^(?:source|uri|url_param|hdr|hash|rdp-cookie)/.test(balance)
 }
 
@@ -165,7 +169,7 @@ export function hashes({ balance }: PoolSettings): boolean {
  * the timeout is long so that a busy server stays up, and outlier detection finds the servers that
  * really hang.
  */
-export function checkTimeoutOf({ check, mode, outliers }: PoolSettings): number {
+export function computeCheckTimeoutMs({ check, mode, outliers }: PoolSettings): number {
   return mode === 'http' && outliers ? Math.max(check.timeout, LATE_CHECK_MS) : check.timeout
 }
 
@@ -177,7 +181,7 @@ export function checkTimeoutOf({ check, mode, outliers }: PoolSettings): number 
 const LATE_CHECK_MS = 30_000
 
 /** Returns true if the agent's own probe is guaranteed to be as strict as HAProxy's health checks. */
-export function probesLikeHaproxy(pool: PoolSettings | undefined): boolean {
+export function isProbeAsStrictAsHealthCheck(pool: PoolSettings | undefined): boolean {
   return pool === undefined || (pool.check.expect === null && speaksPlainHttp(pool))
 }
 
@@ -204,7 +208,7 @@ export function queuePath({ runDir }: Pick<BalancerConfig, 'runDir'>, pool: stri
  * Returns a frontend's name in HAProxy's configuration file. The frontend `web` becomes `web.in` if
  * there is also a pool called `web`, because HAProxy 3.3 rejects duplicate names.
  */
-export function frontendNameOf(name: string, { pools }: Pick<BalancerConfig, 'pools'>): string {
+export function resolveFrontendName(name: string, { pools }: Pick<BalancerConfig, 'pools'>): string {
   return Object.hasOwn(pools, name) ? `${name}.in` : name
 }
 
@@ -226,13 +230,13 @@ export function dashboardOrigin(
 ): string {
   const secure = Object.values(frontends).filter(({ mode, tls }) => mode === 'http' && tls !== null)
   const frontend = secure.find(({ tls }) => tls?.hosts.includes(host)) ?? secure[0]
-  return `https://${host}${httpsPortOf(frontend)}`
+  return `https://${host}${formatHttpsPortSuffix(frontend)}`
 }
 
 /**
  * Returns the port part of the frontend's HTTPS URL, such as `:8443`, or an empty string for port 443.
  */
-export function httpsPortOf(frontend: FrontendSettings | undefined): string {
+export function formatHttpsPortSuffix(frontend: FrontendSettings | undefined): string {
   const port = /:(\d+)(?: |$)/.exec(frontend?.tls?.bind[0] ?? '')?.[1] ?? '443'
   return port === '443' ? '' : `:${port}`
 }
@@ -256,7 +260,7 @@ export const RATE_TABLE = 'muster-rate.'
 export const OWN_REQUESTS = 'muster-own-requests'
 
 /** The stick table that counts the connections from each client address. */
-export const VISITORS_TABLE = 'muster-visitors'
+export const CLIENTS_TABLE = 'muster-visitors'
 /**
  * The stick table that counts open requests for each client address that sends several requests over
  * one connection.
@@ -281,7 +285,7 @@ export const REFUSED_TABLE = 'muster-refused'
 export const AFFINITY_TABLE = 'muster-affinity'
 
 /** Returns the directory that HAProxy's workers use as their chroot. */
-export function chrootOf({ runDir }: Pick<BalancerConfig, 'runDir'>): string {
+export function chrootPath({ runDir }: Pick<BalancerConfig, 'runDir'>): string {
   return `${runDir}/chroot`
 }
 
@@ -327,22 +331,27 @@ export function socketPaths({ runDir }: Pick<BalancerConfig, 'runDir'>) {
 /**
  * Returns the arguments of each of a frontend's `bind` lines: an address, followed by its parameters.
  */
-export function bindsOf(frontend: FrontendSettings, config: BalancerConfig): readonly string[] {
+export function buildBindArguments(
+  frontend: FrontendSettings,
+  config: BalancerConfig,
+): readonly string[] {
   const { bind, tls, mode, accept_proxy } = frontend
   const proxy = accept_proxy ? ' accept-proxy' : ''
   const alpn = mode === 'tcp' ? '' : ' alpn h2,http/1.1'
-  const ordered = tls?.hosts.length ? orderedOptions(config) : ''
-  const crt = `${(tls?.certificates ?? []).map(path => ` crt ${path}`).join('')}${ordered}`
+  const acmeOptions = tls?.hosts.length ? buildAcmeBindOptions(config) : ''
+  const crt = `${(tls?.certificates ?? []).map(path => ` crt ${path}`).join('')}${acmeOptions}`
   const secure = ` ssl${crt}${alpn} ssl-min-ver TLSv${tls?.min_version ?? '1.2'}`
   return [
     ...bind.map(address => `${address}${proxy}`),
     ...(tls?.bind ?? []).map(address => `${withParameters(address, secure)}${proxy}`),
   ].flatMap(line => {
-    const [ipv6] = ipv6BindsOf(line, config)
+    const [ipv6] = buildIpv6Binds(line, config)
     if (ipv6 === undefined) return [line]
     // Put both addresses on one line, because HAProxy loads the certificates once per `bind` line,
     // which takes 1.5 s for 500 certificates.
-    return ordered !== '' && line.includes(ordered) ? [`${line.split(' ')[0]},${ipv6}`] : [line, ipv6]
+    return acmeOptions !== '' && line.includes(acmeOptions)
+      ? [`${line.split(' ')[0]},${ipv6}`]
+      : [line, ipv6]
   })
 }
 
@@ -350,16 +359,19 @@ export function bindsOf(frontend: FrontendSettings, config: BalancerConfig): rea
  * Returns the IPv6 counterpart of a `bind` line, such as `[::]:80 v6only` for `:80`. The result is
  * empty if the user already configured an IPv6 address with that port.
  */
-function ipv6BindsOf(bind: string, { hasIpv6, frontends }: BalancerConfig): string[] {
+function buildIpv6Binds(bind: string, { hasIpv6, frontends }: BalancerConfig): string[] {
   const [, port, parameters = ''] = /^\*?:(\d+)( .*)?$/.exec(bind) ?? []
   if (port === undefined || hasIpv6 !== true) return []
-  const written = Object.values(frontends).flatMap(({ bind, tls }) => [...bind, ...(tls?.bind ?? [])])
-  const isTaken = written.some(other => new RegExp(`^\\[.*\\]:${port}(?: |$)`).test(other))
+  const configuredBinds = Object.values(frontends).flatMap(({ bind, tls }) => [
+    ...bind,
+    ...(tls?.bind ?? []),
+  ])
+  const isTaken = configuredBinds.some(other => new RegExp(`^\\[.*\\]:${port}(?: |$)`).test(other))
   return isTaken ? [] : [`[::]:${port} v6only${parameters}`]
 }
 
 /** Returns the `bind` parameters that load the certificates Muster obtains through ACME. */
-export function orderedOptions({ acme }: BalancerConfig): string {
+export function buildAcmeBindOptions({ acme }: BalancerConfig): string {
   return acme === undefined ? '' : ` crt ${acme.placeholder} crt-list ${acme.list}`
 }
 
@@ -368,8 +380,8 @@ export function orderedOptions({ acme }: BalancerConfig): string {
  * twice, HAProxy uses the user's value.
  */
 function withParameters(bind: string, parameters: string): string {
-  const [address = '', ...own] = bind.split(' ')
-  return [`${address}${parameters}`, ...own].join(' ')
+  const [address = '', ...userParameters] = bind.split(' ')
+  return [`${address}${parameters}`, ...userParameters].join(' ')
 }
 
 /** Returns a 32-bit hash. Do not use it for security. */

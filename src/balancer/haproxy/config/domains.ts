@@ -1,5 +1,5 @@
 /** Turns each pool's `domains` setting into routes and certificates for a frontend. */
-import { hostOf, PLAIN, PUBLIC_HOST, splitDomain } from '../../../base/tools/index.ts'
+import { hostOf, PLAIN_HTTP_PREFIX, PUBLIC_HOST, splitDomain } from '../../../base/tools/index.ts'
 
 interface Frontend {
   readonly bind: readonly string[]
@@ -18,7 +18,7 @@ export interface DomainSettings {
 type Pools = Readonly<Record<string, DomainSettings>>
 
 /** Returns the public domains under which clients reach these pools, sorted and without duplicates. */
-export function hostNamesOf(
+export function listPublicDomains(
   pools: Readonly<
     Record<
       string,
@@ -34,7 +34,7 @@ export function hostNamesOf(
 }
 
 /** Returns the domains that get a certificate, and a redirect to HTTPS. */
-export function httpsDomainsOf(pools: Pools): string[] {
+export function listHttpsDomains(pools: Pools): string[] {
   const all = Object.values(pools).flatMap(({ domains }) => domains ?? [])
   return [...new Set(all.map(splitDomain).flatMap(({ host, isHttps }) => (isHttps ? host : [])))]
 }
@@ -43,20 +43,20 @@ export function httpsDomainsOf(pools: Pools): string[] {
  * Finds the frontend that serves the pools' domains, which is the first one that accepts plain HTTP.
  * Returns its name and its settings.
  */
-export function domainsFrontendOf<F extends Frontend>(frontends: Readonly<Record<string, F>>) {
+export function findDomainsFrontend<F extends Frontend>(frontends: Readonly<Record<string, F>>) {
   return Object.entries(frontends).find(([, { bind, mode }]) => bind.length > 0 && mode !== 'tcp')
 }
 
 /**
  * Returns the frontends with routes and certificates added for the domains of all pools. The frontend's
  * explicit routes stay first, so that they can override individual paths of a domain.
- * @param noTls the default `tls` settings, for a frontend that has none
+ * @param defaultTls the default `tls` settings, for a frontend that has none
  * @param report called for each conflict, such as a domain that two pools claim
  */
-export function withDomains<F extends Frontend>(
+export function addDomainRoutes<F extends Frontend>(
   frontends: Readonly<Record<string, F>>,
   pools: Pools,
-  noTls: NonNullable<F['tls']>,
+  defaultTls: NonNullable<F['tls']>,
   report: (path: readonly PropertyKey[], message: string) => void,
 ): Readonly<Record<string, F>> {
   const claims = Object.entries(pools).flatMap(([pool, { domains, redirect_from }]) =>
@@ -64,14 +64,14 @@ export function withDomains<F extends Frontend>(
   )
   const [first] = claims
   if (first === undefined) return frontends
-  const [name, frontend] = domainsFrontendOf(frontends) ?? []
+  const [name, frontend] = findDomainsFrontend(frontends) ?? []
   if (name === undefined || frontend === undefined) {
     report(['pools', first.pool, 'domains'], 'needs an HTTP frontend that has a "bind" address')
     return frontends
   }
   const owners = new Map<string, string | null>([['*', frontend.pool]])
   for (const { host, path, pool } of frontend.routes)
-    for (const each of host) owners.set(each + (path ?? ''), pool)
+    for (const routeHost of host) owners.set(routeHost + (path ?? ''), pool)
   const schemes = new Map(claims.toReversed().map(({ host, isHttps }) => [host, isHttps]))
   for (const { pool, host, path, isHttps } of claims) {
     const owner = owners.get(host + path) ?? pool
@@ -80,7 +80,7 @@ export function withDomains<F extends Frontend>(
     else if (schemes.get(host) !== isHttps)
       report(
         ['pools', pool, 'domains'],
-        `${host} is listed both with and without ${PLAIN}; use the same form for all of its paths`,
+        `${host} is listed both with and without ${PLAIN_HTTP_PREFIX}; use the same form for all of its paths`,
       )
     owners.set(host + path, owner)
   }
@@ -92,9 +92,12 @@ export function withDomains<F extends Frontend>(
     .sort((a, b) => widthOf(a.host) - widthOf(b.host) || b.path.length - a.path.length)
     .map(({ pool, host, path }) => ({ host: host === '*' ? [] : [host], path: path || null, pool }))
   const redirected = Object.values(pools).flatMap(({ redirect_from }) => redirect_from ?? [])
-  const certified = [...httpsDomainsOf(pools), ...redirected.filter(name => !name.startsWith(PLAIN))]
+  const certified = [
+    ...listHttpsDomains(pools),
+    ...redirected.filter(name => !name.startsWith(PLAIN_HTTP_PREFIX)),
+  ]
   const hosts = [...new Set([...(frontend.tls?.hosts ?? []), ...certified])]
-  const tls = hosts.length === 0 ? frontend.tls : { ...(frontend.tls ?? noTls), hosts }
+  const tls = hosts.length === 0 ? frontend.tls : { ...(frontend.tls ?? defaultTls), hosts }
   const pool = owners.get('*') ?? null
   return { ...frontends, [name]: { ...frontend, pool, routes: [...frontend.routes, ...routes], tls } }
 }

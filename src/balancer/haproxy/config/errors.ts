@@ -8,7 +8,7 @@ export interface HaproxyProblem {
 }
 
 /** Converts any thrown value to a code and a message. */
-export function problemOf(failure: unknown): HaproxyProblem {
+export function toHaproxyProblem(failure: unknown): HaproxyProblem {
   const code = (failure as { readonly code?: unknown } | undefined)?.code
   return { code: typeof code === 'string' ? code : '', message: messageOf(failure) }
 }

@@ -3,7 +3,7 @@
  * modified on the way back. In `muster.yaml`, these are settings of a service. `file/protections.ts`
  * generates HAProxy's configuration lines from them.
  */
-import { hostOf, isDomain, PLAIN } from '../../../base/tools/index.ts'
+import { hostOf, isDomain, PLAIN_HTTP_PREFIX } from '../../../base/tools/index.ts'
 import * as z from 'zod'
 import {
   count,
@@ -23,7 +23,7 @@ const USERS_MAX = 100
 const NETWORKS_MAX = 500
 const DAY_MS = 86_400_000
 
-const hasOneTo = (max: number) => (given: object) => {
+const hasEntriesUpTo = (max: number) => (given: object) => {
   const { length } = Object.keys(given)
   return length >= 1 && length <= max
 }
@@ -39,12 +39,15 @@ export const PROTECTION_KEYS = {
         line.min(1, 'must not be empty').max(256, 'must be at most 256 characters'),
         'must be a map of user names to passwords',
       )
-      .refine(hasOneTo(USERS_MAX), `must have 1 to ${USERS_MAX} users`),
+      .refine(hasEntriesUpTo(USERS_MAX), `must have 1 to ${USERS_MAX} users`),
   ).describe(
     "Requires clients to log in. The value is a map of user names to passwords. Clients without valid credentials get a 401. Plain HTTP requests are redirected to HTTPS first, and the servers don't receive the `Authorization` header (see [Access control](../guides/access-control.md)).",
   ),
   ip_allow_list: orNull(
-    networks.refine(hasOneTo(NETWORKS_MAX), `must have 1 to ${NETWORKS_MAX} addresses or networks`),
+    networks.refine(
+      hasEntriesUpTo(NETWORKS_MAX),
+      `must have 1 to ${NETWORKS_MAX} addresses or networks`,
+    ),
   ).describe(
     'The client IP addresses or networks that are allowed access. All other clients get a 403. Default: all clients are allowed.',
   ),
@@ -91,7 +94,7 @@ export const PROTECTION_KEYS = {
  * The `client_limits` setting, which turns the per-client request limits of `file/turns.ts` on or off.
  * In `muster.yaml`, it is also a setting of a service.
  */
-export const visitorLimits = flag
+export const clientLimits = flag
   .default(true)
   .describe(
     'While the servers are at capacity, a client that sends many requests from one IP address has to wait, or gets a 429. With `false`, a single client can occupy all of your workers.',
@@ -100,13 +103,13 @@ export const visitorLimits = flag
 type Protections = z.output<z.ZodObject<typeof PROTECTION_KEYS>>
 
 /** Returns the names of the protections that are enabled for a pool. */
-export function protectionsOf(pool: Protections): (keyof Protections)[] {
+export function listProtections(pool: Protections): (keyof Protections)[] {
   const keys = Object.keys(PROTECTION_KEYS) as (keyof Protections)[]
   return keys.filter(key => pool[key] !== null && pool[key] !== false)
 }
 
 /** Returns true if the pool has a protection that rejects some clients or requests. */
-export function isClosed(pool: Protections | undefined): boolean {
+export function hasAccessRestrictions(pool: Protections | undefined): boolean {
   return Boolean(pool?.basic_auth ?? pool?.ip_allow_list ?? pool?.rate_limit ?? pool?.max_request_body)
 }
 
@@ -120,7 +123,7 @@ export function checkProtections(
   report: (path: readonly PropertyKey[], message: string) => void,
 ): void {
   if (pool.mode === 'tcp')
-    for (const key of protectionsOf(pool))
+    for (const key of listProtections(pool))
       report([key], 'cannot be used in TCP mode, which does not parse HTTP requests')
   if (pool.max_request_body !== null && pool.protocol === 'h2')
     report(
@@ -128,14 +131,14 @@ export function checkProtections(
       'cannot be used with "protocol: h2", because gRPC calls don\'t declare their length',
     )
   const [domains, redirected] = [pool.domains ?? [], pool.redirect_from ?? []]
-  if (redirected.length > 0 && /[*/]/.test((domains[0] ?? '*').replace(PLAIN, '')))
+  if (redirected.length > 0 && /[*/]/.test((domains[0] ?? '*').replace(PLAIN_HTTP_PREFIX, '')))
     report(
       ['redirect_from'],
       'requires the first entry of "domains" to be the domain to redirect to, without a path',
     )
   for (const name of redirected.map(hostOf).filter(name => domains.map(hostOf).includes(name)))
     report(['redirect_from'], `${name} is also in "domains"; remove it from "redirect_from"`)
-  const isPlain = domains.some(name => name.startsWith(PLAIN) || !front.hasTls)
+  const isPlain = domains.some(name => name.startsWith(PLAIN_HTTP_PREFIX) || !front.hasTls)
   if (pool.basic_auth !== null && isPlain && !front.hasProxy)
     report(
       ['basic_auth'],

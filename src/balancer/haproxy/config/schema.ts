@@ -4,10 +4,10 @@
  */
 import * as z from 'zod'
 import {
-  hintFor,
+  formatSpellingHint,
   HOST,
   isDomainWithPath,
-  normalDomain,
+  normalizeDomain,
   PUBLIC_HOST,
 } from '../../../base/tools/index.ts'
 import {
@@ -30,12 +30,12 @@ import {
   orNull,
   unquotedPath,
 } from '../../../base/tools/schema.ts'
-import { orchestratorsIn, from, poolScale } from '../../pool/schema.ts'
-import { withDomains } from './domains.ts'
-import { checkProtections, PROTECTION_KEYS, visitorLimits } from './protections.ts'
+import { listOrchestrators, from, poolScale } from '../../pool/schema.ts'
+import { addDomainRoutes } from './domains.ts'
+import { checkProtections, PROTECTION_KEYS, clientLimits } from './protections.ts'
 import { SECTIONS } from './sections.ts'
 
-export { PROTECTION_KEYS, visitorLimits }
+export { PROTECTION_KEYS, clientLimits }
 
 const mode = z.enum(['http', 'tcp'], 'must be http or tcp')
 
@@ -142,7 +142,7 @@ const allowedServers = networks.refine(
 export const domains = listOf(
   'must be a domain',
   line
-    .overwrite(normalDomain)
+    .overwrite(normalizeDomain)
     .refine(
       isDomainWithPath,
       'must be a domain such as shop.example.org, shop.example.org/api, http://shop.example.org (without HTTPS), or "*" for all other domains',
@@ -155,7 +155,7 @@ const pool = settings({
     'The domains that this pool serves. Every domain gets a route in the first frontend, a certificate, and a redirect to HTTPS. Write `http://NAME` to get only the route, or `"*"` to serve all domains that no other pool serves. `NAME/api` matches only that path and the paths below it, and the servers still receive the full path.',
   ),
   ...PROTECTION_KEYS,
-  client_limits: visitorLimits,
+  client_limits: clientLimits,
   from: orNull(from).describe(
     "The providers that supply the pool's servers (see [Service discovery](../guides/service-discovery.md)). Default: the cluster.",
   ),
@@ -364,7 +364,7 @@ const frontend = settings({
     ),
 })
 
-const COUNTER_IS_TAKEN = 'Muster uses track-sc1 and track-sc2 itself; use track-sc0 instead'
+const RESERVED_COUNTER_MESSAGE = 'Muster uses track-sc1 and track-sc2 itself; use track-sc0 instead'
 const LINES_RULE = 'must be a line of HAProxy configuration, a list of lines, or a multi-line string'
 /** Custom lines for a section of HAProxy's configuration. Their syntax is left for HAProxy to check. */
 const extraLines = z
@@ -375,7 +375,7 @@ const extraLines = z
     const message = `"${header}" starts another section, which requires a custom template (see muster template)`
     if (header !== undefined) context.issues.push({ code: 'custom', message, input: given })
     if (lines.some(line => /\btrack-sc[12]\b/.test(line)))
-      context.issues.push({ code: 'custom', message: COUNTER_IS_TAKEN, input: given })
+      context.issues.push({ code: 'custom', message: RESERVED_COUNTER_MESSAGE, input: given })
     return lines.filter(line => line !== '')
   })
   .prefault([])
@@ -504,50 +504,52 @@ export const BALANCER_KEYS = {
 }
 const balancerSettings = settings(BALANCER_KEYS)
 
-type Given = z.output<typeof balancerSettings>
+type ParsedBalancer = z.output<typeof balancerSettings>
 type Mode = z.output<typeof mode>
 type ReportProblem = (path: readonly PropertyKey[], message: string) => void
 
 /** Adds defaults that depend on other settings, and checks combinations of settings. */
-export function completeBalancer<All extends Given>(given: All, context: z.RefinementCtx) {
+export function completeBalancer<All extends ParsedBalancer>(parsed: All, context: z.RefinementCtx) {
   const report: ReportProblem = (path, message) => void context.issues.push(conflict(path, message))
   const reportIn = (section: string, name: string): ReportProblem => {
     return (path, message) => report([section, name, ...path], message)
   }
-  const modes = modesOf(given)
-  const pools = given.pools ?? {}
+  const modes = resolvePoolModes(parsed)
+  const pools = parsed.pools ?? {}
   const [firstPool = DEFAULT_POOL] = Object.keys(pools)
   // The frontend needs no default pool if `pools` is explicitly empty, or if pools are chosen by their
   // `domains`.
   const isByDomains = Object.values(pools).some(({ domains }) => domains !== null)
-  const needsPool = !isByDomains && (given.pools === undefined || Object.keys(pools).length > 0)
+  const needsPool = !isByDomains && (parsed.pools === undefined || Object.keys(pools).length > 0)
   const http = frontend.parse({ bind: ':80', pool: needsPool ? firstPool : undefined })
-  const noTls = frontend.parse({ tls: {} }).tls as NonNullable<GivenFrontend['tls']>
-  const frontends = withDomains(
-    withHttpsDefaults(given.frontends ?? { http }, firstPool),
+  const noTls = frontend.parse({ tls: {} }).tls as NonNullable<ParsedFrontend['tls']>
+  const frontends = addDomainRoutes(
+    withHttpsDefaults(parsed.frontends ?? { http }, firstPool),
     pools,
     noTls,
     report,
   )
   // If `pools` is omitted, every pool that a frontend refers to is created with default settings.
-  const usedNames = new Set(Object.values(frontends).flatMap(poolsOf))
-  const names = given.pools === undefined ? [...usedNames] : Object.keys(pools)
+  const usedNames = new Set(Object.values(frontends).flatMap(listFrontendPools))
+  const names = parsed.pools === undefined ? [...usedNames] : Object.keys(pools)
   checkAddresses(frontends, report)
-  if (given.plain_pool !== undefined) checkName('pool', ['plain_pool'], given.plain_pool, names, report)
-  for (const name of given.labels.pools) checkName('pool', ['labels', 'pools'], name, names, report)
-  for (const name of given.labels.pools.filter(name => pools[name]?.from?.cluster === false))
+  if (parsed.plain_pool !== undefined)
+    checkNameExists('pool', ['plain_pool'], parsed.plain_pool, names, report)
+  for (const name of parsed.labels.pools)
+    checkNameExists('pool', ['labels', 'pools'], name, names, report)
+  for (const name of parsed.labels.pools.filter(name => pools[name]?.from?.cluster === false))
     report(
       ['labels', 'pools'],
       `containers can only join pool ${name} if its "from" setting includes "cluster: true"`,
     )
-  for (const name of Object.keys(given.extra.pools))
-    checkName('pool', ['extra', 'pools', name], name, names, report)
-  for (const name of Object.keys(given.extra.frontends))
-    checkName('frontend', ['extra', 'frontends', name], name, Object.keys(frontends), report)
+  for (const name of Object.keys(parsed.extra.pools))
+    checkNameExists('pool', ['extra', 'pools', name], name, names, report)
+  for (const name of Object.keys(parsed.extra.frontends))
+    checkNameExists('frontend', ['extra', 'frontends', name], name, Object.keys(frontends), report)
   const frontendEntries = Object.entries(frontends).map(([name, settings]) => {
-    if (needsPool && poolsOf(settings).length === 0)
+    if (needsPool && listFrontendPools(settings).length === 0)
       report(['frontends', name, 'pool'], 'is required unless the frontend has "routes"')
-    if (settings.accept_proxy && given.trusted_proxies.length === 0)
+    if (settings.accept_proxy && parsed.trusted_proxies.length === 0)
       report(
         ['frontends', name, 'accept_proxy'],
         'requires the addresses of your proxies in balancer.trusted_proxies, because any client could otherwise fake its IP address',
@@ -565,7 +567,7 @@ export function completeBalancer<All extends Given>(given: All, context: z.Refin
     hasTls: Object.values(frontends).some(
       ({ tls, bind }) => tls !== null || / ssl\b/.test(bind.join()),
     ),
-    hasProxy: given.trusted_proxies.length > 0,
+    hasProxy: parsed.trusted_proxies.length > 0,
   }
   for (const [name, settings] of poolEntries) checkProtections(settings, front, reportIn('pools', name))
   const completePools = Object.fromEntries(poolEntries)
@@ -574,14 +576,14 @@ export function completeBalancer<All extends Given>(given: All, context: z.Refin
   Object.setPrototypeOf(completePools, null)
   const defaultPlainPool = names.includes(DEFAULT_POOL) ? DEFAULT_POOL : (names[0] ?? DEFAULT_POOL)
   return {
-    ...(given as Omit<All, 'frontends' | 'pools' | 'plain_pool'>),
+    ...(parsed as Omit<All, 'frontends' | 'pools' | 'plain_pool'>),
     frontends: Object.fromEntries(frontendEntries),
     pools: completePools,
-    plain_pool: given.plain_pool ?? defaultPlainPool,
+    plain_pool: parsed.plain_pool ?? defaultPlainPool,
   }
 }
 
-export const balancer = balancerSettings.transform(completeBalancer<Given>)
+export const balancer = balancerSettings.transform(completeBalancer<ParsedBalancer>)
 
 export type BalancerSettings = z.output<typeof balancer>
 export type FrontendSettings = BalancerSettings['frontends'][string]
@@ -593,25 +595,26 @@ const DEFAULT_POOL = 'web'
  * Determines the mode of each pool. A pool without a `mode` inherits it from the first frontend that
  * uses the pool and sets a `mode`.
  */
-function modesOf({ pools = {}, frontends = {} }: Given): Map<string, Mode> {
+function resolvePoolModes({ pools = {}, frontends = {} }: ParsedBalancer): Map<string, Mode> {
   const modes = new Map<string, Mode>()
-  for (const [name, { mode: own }] of Object.entries(pools)) if (own !== undefined) modes.set(name, own)
+  for (const [name, { mode: explicitMode }] of Object.entries(pools))
+    if (explicitMode !== undefined) modes.set(name, explicitMode)
   for (const given of Object.values(frontends))
-    for (const name of poolsOf(given))
+    for (const name of listFrontendPools(given))
       if (given.mode !== undefined && !modes.has(name)) modes.set(name, given.mode)
   return modes
 }
 
-type GivenFrontend = z.output<typeof frontend>
+type ParsedFrontend = z.output<typeof frontend>
 
 /**
  * Gives each frontend with `tls.hosts` a default `bind` (`:80`) and a default pool. Port 80 is needed
  * because the certificate authority connects to it to validate the domains.
  */
 function withHttpsDefaults(
-  frontends: Readonly<Record<string, GivenFrontend>>,
+  frontends: Readonly<Record<string, ParsedFrontend>>,
   firstPool: string,
-): Record<string, GivenFrontend> {
+): Record<string, ParsedFrontend> {
   const completed = { ...frontends }
   for (const [name, given] of Object.entries(frontends)) {
     if (given.tls === null || given.tls.hosts.length === 0) continue
@@ -619,27 +622,32 @@ function withHttpsDefaults(
       bind.some(address => /:80(?: |$)/.test(address)),
     )
     const bind = given.bind.length > 0 || hasPort80 || given.mode === 'tcp' ? given.bind : [':80']
-    completed[name] = { ...given, bind, pool: poolsOf(given).length === 0 ? firstPool : given.pool }
+    completed[name] = {
+      ...given,
+      bind,
+      pool: listFrontendPools(given).length === 0 ? firstPool : given.pool,
+    }
   }
   return completed
 }
 
-function poolsOf(given: GivenFrontend): string[] {
+function listFrontendPools(given: ParsedFrontend): string[] {
   return [given, ...given.routes].flatMap(target => target.pool ?? [])
 }
 
-function checkName(
+function checkNameExists(
   kind: 'pool' | 'frontend',
   path: PropertyKey[],
   name: string,
   names: readonly string[],
   report: ReportProblem,
 ): void {
-  if (!names.includes(name)) report(path, `there is no ${kind} "${name}"${hintFor(name, names)}`)
+  if (!names.includes(name))
+    report(path, `there is no ${kind} "${name}"${formatSpellingHint(name, names)}`)
 }
 
 function checkAddresses(
-  frontends: Readonly<Record<string, GivenFrontend>>,
+  frontends: Readonly<Record<string, ParsedFrontend>>,
   report: ReportProblem,
 ): void {
   const owners = new Map<string, string>()
@@ -662,17 +670,17 @@ function checkAddresses(
  * The path `/`, which matches every request. It appears as an empty string because the schema strips
  * trailing slashes.
  */
-const ROOT = ''
+const ROOT_PATH = ''
 
 function completeFrontend(
-  given: GivenFrontend,
+  parsed: ParsedFrontend,
   modes: ReadonlyMap<string, Mode>,
   poolNames: string[],
   report: ReportProblem,
 ) {
-  const { bind, tls, routes, redirect_to_https: redirects } = given
-  const pools = poolsOf(given)
-  const frontendMode = given.mode ?? modes.get(pools[0] ?? '') ?? 'http'
+  const { bind, tls, routes, redirect_to_https: redirects } = parsed
+  const pools = listFrontendPools(parsed)
+  const frontendMode = parsed.mode ?? modes.get(pools[0] ?? '') ?? 'http'
   if (bind.length + (tls?.bind.length ?? 0) === 0)
     report(['bind'], 'is required unless "tls" has an address; for example, use ":80"')
   const certificates = (tls?.hosts.length ?? 0) + (tls?.certificates.length ?? 0)
@@ -693,16 +701,16 @@ function completeFrontend(
       ['redirect_to_https'],
       'has nothing to redirect, because this frontend has no "bind" address for plain HTTP',
     )
-  if (given.pool !== null) checkName('pool', ['pool'], given.pool, poolNames, report)
+  if (parsed.pool !== null) checkNameExists('pool', ['pool'], parsed.pool, poolNames, report)
   for (const [index, route] of routes.entries()) {
     const isAnyHost = route.host.length === 0
     if (isAnyHost && route.path === null) report(['routes', index], 'needs a host, a path or both')
-    if (isAnyHost && route.path === ROOT)
+    if (isAnyHost && route.path === ROOT_PATH)
       report(
         ['routes', index],
         'matches every request; remove the route, and set the frontend\'s "pool" instead',
       )
-    checkName('pool', ['routes', index, 'pool'], route.pool, poolNames, report)
+    checkNameExists('pool', ['routes', index, 'pool'], route.pool, poolNames, report)
   }
   for (const name of new Set(pools)) {
     const poolMode = modes.get(name) ?? 'http'
@@ -710,15 +718,15 @@ function completeFrontend(
       report(['mode'], `is ${frontendMode}, but pool "${name}" has mode ${poolMode}`)
   }
   if (frontendMode === 'tcp') {
-    if (given.pool === null) report(['pool'], 'is required in TCP mode')
+    if (parsed.pool === null) report(['pool'], 'is required in TCP mode')
     if (routes.length > 0) report(['routes'], 'requests cannot be routed by host or path in TCP mode')
     if (redirects) report(['redirect_to_https'], 'requests cannot be redirected in TCP mode')
   }
   const finalRoutes = routes.map(route => ({
     ...route,
-    path: route.path === ROOT ? null : route.path,
+    path: route.path === ROOT_PATH ? null : route.path,
   }))
-  return { ...given, mode: frontendMode, routes: finalRoutes }
+  return { ...parsed, mode: frontendMode, routes: finalRoutes }
 }
 
 const HOUR_MS = 3_600_000
@@ -731,25 +739,25 @@ const HOLD_SPARE_MS = 500
 
 function completePool(
   name: string,
-  given: z.output<typeof pool>,
+  parsed: z.output<typeof pool>,
   poolMode: Mode,
   report: ReportProblem,
 ) {
-  const { sticky, server_tls: tls, hold } = given
+  const { sticky, server_tls: tls, hold } = parsed
   const isTcp = poolMode === 'tcp'
-  if (isTcp) checkTcp(given, report)
-  checkHealthCheck(given.check, report)
+  if (isTcp) checkTcpPool(parsed, report)
+  checkHealthCheck(parsed.check, report)
   if (sticky?.header !== undefined && (sticky.cookie ?? sticky.key) !== undefined)
     report(['sticky'], '"header" and "cookie" cannot be used together')
   if (tls?.verify === 'none' && tls.ca !== undefined)
     report(['server_tls', 'ca'], 'has no effect with "verify: none"')
-  const { scale, max_connections } = given
+  const { scale, max_connections } = parsed
   if (scale !== null && scale.min < scale.max && (scale.concurrency ?? max_connections) === null)
     report(
       ['scale'],
       'needs "concurrency", because Muster cannot measure the load on replicas that it does not run. Set it to the number of requests that one replica can handle at a time: workers × threads, or about 3 for an application with an event loop',
     )
-  const orchestrators = orchestratorsIn(given.from)
+  const orchestrators = listOrchestrators(parsed.from)
   if (scale !== null && scale.command === undefined && orchestrators.length !== 1)
     report(
       ['scale'],
@@ -759,7 +767,7 @@ function completePool(
     )
   // The default timeout is long in TCP mode, because connections to databases or mail servers are often
   // idle for a long time.
-  const serverMs = given.timeouts.server ?? (isTcp ? HOUR_MS : 30_000)
+  const serverMs = parsed.timeouts.server ?? (isTcp ? HOUR_MS : 30_000)
   const holdMsMax = isTcp ? 0 : Math.max(0, Math.min(HOLD_MS_MAX, serverMs - HOLD_SPARE_MS))
   if (!isTcp && (hold.time ?? 0) > holdMsMax)
     report(
@@ -768,20 +776,20 @@ function completePool(
     )
   const isCookie = sticky !== null && sticky.header === undefined && sticky.source === undefined
   return {
-    ...given,
+    ...parsed,
     mode: poolMode,
     sticky: isCookie ? { cookie: sticky.cookie ?? 'SRV', key: sticky.key ?? name } : sticky,
     hold: { ...hold, time: Math.min(hold.time ?? 10_000, holdMsMax) },
     timeouts: {
-      ...given.timeouts,
+      ...parsed.timeouts,
       server: serverMs,
-      queue: given.timeouts.queue ?? (isTcp ? 5_000 : serverMs),
+      queue: parsed.timeouts.queue ?? (isTcp ? 5_000 : serverMs),
     },
   }
 }
 
 /** Reports settings that only work with HTTP, because HAProxy doesn't parse requests in TCP mode. */
-function checkTcp(given: z.output<typeof pool>, report: ReportProblem): void {
+function checkTcpPool(given: z.output<typeof pool>, report: ReportProblem): void {
   const { sticky, hold, retries, balance } = given
   if (sticky !== null && sticky.source === undefined) report(['sticky'], 'must be "source" in TCP mode')
   if ((hold.time ?? 0) > 0) report(['hold'], 'requests cannot be queued in TCP mode')

@@ -21,18 +21,18 @@ import {
   readRegularFile,
   replaceFile,
 } from '../../../base/tools/index.ts'
-import { chrootOf, luaPath, maintenancePath, workerSocketDirectory } from '../config/config.ts'
+import { chrootPath, luaPath, maintenancePath, workerSocketDirectory } from '../config/config.ts'
 import { TemplateError } from '../config/errors.ts'
 import {
   type Attachment,
   type Attachments,
-  fingerprintOf,
+  formatFingerprint,
   fitsInCommand,
   parseEntries,
   type Reference,
 } from '../file/attachments.ts'
 import { LUA_SCRIPT } from '../file/lua.ts'
-import { mapFilesOf } from '../file/name-maps.ts'
+import { buildMapFiles } from '../file/name-maps.ts'
 
 /**
  * The maximum number of bytes to read from one file. To detect changes in a larger file, Muster
@@ -63,17 +63,17 @@ export async function readListedCertificates(list: string): Promise<Attachments>
  * The flags for opening a file to read it. Without O_NONBLOCK, opening a named pipe could block a
  * Node.js thread forever.
  */
-const READ = constants.O_RDONLY | constants.O_NONBLOCK
+const READ_FLAGS = constants.O_RDONLY | constants.O_NONBLOCK
 
 async function readReference({ kind, path }: Reference): Promise<[string, Attachment][]> {
   try {
-    await using file = await open(path, READ)
+    await using file = await open(path, READ_FLAGS)
     const status = await file.stat()
     if (status.isDirectory()) return kind === 'certificate' ? await readDirectory(path) : []
     if (!status.isFile()) return []
     // Files of kind `other` are only updated by a reload.
     const usableKind = fitsInCommand(path) ? kind : 'other'
-    return [[path, attachmentOf(usableKind, await textOf(file))]]
+    return [[path, parseAttachment(usableKind, await readLimitedText(file))]]
   } catch {
     return []
   }
@@ -88,10 +88,10 @@ async function readDirectory(path: string): Promise<[string, Attachment][]> {
   const directory = path.replace(/\/+$/, '') // HAProxy reports these paths without a doubled `/`
   const paths = names.slice(0, CERTIFICATES_PER_DIRECTORY_MAX).map(name => `${directory}/${name}`)
   const files = await Promise.all(paths.map(path => readReference({ kind: 'certificate', path })))
-  return [[path, { kind: 'other', digest: digestOf(names.join('\n')) }], ...files.flat()]
+  return [[path, { kind: 'other', digest: sha256Hex(names.join('\n')) }], ...files.flat()]
 }
 
-async function textOf(file: FileHandle): Promise<string> {
+async function readLimitedText(file: FileHandle): Promise<string> {
   const { size, mtimeMs } = await file.stat()
   const buffer = Buffer.alloc(Math.min(size, BYTES_MAX))
   const { bytesRead } = await file.read(buffer, 0, buffer.length, 0)
@@ -104,20 +104,20 @@ async function textOf(file: FileHandle): Promise<string> {
  * Parses a file that HAProxy's configuration refers to. The result has the kind `other` if changes to
  * the file can only be applied by a reload.
  */
-export function attachmentOf(kind: Reference['kind'], text: string): Attachment {
-  const other: Attachment = { kind: 'other', digest: digestOf(text) }
-  const isCut = text.length > BYTES_MAX // `textOf` appends a line to a truncated file
-  if (kind === 'other' || isCut) return other
-  return (kind === 'certificate' ? certificateOf(text) : parseEntries(kind, text)) ?? other
+export function parseAttachment(kind: Reference['kind'], text: string): Attachment {
+  const other: Attachment = { kind: 'other', digest: sha256Hex(text) }
+  const isTruncated = text.length > BYTES_MAX // `readLimitedText` appends a line to a truncated file
+  if (kind === 'other' || isTruncated) return other
+  return (kind === 'certificate' ? parseCertificate(text) : parseEntries(kind, text)) ?? other
 }
 
-function certificateOf(pem: string): Attachment | undefined {
+function parseCertificate(pem: string): Attachment | undefined {
   try {
-    const blocks = pem.match(BLOCK) ?? []
+    const blocks = pem.match(PEM_BLOCK) ?? []
     const [, ...issuers] = blocks.filter(block => CERTIFICATE.test(block))
     const leaf = new X509Certificate(pem)
-    const fingerprint = fingerprintOf(leaf.fingerprint, issuers.length)
-    const digest = digestOf(blocks.join('\n').replace(/[ \t\r]/g, ''))
+    const fingerprint = formatFingerprint(leaf.fingerprint, issuers.length)
+    const digest = sha256Hex(blocks.join('\n').replace(/[ \t\r]/g, ''))
     const hasKey = /PRIVATE KEY-----/.test(pem) // HAProxy's runtime commands also need the private key
     const validity = { startsAtMs: Date.parse(leaf.validFrom), endsAtMs: Date.parse(leaf.validTo) }
     const names = `${leaf.subjectAltName}\n${leaf.subject}`.match(DOMAIN) ?? []
@@ -136,12 +136,12 @@ function certificateOf(pem: string): Attachment | undefined {
 }
 
 /** Matches the PEM blocks of a certificate file. HAProxy ignores the text between them. */
-const BLOCK = /-----BEGIN [A-Z0-9 ]+-----.*?-----END [A-Z0-9 ]+-----/gs
+const PEM_BLOCK = /-----BEGIN [A-Z0-9 ]+-----.*?-----END [A-Z0-9 ]+-----/gs
 /** Matches the domains in a certificate's alternative names and subject. */
 const DOMAIN = /(?<=\bDNS:|^CN=)[\w*.-]+(?=,|$)/gm
 const CERTIFICATE = /^-----BEGIN (?:X509 |TRUSTED )?CERTIFICATE-----/
 
-function digestOf(text: string): string {
+function sha256Hex(text: string): string {
   return createHash('sha256').update(text).digest('hex')
 }
 
@@ -175,17 +175,17 @@ export async function makeDirectories(runDir: string, configPath: string): Promi
 export async function makeRunFiles(runDir: string): Promise<void> {
   await makeChroot(runDir)
   await writeIfChanged(luaPath({ runDir }), LUA_SCRIPT)
-  for (const map of [maintenancePath({ runDir }), ...mapFilesOf('', { runDir }).keys()])
+  for (const map of [maintenancePath({ runDir }), ...buildMapFiles('', { runDir }).keys()])
     await appendFile(map, '', { mode: 0o600 })
 }
 
 /**
  * Writes HAProxy's map files to the run directory.
- * @param entries the result of `mapEntriesIn`
+ * @param entries the result of `extractMapEntries`
  * @throws a system error
  */
 export async function writeMaps(runDir: string, entries: string): Promise<void> {
-  for (const [path, text] of mapFilesOf(entries, { runDir })) await writeIfChanged(path, text)
+  for (const [path, text] of buildMapFiles(entries, { runDir })) await writeIfChanged(path, text)
 }
 
 /**
@@ -205,7 +205,7 @@ export async function writeIfChanged(path: string, text: string): Promise<void> 
  * @throws a system error
  */
 async function makeChroot(runDir: string): Promise<void> {
-  const chroot = chrootOf({ runDir })
+  const chroot = chrootPath({ runDir })
   const link = workerSocketDirectory({ runDir })
   let directory = chroot
   for (const name of link.split('/')) {

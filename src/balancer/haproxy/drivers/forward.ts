@@ -54,7 +54,7 @@ export function forward(
     if (response.destroyed) return resolve('done')
     let failure: ForwardResult = 'unsent' // the result if the request fails at this point
     const colon = address.lastIndexOf(':')
-    const sent = send({
+    const serverRequest = send({
       host: address.slice(0, colon).replace(/^\[|\]$/g, ''),
       port: Number(address.slice(colon + 1)),
       method: request.method ?? 'GET',
@@ -63,7 +63,7 @@ export function forward(
       agent: false,
       maxHeaderSize: HEADER_BYTES_MAX,
     })
-    const abort = (): void => void sent.destroy()
+    const abort = (): void => void serverRequest.destroy()
     let timer: Timer = clock.after(limits.connectMs, abort)
     const finish = (result: ForwardResult): void => {
       timer.cancel()
@@ -71,7 +71,7 @@ export function forward(
       resolve(result)
     }
     response.on('close', abort)
-    sent.on('socket', socket =>
+    serverRequest.on('socket', socket =>
       socket.once('connect', () => {
         failure = 'lost'
         timer.cancel()
@@ -81,16 +81,16 @@ export function forward(
         })
       }),
     )
-    sent.on('response', answer => {
+    serverRequest.on('response', answer => {
       timer.cancel()
-      if (!sendBack(answer, response, () => finish('done'))) abort()
+      if (!relayResponse(answer, response, () => finish('done'))) abort()
     })
-    sent.on('error', () => undefined) // handled by the `close` event that follows
-    sent.on('close', () => {
+    serverRequest.on('error', () => undefined) // handled by the `close` event that follows
+    serverRequest.on('close', () => {
       if (response.destroyed) finish('done')
-      else if (!response.headersSent) finish(failure) // once headers are sent, `sendBack` calls `finish`
+      else if (!response.headersSent) finish(failure) // once headers are sent, `relayResponse` calls `finish`
     })
-    sent.end(body)
+    serverRequest.end(body)
   })
 }
 
@@ -98,26 +98,30 @@ export function forward(
  * Streams the server's response to the client, and calls `onEnd` when it is done.
  * @returns false if Node.js rejects a character in the response's headers
  */
-function sendBack(answer: IncomingMessage, response: ServerResponse, onEnd: () => void): boolean {
+function relayResponse(
+  serverResponse: IncomingMessage,
+  response: ServerResponse,
+  onEnd: () => void,
+): boolean {
   // HAProxy would retry a 425, and only reach the `RequestQueue` again.
-  const makesHaproxyRetry = answer.statusCode === 425
-  const status = makesHaproxyRetry ? 503 : (answer.statusCode ?? 502)
-  const headers = [...endToEnd(answer, []), 'connection', 'close']
+  const makesHaproxyRetry = serverResponse.statusCode === 425
+  const status = makesHaproxyRetry ? 503 : (serverResponse.statusCode ?? 502)
+  const headers = [...listEndToEndHeaders(serverResponse, []), 'connection', 'close']
   if (makesHaproxyRetry) headers.push('retry-after', '1')
   try {
     response.sendDate = false // the server already sent a `Date` header
-    response.writeHead(status, answer.statusMessage ?? '', headers)
+    response.writeHead(status, serverResponse.statusMessage ?? '', headers)
   } catch {
     return false
   }
-  pipeline(answer, response, onEnd)
+  pipeline(serverResponse, response, onEnd)
   return true
 }
 
 function requestHeaders(request: IncomingMessage, body: Buffer): string[] {
   const { 'content-length': length, 'transfer-encoding': encoding } = request.headers
   const hasBody = length !== undefined || encoding !== undefined
-  const headers = endToEnd(request, ['content-length', 'expect', WORKER_PID_HEADER])
+  const headers = listEndToEndHeaders(request, ['content-length', 'expect', WORKER_PID_HEADER])
   if (hasBody) headers.push('content-length', String(body.length))
   return [...headers, 'connection', 'close']
 }
@@ -125,7 +129,10 @@ function requestHeaders(request: IncomingMessage, body: Buffer): string[] {
 /**
  * Returns the headers as a flat list (name, value, name, …), without hop-by-hop and `removed` headers.
  */
-function endToEnd({ rawHeaders, headers }: IncomingMessage, removed: readonly string[]): string[] {
+function listEndToEndHeaders(
+  { rawHeaders, headers }: IncomingMessage,
+  removed: readonly string[],
+): string[] {
   const namedInConnection = (headers.connection ?? '').split(',').map(name => name.trim().toLowerCase())
   // A client must not be able to strip the `Host` header, or the `X-Forwarded-*` headers that HAProxy
   // added, by listing them in `Connection`.

@@ -9,20 +9,25 @@ import {
 } from '../../../base/tools/index.ts'
 import type { ObservedServer } from '../../pool/index.ts'
 import { BindError, RuntimeSocketError } from '../config/errors.ts'
-import { type Attachment, type Attachments, parseShown, type Reference } from '../file/attachments.ts'
+import {
+  type Attachment,
+  type Attachments,
+  parseShowReply,
+  type Reference,
+} from '../file/attachments.ts'
 import { bindAddresses, parseStructure, type Structure } from '../file/config-structure.ts'
 import { markCommand, type PoolMark } from '../file/lua.ts'
-import { mapEntriesIn } from '../file/name-maps.ts'
+import { extractMapEntries } from '../file/name-maps.ts'
 import {
   assertSuccess,
-  commandLine,
-  numberIn,
+  formatCommand,
+  parseInfoNumber,
   parseServersState,
   payloadOf,
   type RuntimeCommand,
   withoutAges,
 } from '../runtime/commands.ts'
-import { addStatistics, showStatisticsOf } from '../runtime/statistics.ts'
+import { addSessionCounts, buildStatCommandsForIps } from '../runtime/statistics.ts'
 import {
   assertAccepted,
   checkConfig,
@@ -30,8 +35,8 @@ import {
   type Haproxy,
   limitOldWorkers,
   type OldWorker,
-  programId,
-  readIfThere,
+  readBinaryId,
+  readIfExists,
   reload,
   showProcesses,
 } from './haproxy-process.ts'
@@ -39,16 +44,16 @@ import { makeRunFiles, writeMaps } from './files.ts'
 import { recreateMasterSocket } from './lost-sockets.ts'
 import {
   type Flooder,
-  flooders,
-  limit,
-  limitBlockingVisitors,
-  poolVisitorOf,
+  listFlooders,
+  limitClient,
+  limitBlockingClients,
+  parseClientKey,
 } from './blocking-visitors.ts'
 import { CLEAR_AVOIDED } from '../file/avoid-host.ts'
 import { readRealWeights } from './real-weights.ts'
 import { RunningTotals } from './running-totals.ts'
 import { type RuntimeSession, withSession } from './runtime-socket.ts'
-import { renewShares, type Share, usedShares } from './shares.ts'
+import { renewShares, type Share, listUsedShares } from './shares.ts'
 import { assertBindable } from './test-bind.ts'
 
 const SHOW_STATES = 'show servers state'
@@ -98,8 +103,8 @@ export class HaproxyControl {
   #lastStates:
     | { readonly text: string; readonly servers: ReadonlyMap<string, ObservedServer> }
     | undefined
-  /** The `programId` of the binary that the worker runs. Empty if that binary no longer exists. */
-  #programId: string | undefined
+  /** The `readBinaryId` of the binary that the worker runs. Empty if that binary no longer exists. */
+  #binaryId: string | undefined
   /** The entries that were last copied from HAProxy's configuration file to the map files. */
   #mapEntries: string | undefined
   #nextWorkerCheckMs = 0
@@ -129,7 +134,7 @@ export class HaproxyControl {
    * @throws a system error
    */
   async adoptFile(): Promise<string | undefined> {
-    this.fileText = await readIfThere(this.#paths.config)
+    this.fileText = await readIfExists(this.#paths.config)
     await this.#copyMaps(this.fileText ?? '') // a reboot deletes the map files
     return this.fileText
   }
@@ -163,21 +168,21 @@ export class HaproxyControl {
     return this.#withSession(async session => {
       const lines = backends?.map(name => `${SHOW_STATES} ${name}`) ?? [SHOW_STATES]
       const [{ workerPid, version }, ...responses] = await Promise.all([
-        workerOf(session),
+        readWorkerInfo(session),
         ...lines.map(line => session.command(line)),
       ])
       this.version = version ?? this.version
       if (workerPid !== this.workerPid) await this.#adoptWorker(workerPid)
       const shown = responses.join('\n')
       const states = backends === undefined ? this.#parseAllStates(shown) : parseServersState(shown)
-      const weights = await readRealWeights(session, serversWithoutWeight(states))
+      const weights = await readRealWeights(session, listZeroWeightServers(states))
       if (withStatistics.size === 0 && weights.size === 0) return { workerPid, servers: states }
       const servers = new Map(states)
       for (const [key, weight] of weights)
         servers.set(key, { ...(states.get(key) as ObservedServer), weight })
-      const more = showStatisticsOf(withStatistics, shown)
-      for (const response of await Promise.all(more.map(line => session.command(line))))
-        addStatistics(servers, response)
+      const statisticsCommands = buildStatCommandsForIps(withStatistics, shown)
+      for (const response of await Promise.all(statisticsCommands.map(line => session.command(line))))
+        addSessionCounts(servers, response)
       return { workerPid, servers }
     })
   }
@@ -193,10 +198,10 @@ export class HaproxyControl {
    * Returns true if the installed HAProxy binary differs from the one that the worker runs. Call
    * `observe` first.
    */
-  async hasNewProgram(): Promise<boolean> {
-    const installed = await programId(this.#haproxy.path)
-    this.#programId ??= this.version === this.#haproxy.version ? installed : ''
-    return installed !== undefined && installed !== this.#programId
+  async hasNewBinary(): Promise<boolean> {
+    const installed = await readBinaryId(this.#haproxy.path)
+    this.#binaryId ??= this.version === this.#haproxy.version ? installed : ''
+    return installed !== undefined && installed !== this.#binaryId
   }
 
   /**
@@ -207,9 +212,9 @@ export class HaproxyControl {
   async send(commands: readonly RuntimeCommand[]): Promise<void> {
     if (commands.length === 0) return
     await this.#withSession(async session => {
-      if ((await workerOf(session)).workerPid !== this.workerPid)
+      if ((await readWorkerInfo(session)).workerPid !== this.workerPid)
         throw new RuntimeSocketError('HAProxy was reloaded in the meantime')
-      const sent = commands.map(command => session.command(commandLine(command), payloadOf(command)))
+      const sent = commands.map(command => session.command(formatCommand(command), payloadOf(command)))
       const cleared = commands.flatMap(command =>
         command.kind === 'weight' && command.to === 0
           ? session.command(`${CLEAR_AVOIDED} ${command.server}`)
@@ -217,7 +222,7 @@ export class HaproxyControl {
       )
       const [replies] = await Promise.all([Promise.all(sent), ...cleared])
       for (const command of commands)
-        this.#log.debug({ command: commandLine(command) }, 'sent to HAProxy')
+        this.#log.debug({ command: formatCommand(command) }, 'sent to HAProxy')
       for (const [i, command] of commands.entries()) assertSuccess(command, replies[i] ?? '')
     })
   }
@@ -249,8 +254,8 @@ export class HaproxyControl {
    * methods.
    * @throws RuntimeSocketError
    */
-  usedShares(): Promise<Share[]> {
-    return this.#withSession(usedShares)
+  listUsedShares(): Promise<Share[]> {
+    return this.#withSession(listUsedShares)
   }
 
   /**
@@ -267,8 +272,8 @@ export class HaproxyControl {
    * concurrently with other methods.
    * @throws RuntimeSocketError
    */
-  flooders(): Promise<Flooder[]> {
-    return this.#withSession(flooders)
+  listFlooders(): Promise<Flooder[]> {
+    return this.#withSession(listFlooders)
   }
 
   /**
@@ -277,20 +282,23 @@ export class HaproxyControl {
    * @throws RuntimeSocketError
    */
   async limitFlooder(key: string): Promise<void> {
-    await this.#withSession(session => limit(session, key, 'flooded'))
+    await this.#withSession(session => limitClient(session, key, 'flooded'))
     this.#log.warn(
-      { ...poolVisitorOf(key) },
+      { ...parseClientKey(key) },
       "one client's requests are slowing down a pool; those requests are now queued in HAProxy",
     )
   }
 
   /**
-   * Runs `limitBlockingVisitors` against the current worker, and logs the result. Safe to call
+   * Runs `limitBlockingClients` against the current worker, and logs the result. Safe to call
    * concurrently with other methods.
    * @throws RuntimeSocketError
    */
-  async limitVisitors(silent: ReadonlySet<string>, proxies: readonly string[]): Promise<void> {
-    const freed = await this.#withSession(session => limitBlockingVisitors(session, silent, proxies))
+  async limitClientsBlockingServers(
+    silent: ReadonlySet<string>,
+    proxies: readonly string[],
+  ): Promise<void> {
+    const freed = await this.#withSession(session => limitBlockingClients(session, silent, proxies))
     for (const { address, pool } of freed)
       this.#log.warn(
         { address, pool },
@@ -302,7 +310,7 @@ export class HaproxyControl {
    * Queries the worker for the content that it loaded from the referenced files.
    * @throws RuntimeSocketError
    */
-  async attachments(references: readonly Reference[]): Promise<Attachments> {
+  async readLoadedAttachments(references: readonly Reference[]): Promise<Attachments> {
     const found = new Map<string, Attachment>()
     if (references.every(({ kind }) => kind === 'other')) return found
     return this.#withSession(async session => {
@@ -311,7 +319,7 @@ export class HaproxyControl {
         const reply = await session.command(
           `show ${kind === 'certificate' ? 'ssl cert' : kind} ${path}`,
         )
-        const attachment = parseShown(kind, reply)
+        const attachment = parseShowReply(kind, reply)
         if (attachment !== undefined) found.set(path, attachment)
       }
       return found
@@ -323,7 +331,7 @@ export class HaproxyControl {
    * doesn't use that list.
    * @throws RuntimeSocketError
    */
-  async listedCertificates(list: string): Promise<string[] | undefined> {
+  async readCertificateList(list: string): Promise<string[] | undefined> {
     const reply = await this.#withSession(session => session.command(`show ssl crt-list ${list}`))
     const [title, ...paths] = reply.split('\n')
     return title === `# ${list}` ? paths : undefined
@@ -377,12 +385,12 @@ export class HaproxyControl {
   async write(text: string): Promise<void> {
     if (text !== this.#textOnDisk) await replaceFile(this.#paths.config, text)
     this.fileText = this.#textOnDisk = text
-    if (mapEntriesIn(text) !== this.#mapEntries) await this.#copyMaps(text)
+    if (extractMapEntries(text) !== this.#mapEntries) await this.#copyMaps(text)
   }
 
   async #copyMaps(text: string): Promise<void> {
     // Copy the substring, which would otherwise keep all of `text` in memory.
-    const entries = Buffer.from(mapEntriesIn(text)).toString()
+    const entries = Buffer.from(extractMapEntries(text)).toString()
     await writeMaps(dirname(this.#paths.master), entries)
     this.#mapEntries = entries
   }
@@ -392,7 +400,7 @@ export class HaproxyControl {
    * @returns an error message if saving failed
    */
   saveEditedFile(edited: string): Promise<string | undefined> {
-    return failureOf(writeFileAtomic(`${this.#paths.config}.edited`, edited))
+    return catchErrorMessage(writeFileAtomic(`${this.#paths.config}.edited`, edited))
   }
 
   /**
@@ -408,7 +416,7 @@ export class HaproxyControl {
    * Checks a configuration text like `check`, but returns the error message instead of throwing, and
    * doesn't save a rejected text. Returns undefined if HAProxy would accept the text.
    */
-  async refusalOf(text: string): Promise<string | undefined> {
+  async findConfigError(text: string): Promise<string | undefined> {
     const { config } = this.#paths
     const refusal = await checkConfig(this.#haproxy, `${config}.planned`, text, `${config} (planned)`)
     if (refusal !== undefined) return refusal
@@ -464,16 +472,18 @@ export class HaproxyControl {
    */
   async reload(text: string, signal?: AbortSignal): Promise<number> {
     const before = this.fileText
-    const installed = await programId(this.#haproxy.path)
+    const installed = await readBinaryId(this.#haproxy.path)
     // If the binary was replaced, verify that it really is HAProxy. An empty executable would pass the
     // configuration check, and the master would then exit during the reload.
-    if (installed !== this.#programId) await findHaproxy(this.#haproxy.path)
+    if (installed !== this.#binaryId) await findHaproxy(this.#haproxy.path)
     await this.#assertBindable(text)
     await this.install(text)
     try {
-      const workerPid = await this.totals.across(() => reload(this.#paths.master, this.#clock, signal))
+      const workerPid = await this.totals.trackAcrossReload(() =>
+        reload(this.#paths.master, this.#clock, signal),
+      )
       this.#setWorker(workerPid, text)
-      this.#programId = installed
+      this.#binaryId = installed
       await this.#saveLoaded(workerPid, text)
       return workerPid
     } catch (failure) {
@@ -519,7 +529,7 @@ export class HaproxyControl {
    * written for this worker's PID, and HAProxy's configuration file otherwise.
    */
   async #adoptWorker(workerPid: number): Promise<void> {
-    const saved = await readIfThere(this.#loadedPath())
+    const saved = await readIfExists(this.#loadedPath())
     const hasPid = saved?.startsWith(`# worker ${workerPid}\n`) === true
     const text = hasPid ? saved : await this.readFile()
     this.#setWorker(workerPid, text)
@@ -538,14 +548,14 @@ export class HaproxyControl {
    */
   async #saveLoaded(workerPid: number, text: string): Promise<void> {
     const writing = writeFileAtomic(this.#loadedPath(), `# worker ${workerPid}\n${text}`)
-    this.loadedFileError = await failureOf(writing)
+    this.loadedFileError = await catchErrorMessage(writing)
   }
 
   /**
    * Returns true if the current worker's configuration includes the admin socket. Connecting to the
    * socket wouldn't prove this, because an old worker may still respond on it.
    */
-  #hasSocket(): boolean {
+  #hasAdminSocket(): boolean {
     const line = `stats socket ${this.#paths.admin}`
     return this.loaded.some(({ lines }) =>
       lines.some(other => other === line || other.startsWith(`${line} `)),
@@ -558,7 +568,7 @@ export class HaproxyControl {
 
   #withSession<T>(useSession: (session: RuntimeSession) => Promise<T>): Promise<T> {
     const { admin, master } = this.#paths
-    const sockets = { admin: this.#hasSocket() ? admin : undefined, master }
+    const sockets = { admin: this.#hasAdminSocket() ? admin : undefined, master }
     return withSession(sockets, { timeoutMs: TIMEOUT_MS, clock: this.#clock }, session => {
       this.takesPayload = session.takesPayload
       return useSession(session)
@@ -566,19 +576,19 @@ export class HaproxyControl {
   }
 }
 
-function failureOf(write: Promise<void>): Promise<string | undefined> {
+function catchErrorMessage(write: Promise<void>): Promise<string | undefined> {
   return write.then(() => undefined, messageOf)
 }
 
-async function workerOf(session: RuntimeSession) {
+async function readWorkerInfo(session: RuntimeSession) {
   const info = await session.command('show info')
-  const workerPid = numberIn(info, 'Pid')
+  const workerPid = parseInfoNumber(info, 'Pid')
   if (workerPid === undefined)
     throw new RuntimeSocketError("HAProxy's response to `show info` has no pid")
   return { workerPid, version: /^Version: (\S+)/m.exec(info)?.[1] }
 }
 
-function serversWithoutWeight(servers: ReadonlyMap<string, ObservedServer>): string[] {
+function listZeroWeightServers(servers: ReadonlyMap<string, ObservedServer>): string[] {
   const keys: string[] = []
   for (const [key, { weight }] of servers) if (weight === 0) keys.push(key)
   return keys

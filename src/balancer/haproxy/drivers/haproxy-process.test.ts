@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { afterEach, expect, test } from 'vitest'
 import { silentLog, sleep, systemClock } from '../../../base/tools/index.ts'
 import { type BalancerConfig, socketPaths } from '../config/config.ts'
-import { haproxySpec } from '../start.ts'
+import { buildHaproxySpec } from '../start.ts'
 import { findHaproxy, parseProcesses, reload, showProcesses } from './haproxy-process.ts'
 import { askMaster } from './runtime-socket.ts'
 import { settingsOf } from '../../../../test/support/balancer-settings.ts'
@@ -82,7 +82,7 @@ async function startHaproxy(): Promise<{ socket: string; configPath: string; tex
     ...settingsOf({ frontends: {}, pools: {} }),
     node: { name: 'lb-1', ip: '127.0.0.1' },
   }
-  await haproxyProcess.start(haproxySpec(config, (await findHaproxy()).path))
+  await haproxyProcess.start(buildHaproxySpec(config, (await findHaproxy()).path))
   const socket = socketPaths(config).master
   const isUp = () =>
     showProcesses(socket, systemClock).then(

@@ -4,7 +4,7 @@ import { delimiter, resolve as resolvePath } from 'node:path'
 import {
   type Clock,
   hasCode,
-  identify,
+  identifyProcess,
   type Log,
   messageOf,
   readProcess,
@@ -12,7 +12,7 @@ import {
   sleep,
   writeFileAtomic,
 } from '../../../base/tools/index.ts'
-import { EXTRA, type WorkerUser } from '../config/config.ts'
+import { EXTRA_SETTING, type WorkerUser } from '../config/config.ts'
 import {
   ConfigRefusedError,
   HaproxyMissingError,
@@ -20,8 +20,8 @@ import {
   ReloadFailedError,
 } from '../config/errors.ts'
 import { askMaster } from './runtime-socket.ts'
-import { withoutOrderedCertificates } from '../file/name-maps.ts'
-import { numberIn } from '../runtime/commands.ts'
+import { withoutAcmeCertificates } from '../file/name-maps.ts'
+import { parseInfoNumber } from '../runtime/commands.ts'
 
 /** An installed `haproxy` binary. */
 export interface Haproxy {
@@ -59,7 +59,7 @@ export async function findHaproxy(path?: string): Promise<Haproxy> {
   let failure: unknown
   for (const candidate of path === undefined ? ['haproxy', '/usr/sbin/haproxy'] : [path]) {
     try {
-      return await versionOf(candidate)
+      return await readVersion(candidate)
     } catch (thrown) {
       if (thrown instanceof HaproxyTooOldError) throw thrown
       failure = thrown
@@ -72,7 +72,7 @@ export async function findHaproxy(path?: string): Promise<Haproxy> {
  * Returns a string that changes whenever the executable is replaced, or undefined if the executable
  * doesn't exist.
  */
-export async function programId(path: string): Promise<string | undefined> {
+export async function readBinaryId(path: string): Promise<string | undefined> {
   const directories = path.includes('/') ? [''] : (process.env['PATH'] ?? '').split(delimiter)
   for (const directory of directories) {
     const file = await stat(resolvePath(directory, path)).catch(() => undefined)
@@ -81,7 +81,7 @@ export async function programId(path: string): Promise<string | undefined> {
   return undefined
 }
 
-async function versionOf(path: string): Promise<Haproxy> {
+async function readVersion(path: string): Promise<Haproxy> {
   const { output } = await run(path, ['-v'])
   const found = /^HA-?Proxy version ((\d+)\.(\d+)\S*)/m.exec(output)
   if (found === null) throw new HaproxyMissingError(path, { cause: new Error(output.slice(0, 200)) })
@@ -117,9 +117,9 @@ export async function checkConfig(
   name: string,
 ): Promise<string | undefined> {
   try {
-    await writeFileAtomic(path, withoutOrderedCertificates(text))
+    await writeFileAtomic(path, withoutAcmeCertificates(text))
     const refusal = await checkFile(haproxy, path)
-    return refusal && withSettings(refusal, text).replaceAll(path, name)
+    return refusal && addSettingNames(refusal, text).replaceAll(path, name)
   } finally {
     await rm(path, { force: true })
   }
@@ -139,15 +139,15 @@ export async function checkFile(haproxy: Haproxy, path: string): Promise<string 
  * Adds the name of the setting to each error about a line from `balancer.extra`. The name comes from the
  * comment at the end of that line.
  */
-function withSettings(message: string, text: string): string {
+function addSettingNames(message: string, text: string): string {
   const lines = text.split('\n')
   return message.replace(/\[[^\]\n]+:(\d+)\]/g, (place, number: string) => {
     const comment = lines[Number(number) - 1]?.split(' # ').at(-1)
-    return comment?.startsWith(EXTRA) === true ? `${place} : ${comment}` : place
+    return comment?.startsWith(EXTRA_SETTING) === true ? `${place} : ${comment}` : place
   })
 }
 
-export function readIfThere(path: string): Promise<string | undefined> {
+export function readIfExists(path: string): Promise<string | undefined> {
   return readFile(path, 'utf8').catch((failure: unknown) => {
     if (hasCode(failure, 'ENOENT')) return undefined
     throw failure
@@ -180,10 +180,10 @@ export async function findMaster(
   const processes = await showProcesses(masterSocket, clock).catch(() => undefined)
   if (processes?.workerPid === undefined) return undefined
   const pid = processes.masterPid
-  return { pid, configPath: await configPathOf(pid).catch(() => undefined) }
+  return { pid, configPath: await readConfigPath(pid).catch(() => undefined) }
 }
 
-async function configPathOf(pid: number): Promise<string | undefined> {
+async function readConfigPath(pid: number): Promise<string | undefined> {
   const [, path] = /\0-f\0([^\0]+)/.exec(await readFile(`/proc/${pid}/cmdline`, 'utf8')) ?? []
   return path === undefined ? undefined : resolvePath(await readlink(`/proc/${pid}/cwd`), path)
 }
@@ -196,7 +196,7 @@ async function configPathOf(pid: number): Promise<string | undefined> {
 export function parseProcesses(list: string, info: string): Processes {
   const [, old = ''] = list.split('# old workers')
   const master = /^(\d+)\s+master\s+\d+(?:\s+\[failed: (\d+)\])?/m.exec(list)
-  const workerPid = numberIn(info, 'Pid')
+  const workerPid = parseInfoNumber(info, 'Pid')
   const oldPids = [...old.matchAll(/^(\d+)\s+worker\s/gm)].map(row => Number(row[1]))
   return {
     masterPid: Number(master?.[1] ?? 0),
@@ -267,7 +267,7 @@ export interface OldWorker {
 }
 
 /**
- * Stops the old workers that `surplusWorkers` chooses. They get SIGTERM, which closes their
+ * Stops the old workers that `chooseSurplusWorkers` chooses. They get SIGTERM, which closes their
  * connections.
  * @returns the remaining workers (oldest last), and the workers that were stopped
  * @throws RuntimeSocketError
@@ -281,14 +281,15 @@ export async function limitOldWorkers(
   const describe = async (pid: number): Promise<OldWorker> => {
     const reply = askMaster(masterSocket, `@!${pid} show info`, { timeoutMs: 2_000, clock })
     const info = await reply.catch(() => '') // the worker may have just exited
-    const ageMs = (numberIn(info, 'Uptime_sec') ?? 0) * 1_000
-    return { pid, sessions: numberIn(info, 'CurrConns') ?? 0, ageMs }
+    const ageMs = (parseInfoNumber(info, 'Uptime_sec') ?? 0) * 1_000
+    return { pid, sessions: parseInfoNumber(info, 'CurrConns') ?? 0, ageMs }
   }
   const all = (await Promise.all(oldWorkerPids.map(describe))).sort((a, b) => a.ageMs - b.ageMs)
-  const surplus = all.length > max ? surplusWorkers(all, (await describe(workerPid)).ageMs, max) : []
+  const surplus =
+    all.length > max ? chooseSurplusWorkers(all, (await describe(workerPid)).ageMs, max) : []
   return {
     remaining: all.filter(worker => !surplus.includes(worker)),
-    ended: surplus.filter(({ pid }) => endChild(pid, masterPid)),
+    ended: surplus.filter(({ pid }) => terminateWorker(pid, masterPid)),
   }
 }
 
@@ -304,7 +305,7 @@ const SETTLING_MS = 120_000
  * @param workers sorted with the oldest last
  * @param currentAgeMs the age of the active worker
  */
-export function surplusWorkers(
+export function chooseSurplusWorkers(
   workers: readonly OldWorker[],
   currentAgeMs: number,
   max: number,
@@ -321,8 +322,8 @@ export function surplusWorkers(
 }
 
 /** Sends SIGTERM to an old worker, unless its PID now belongs to another process. */
-function endChild(pid: number, masterPid: number): boolean {
-  const found = identify(pid)
+function terminateWorker(pid: number, masterPid: number): boolean {
+  const found = identifyProcess(pid)
   return (
     found !== undefined && readProcess(pid)?.parent === masterPid && signalProcess(found, 'SIGTERM')
   )
@@ -352,7 +353,7 @@ export async function findWorkerUser(log?: Log): Promise<WorkerUser | undefined>
  * Returns how many files and sockets HAProxy can open, which is the hard limit that it inherits from
  * the agent.
  */
-export async function descriptorLimit(): Promise<number> {
+export async function readDescriptorLimit(): Promise<number> {
   const limits = await readFile('/proc/self/limits', 'utf8').catch(() => '')
   const [, hardLimit = '1024'] = /^Max open files\s+\S+\s+(\d+)/m.exec(limits) ?? []
   return Number(hardLimit)

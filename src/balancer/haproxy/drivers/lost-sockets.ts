@@ -21,7 +21,7 @@ const POLL_MS = 20
  * receive commands, so this function makes it recreate the master socket.
  * @throws RuntimeSocketError if HAProxy is running but can't be reached. The message includes its PID.
  */
-export async function findRunning(
+export async function findRunningHaproxy(
   masterSocket: string,
   clock: Clock,
 ): Promise<RunningMaster | undefined> {

@@ -18,28 +18,31 @@ export interface OwnResponse {
 }
 
 /** A fallback timeout for the request. HAProxy normally responds with 504 long before it expires. */
-const SILENCE_MS = 20_000
+const RESPONSE_TIMEOUT_MS = 20_000
 
 /**
  * Sends a request through the HAProxy section that `ownRequestLines` generates.
  * @throws a system error if HAProxy doesn't respond
  */
-export function sendOwnRequest(socketPath: string, own: OwnRequest): Promise<OwnResponse> {
+export function sendOwnRequest(socketPath: string, ownRequest: OwnRequest): Promise<OwnResponse> {
   const headers = {
-    host: own.host,
+    host: ownRequest.host,
     accept: 'text/html,*/*',
     'user-agent': 'muster-deploy',
-    'x-forwarded-host': own.host,
-    'x-forwarded-proto': own.isHttps ? 'https' : 'http',
-    'x-muster-server': [own.pool, own.ip, own.port].join(),
-    ...(own.cookie && { cookie: own.cookie }),
+    'x-forwarded-host': ownRequest.host,
+    'x-forwarded-proto': ownRequest.isHttps ? 'https' : 'http',
+    'x-muster-server': [ownRequest.pool, ownRequest.ip, ownRequest.port].join(),
+    ...(ownRequest.cookie && { cookie: ownRequest.cookie }),
   }
-  const limits = { timeout: SILENCE_MS, maxHeaderSize: HEADER_BYTES_MAX }
+  const limits = { timeout: RESPONSE_TIMEOUT_MS, maxHeaderSize: HEADER_BYTES_MAX }
   return new Promise((resolve, reject) => {
-    const sent = request({ socketPath, path: own.path, headers, agent: false, ...limits }, response => {
-      resolve({ status: response.statusCode ?? 502, headers: response.headers })
-      sent.destroy()
-    })
+    const sent = request(
+      { socketPath, path: ownRequest.path, headers, agent: false, ...limits },
+      response => {
+        resolve({ status: response.statusCode ?? 502, headers: response.headers })
+        sent.destroy()
+      },
+    )
     sent.on('timeout', () => sent.destroy(new Error('HAProxy does not answer')))
     sent.on('error', reject)
     sent.end()

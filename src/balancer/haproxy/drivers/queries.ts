@@ -1,37 +1,37 @@
 import { type Clock, JobQueue } from '../../../base/tools/index.ts'
-import { VISITORS_TABLE } from '../config/config.ts'
+import { CLIENTS_TABLE } from '../config/config.ts'
 import { NEARLY_FULL } from '../file/visitors.ts'
 import {
   type LongSessions,
   parseLongSessions,
   parseServers,
   parseStatistics,
-  parseVisitors,
+  parseClientTable,
   type ServerCounters,
   type ServerStatistics,
   SHOW_STATISTICS,
-  showBackendsOf,
-  statRows,
-  type Visitor,
+  buildStatCommandsForBackends,
+  mapStatRows,
+  type ClientTableEntry,
   withoutFreeSlots,
 } from '../runtime/statistics.ts'
 import {
-  type EndpointsOf,
+  type EndpointResolver,
   type FormerServers,
   findPossibleTransfers,
   isTransfer,
   NO_REQUESTS,
   parseClientAges,
   type RemainingRequests,
-  remainingRequests,
-  statesAbout,
-  sumOf,
+  countRemainingRequests,
+  filterStatesByEndpoints,
+  sumRemainingRequests,
 } from '../runtime/remaining-requests.ts'
-import { numberIn, parseServersState } from '../runtime/commands.ts'
+import { parseInfoNumber, parseServersState } from '../runtime/commands.ts'
 import type { FileLimit } from '../plan/layout.ts'
 import { readRealWeights } from './real-weights.ts'
 import type { QueryServingPools } from './request-queue.ts'
-import { type LimitedVisitor, limitedVisitors } from './blocking-visitors.ts'
+import { type LimitedClient, listLimitedClients } from './blocking-visitors.ts'
 import { showProcesses } from './haproxy-process.ts'
 import { askMaster, type Sockets, withSession } from './runtime-socket.ts'
 
@@ -48,10 +48,10 @@ const OLD_WORKER_COMMANDS_MAX = 2
  * Reads the health check results and the traffic of all servers from the current worker.
  * @throws RuntimeSocketError
  */
-export function serverStatistics(
+export function readServerStatistics(
   sockets: Sockets,
   clock: Clock,
-  endpointsOf: EndpointsOf,
+  endpointsOf: EndpointResolver,
   isFreeSlot: (server: string) => boolean,
 ): Promise<ServerStatistics[]> {
   return withSession(sockets, { timeoutMs: QUICK_TIMEOUT_MS, clock }, async session => {
@@ -72,16 +72,16 @@ export function serverStatistics(
  *   counters haven't changed are omitted.
  * @throws RuntimeSocketError
  */
-export function serverCounters(
+export function readServerCounters(
   sockets: Sockets,
   clock: Clock,
-  endpointsOf: EndpointsOf,
+  endpointsOf: EndpointResolver,
   before?: { readonly pid: number | undefined; readonly rows: ReadonlyMap<string, ServerCounters> },
 ): Promise<{ readonly pid: number | undefined; readonly servers: readonly ServerCounters[] }> {
   return withSession(sockets, { timeoutMs: QUICK_TIMEOUT_MS, clock }, async session => {
-    const pid = numberIn(await session.command('show info'), 'Pid')
-    const known = before?.pid === pid ? before?.rows : undefined
-    const servers = parseServers(await session.command(SHOW_STATISTICS), known).map(row => {
+    const pid = parseInfoNumber(await session.command('show info'), 'Pid')
+    const previousRows = before?.pid === pid ? before?.rows : undefined
+    const servers = parseServers(await session.command(SHOW_STATISTICS), previousRows).map(row => {
       const address = endpointsOf(`${row.backend}/${row.server}`)?.[0]
       return address === undefined ? row : { ...row, address }
     })
@@ -94,7 +94,7 @@ export function serverCounters(
  * sessions.
  * @throws RuntimeSocketError
  */
-export function longSessions(sockets: Sockets, clock: Clock): Promise<Map<string, LongSessions>> {
+export function readLongSessions(sockets: Sockets, clock: Clock): Promise<Map<string, LongSessions>> {
   return withSession(sockets, { timeoutMs: TIMEOUT_MS, clock }, async session =>
     parseLongSessions(await session.command('show sess')),
   )
@@ -105,7 +105,10 @@ export function longSessions(sockets: Sockets, clock: Clock): Promise<Map<string
  * @returns the age of each client's oldest session in milliseconds, keyed by the client's `ip:port`
  * @throws RuntimeSocketError
  */
-export async function requestAges({ master }: Sockets, clock: Clock): Promise<Map<string, number>> {
+export async function readOldWorkerClientAges(
+  { master }: Sockets,
+  clock: Clock,
+): Promise<Map<string, number>> {
   const { oldWorkerPids } = await showProcesses(master, clock)
   const texts: string[] = []
   for (const pid of oldWorkerPids)
@@ -117,7 +120,7 @@ export async function requestAges({ master }: Sockets, clock: Clock): Promise<Ma
  * Clients that may need an operator's attention, such as the client with the most connections, and
  * proxies that are missing from `trusted_proxies`.
  */
-export interface NotableVisitors {
+export interface NotableClients {
   /**
    * Set while HAProxy is near its connection limit. `largest` is the client with the most connections.
    */
@@ -125,7 +128,7 @@ export interface NotableVisitors {
     | {
         readonly used: number
         readonly max: number
-        readonly largest: Visitor | undefined
+        readonly largest: ClientTableEntry | undefined
         /**
          * The open file limit, if that limit is what determines `max`. In that case, raising
          * `max_connections` has no effect.
@@ -134,39 +137,39 @@ export interface NotableVisitors {
       }
     | undefined
   /** Addresses that may be proxies, but are not in `trusted_proxies`. */
-  readonly proxies: readonly Visitor[]
+  readonly proxies: readonly ClientTableEntry[]
   /**
    * The clients that blocked or flooded a server, and are now limited to a few requests in its pool.
    */
-  readonly limited: readonly LimitedVisitor[]
+  readonly limited: readonly LimitedClient[]
   /** The number of addresses that connected in the last minute. */
   readonly addressCount: number
 }
 
 /**
- * Reads the `NotableVisitors` from HAProxy's stick table of clients. No clients are listed if a custom
+ * Reads the `NotableClients` from HAProxy's stick table of clients. No clients are listed if a custom
  * template lacks that table.
  * @throws RuntimeSocketError
  */
-export function notableVisitors(
+export function readNotableClients(
   sockets: Sockets,
   clock: Clock,
   fileLimit?: FileLimit,
-): Promise<NotableVisitors> {
+): Promise<NotableClients> {
   return withSession(sockets, { timeoutMs: QUICK_TIMEOUT_MS, clock }, async session => {
-    const show = (filter: string) => session.command(`show table ${VISITORS_TABLE} data.${filter}`)
+    const show = (filter: string) => session.command(`show table ${CLIENTS_TABLE} data.${filter}`)
     const table = await show('gpc0_rate gt 0')
     const known = {
-      proxies: parseVisitors(table),
-      limited: await limitedVisitors(session),
+      proxies: parseClientTable(table),
+      limited: await listLimitedClients(session),
       addressCount: Number(/\bused:(\d+)/.exec(table)?.[1] ?? 0),
     }
     const info = await session.command('show info')
-    const [used = 0, max = 0] = [numberIn(info, 'CurrConns'), numberIn(info, 'Maxconn')]
+    const [used = 0, max = 0] = [parseInfoNumber(info, 'CurrConns'), parseInfoNumber(info, 'Maxconn')]
     // Allow a 5% margin, because the per-address limit can hold the number of connections just below
     // `NEARLY_FULL`.
     if (max === 0 || used < max * NEARLY_FULL * 0.95) return { full: undefined, ...known }
-    const large = parseVisitors(await show(`conn_cur gt ${Math.floor(max / 20)}`))
+    const large = parseClientTable(await show(`conn_cur gt ${Math.floor(max / 20)}`))
     const [largest] = large.sort((a, b) => b.connections - a.connections)
     // A custom template can set a different `maxconn`.
     const filesMax = fileLimit?.allowed === max ? fileLimit.filesMax : undefined
@@ -187,8 +190,8 @@ export type CountRequests = (
   also?: 'ages' | 'transfers' | 'close',
 ) => Promise<Map<string, RemainingRequests>>
 
-/** The maximum number of endpoints whose HAProxy server names `requestCounter` remembers. */
-const FORMER_MAX = 1024
+/** The maximum number of endpoints whose HAProxy server names `createRequestCounter` remembers. */
+const REMEMBERED_ENDPOINTS_MAX = 1024
 
 /**
  * Returns a function that counts requests across the current worker and all old workers. The function
@@ -196,14 +199,14 @@ const FORMER_MAX = 1024
  * server loses its address immediately, while HAProxy still counts its requests under the server's
  * name.
  */
-export function requestCounter(
+export function createRequestCounter(
   sockets: Sockets,
   clock: Clock,
-  endpointsOf?: EndpointsOf,
+  endpointsOf?: EndpointResolver,
 ): CountRequests {
   const formerServers = new Map<string, readonly string[]>()
   const options = { timeoutMs: TIMEOUT_MS, clock }
-  return inBatches(async (endpoints, also) => {
+  return batchCalls(async (endpoints, also) => {
     const { oldWorkerPids } = await showProcesses(sockets.master, clock)
     const requests = await withSession(sockets, options, session =>
       countInWorker(line => session.command(line), endpoints, also, endpointsOf, formerServers),
@@ -213,14 +216,14 @@ export function requestCounter(
       formerServers.delete(endpoint) // so that `set` inserts it as the newest entry
       formerServers.set(endpoint, [...servers.keys()])
       const [oldest = ''] = formerServers.keys()
-      if (formerServers.size > FORMER_MAX) formerServers.delete(oldest)
+      if (formerServers.size > REMEMBERED_ENDPOINTS_MAX) formerServers.delete(oldest)
     }
     for (const pid of oldWorkerPids) {
       const command = (line: string) => askMaster(sockets.master, `@!${pid} ${line}`, options)
       for (const [endpoint, old] of await countInWorker(command, endpoints, also, endpointsOf)) {
         // New clients never reach an old worker.
         const closed = { ...old, isOpen: false, isReachable: false }
-        requests.set(endpoint, sumOf(requests.get(endpoint) ?? NO_REQUESTS, closed))
+        requests.set(endpoint, sumRemainingRequests(requests.get(endpoint) ?? NO_REQUESTS, closed))
       }
     }
     return requests
@@ -232,7 +235,7 @@ export function requestCounter(
  * draining at once would keep the agent so busy that every result arrived late, and the services would
  * stop without waiting for it.
  */
-function inBatches(count: CountRequests): CountRequests {
+function batchCalls(count: CountRequests): CountRequests {
   const queue = new JobQueue()
   let next: { readonly endpoints: Set<string>; readonly counts: ReturnType<CountRequests> } | undefined
   const countNext = async () => {
@@ -258,21 +261,27 @@ async function countInWorker(
   command: (line: string) => Promise<string>,
   endpoints: readonly string[],
   also: Parameters<CountRequests>[1],
-  endpointsOf: EndpointsOf | undefined,
+  endpointsOf: EndpointResolver | undefined,
   formerServers?: FormerServers,
 ): Promise<Map<string, RemainingRequests>> {
-  const states = statesAbout(await command('show servers state'), endpoints, formerServers, endpointsOf)
+  const states = filterStatesByEndpoints(
+    await command('show servers state'),
+    endpoints,
+    formerServers,
+    endpointsOf,
+  )
   const texts = { states, stat: '' }
   const commandsMax = formerServers === undefined ? OLD_WORKER_COMMANDS_MAX : undefined
-  for (const line of showBackendsOf(states, commandsMax)) texts.stat += `${await command(line)}\n`
-  const found = remainingRequests(texts, endpoints, formerServers, endpointsOf)
-  const isBusy = [...found.values()].some(({ sessions }) => sessions > 0)
+  for (const line of buildStatCommandsForBackends(states, commandsMax))
+    texts.stat += `${await command(line)}\n`
+  const requestsByEndpoint = countRemainingRequests(texts, endpoints, formerServers, endpointsOf)
+  const isBusy = [...requestsByEndpoint.values()].some(({ sessions }) => sessions > 0)
   if (also === 'close')
-    await closeRequests(command, found, formerServers && parseServersState(texts.states))
-  if (also === 'transfers' && isBusy) return await countTransfers(command, found)
-  if (also !== 'ages' || !isBusy) return found
+    await closeRequests(command, requestsByEndpoint, formerServers && parseServersState(texts.states))
+  if (also === 'transfers' && isBusy) return await countTransfers(command, requestsByEndpoint)
+  if (also !== 'ages' || !isBusy) return requestsByEndpoint
   const sess = await command('show sess') // contains the ages of requests
-  return remainingRequests({ ...texts, sess }, endpoints, formerServers, endpointsOf)
+  return countRemainingRequests({ ...texts, sess }, endpoints, formerServers, endpointsOf)
 }
 
 /**
@@ -312,14 +321,14 @@ async function closeRequests(
       await command(`shutdown sessions server ${server}`)
 }
 
-export function servingPoolsQuery(sockets: Sockets, clock: Clock): QueryServingPools {
+export function createServingPoolsQuery(sockets: Sockets, clock: Clock): QueryServingPools {
   return pools =>
     withSession(sockets, { timeoutMs: QUICK_TIMEOUT_MS, clock }, async session => {
-      const worker = workerOf(await session.command('show info'))
+      const worker = parseWorkerInfo(await session.command('show info'))
       const serving = new Map<string, readonly string[]>()
       for (const pool of pools) {
-        const [line] = showBackendsOf(await session.command(`show servers state ${pool}`))
-        const addresses = line === undefined ? [] : servingIn(await session.command(line))
+        const [line] = buildStatCommandsForBackends(await session.command(`show servers state ${pool}`))
+        const addresses = line === undefined ? [] : parseServingAddresses(await session.command(line))
         // A pool whose servers all use Unix sockets is still included, with an empty list.
         if (addresses.length > 0) serving.set(pool, addresses.filter(isIpAndPort))
       }
@@ -328,8 +337,10 @@ export function servingPoolsQuery(sockets: Sockets, clock: Clock): QueryServingP
 }
 
 /** Parses the response to `show info`. Returns undefined if the PID or the uptime is missing. */
-export function workerOf(info: string): { readonly pid: number; readonly ageMs: number } | undefined {
-  const [pid, seconds] = [numberIn(info, 'Pid'), numberIn(info, 'Uptime_sec')]
+export function parseWorkerInfo(
+  info: string,
+): { readonly pid: number; readonly ageMs: number } | undefined {
+  const [pid, seconds] = [parseInfoNumber(info, 'Pid'), parseInfoNumber(info, 'Uptime_sec')]
   return pid === undefined || seconds === undefined ? undefined : { pid, ageMs: seconds * 1_000 }
 }
 
@@ -337,10 +348,10 @@ export function workerOf(info: string): { readonly pid: number; readonly ageMs: 
  * Parses HAProxy's CSV statistics, and returns the addresses of the servers that can take requests.
  * These are up or unchecked, have a nonzero weight, and aren't `backup` servers.
  */
-export function servingIn(csv: string): string[] {
+export function parseServingAddresses(csv: string): string[] {
   const isServing = (row: (column: string) => string) =>
     /^(UP|no check)/.test(row('status')) && row('bck') === '0' && row('weight') !== '0'
-  return statRows(csv, row => (isServing(row) ? [row('addr')] : [])).flat()
+  return mapStatRows(csv, row => (isServing(row) ? [row('addr')] : [])).flat()
 }
 
 function isIpAndPort(text: string): boolean {

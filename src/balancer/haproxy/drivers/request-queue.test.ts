@@ -12,7 +12,7 @@ import { endAll, endings, freshPort, rig } from '../../../../test/support/index.
 import { RequestQueue, type QueuedPool, type ServingPools } from './request-queue.ts'
 import { frontendsOf, poolsOf } from '../../../../test/support/balancer-settings.ts'
 import { BUILT_IN_TEMPLATES } from '../file/built-in-templates.ts'
-import { servingIn, workerOf } from './queries.ts'
+import { parseServingAddresses, parseWorkerInfo } from './queries.ts'
 import { until } from '../../../../test/harness/wait.ts'
 
 afterEach(endAll)
@@ -641,11 +641,12 @@ test("clients get the application's cookies, but not HAProxy's cookie for the qu
 })
 
 test("the worker's PID and the addresses of the serving servers are parsed from HAProxy's responses", () => {
-  expect(workerOf('Name: HAProxy\nPid: 12\nUptime: 0d\nUptime_sec: 3\n')).toEqual({
+  expect(parseWorkerInfo('Name: HAProxy\nPid: 12\nUptime: 0d\nUptime_sec: 3\n')).toEqual({
     pid: 12,
     ageMs: 3_000,
   })
-  for (const odd of ['', 'Pid: x\nUptime_sec: 1', 'Pid: 12']) expect(workerOf(odd)).toBe(undefined)
+  for (const odd of ['', 'Pid: x\nUptime_sec: 1', 'Pid: 12'])
+    expect(parseWorkerInfo(odd)).toBe(undefined)
   const rows = [
     'UP,1,0,1.2.3.4:5',
     'no check,2,0,[::1]:8',
@@ -656,7 +657,7 @@ test("the worker's PID and the addresses of the serving servers are parsed from 
   const csv = ['# status,weight,bck,addr', ...rows, 'no check,1,1,1.1.1.1:1', 'UP,1,0,unix', ''].join(
     '\n',
   )
-  expect(servingIn(csv)).toEqual(['1.2.3.4:5', '[::1]:8', 'x', 'unix'])
+  expect(parseServingAddresses(csv)).toEqual(['1.2.3.4:5', '[::1]:8', 'x', 'unix'])
   for (const odd of ['', 'No such proxy.', '# pxname,svname\nweb,slot1\n'])
-    expect(servingIn(odd)).toEqual([])
+    expect(parseServingAddresses(odd)).toEqual([])
 })

@@ -20,7 +20,7 @@ import {
   speaksPlainHttp,
   type WorkerUser,
 } from '../config/config.ts'
-import { protectionsOf } from '../config/protections.ts'
+import { listProtections } from '../config/protections.ts'
 import { forward, type ForwardLimits, HEADER_BYTES_MAX, WORKER_PID_HEADER } from './forward.ts'
 
 /** A pool whose requests wait here while it has no server. */
@@ -55,26 +55,35 @@ export interface QueuedPool {
  * A safety margin for how late a busy agent can be, typically because a server is starting on the same
  * host.
  */
-const BUSY_MS = 2_000
+const BUSY_AGENT_MARGIN_MS = 2_000
 
 /** Returns the queue settings of each pool whose requests may wait while it has no server. */
-export function queuedPools(config: BalancerConfig): QueuedPool[] {
+export function listQueuedPools(config: BalancerConfig): QueuedPool[] {
   return Object.entries(config.pools).flatMap(([name, pool]) => {
     const { hold, timeouts } = pool
     if (hold.time === 0) return []
     const forwardLimits = speaksPlainHttp(pool)
       ? { connectMs: timeouts.connect, responseMs: timeouts.server }
       : undefined
-    const responseMsMax = Math.max(hold.time, timeouts.server - BUSY_MS)
+    const responseMsMax = Math.max(hold.time, timeouts.server - BUSY_AGENT_MARGIN_MS)
     const limits = { waitMsMax: hold.time, responseMsMax, requestsMax: hold.requests, forwardLimits }
     const paths = { path: queuePath(config, name), tarpitPath: socketPaths(config).tarpit }
     return [
-      { name, routesKey: routesKeyOf(name, config), ...paths, owner: config.workerUser, ...limits },
+      {
+        name,
+        routesKey: computeRoutesKey(name, config),
+        ...paths,
+        owner: config.workerUser,
+        ...limits,
+      },
     ]
   })
 }
 
-function routesKeyOf(name: string, { frontends, pools, extra }: BalancerConfig): string | undefined {
+function computeRoutesKey(
+  name: string,
+  { frontends, pools, extra }: BalancerConfig,
+): string | undefined {
   const routes = Object.entries(frontends).flatMap(([frontend, { routes, pool }]) =>
     [...routes, { pool }]
       .filter(route => route.pool === name)
@@ -82,7 +91,7 @@ function routesKeyOf(name: string, { frontends, pools, extra }: BalancerConfig):
   )
   const pool = pools[name]
   if (routes.length === 0 || pool === undefined) return undefined
-  return JSON.stringify([routes, protectionsOf(pool).map(key => [key, pool[key]]), extra.pools[name]])
+  return JSON.stringify([routes, listProtections(pool).map(key => [key, pool[key]]), extra.pools[name]])
 }
 
 /** The pools that have servers in rotation, according to HAProxy's current worker. */
@@ -109,7 +118,7 @@ interface RequestQueueDeps {
 /** How often HAProxy is asked for a pool's servers while requests are waiting. */
 const POLL_MS = 25
 /** Maximum number of requests released at once. More could overflow a server's listen queue. */
-const BATCH = 200
+const RELEASE_BATCH_MAX = 200
 /**
  * The memory limit for waiting requests. It is enough for 6,000 requests, or ten seconds at 600
  * requests per second.
@@ -138,14 +147,14 @@ const BACKOFF_MS = 50
 const SAFE_METHOD = /^(GET|HEAD|OPTIONS)$/
 
 /** The state that the sockets of all pools share. */
-interface Shared {
+interface SharedQueueState {
   /** The total memory of the requests that have arrived and haven't received a response yet. */
   bytes: number
   /** The pools in which an operator has drained all servers. Their requests do not wait. */
   stoppedPools: ReadonlySet<string>
   /** Pools whose first server is starting. Their requests wait longer than `waitMsMax`. */
   startingPools: ReadonlySet<string>
-  readonly listeners: Map<string, Listener>
+  readonly listeners: Map<string, PoolQueue>
 }
 
 /** A request that hasn't received a response yet, because it is waiting or being forwarded. */
@@ -191,8 +200,8 @@ export class RequestQueue {
   /** These listeners are called with the pool's name whenever a request begins to wait. */
   readonly waitListeners: Listeners<string>
   readonly #deps: RequestQueueDeps
-  readonly #listeners = new Map<string, Listener>()
-  readonly #shared: Shared = {
+  readonly #listeners = new Map<string, PoolQueue>()
+  readonly #shared: SharedQueueState = {
     bytes: 0,
     stoppedPools: new Set(),
     startingPools: new Set(),
@@ -275,7 +284,7 @@ export class RequestQueue {
       return
     }
     try {
-      const listener = await Listener.open(pool, this.#deps.clock, this.#shared, () => {
+      const listener = await PoolQueue.open(pool, this.#deps.clock, this.#shared, () => {
         this.#schedulePoll()
         this.waitListeners.notify(pool.name)
       })
@@ -310,13 +319,13 @@ export class RequestQueue {
     )
     for (const listener of busy) {
       if (serving !== undefined) listener.release(serving)
-      listener.answerExpired(clock.nowMs())
+      listener.respondToExpired(clock.nowMs())
     }
   }
 }
 
 /** One pool's socket, and the requests that wait there. */
-class Listener {
+class PoolQueue {
   pool: QueuedPool
   formerRoutesKey: string | undefined
   readonly waiting = new Set<HeldRequest>()
@@ -324,14 +333,14 @@ class Listener {
   readonly #server: Server
   readonly #clock: Clock
   readonly #onWaiting: () => void
-  readonly #shared: Shared
+  readonly #shared: SharedQueueState
   #inode: number | undefined
   #forwardingCount = 0
   /** The round-robin counter that chooses the server for a forwarded request. */
   #nextServer = 0
   #isClosed = false
 
-  private constructor(pool: QueuedPool, clock: Clock, shared: Shared, onWaiting: () => void) {
+  private constructor(pool: QueuedPool, clock: Clock, shared: SharedQueueState, onWaiting: () => void) {
     this.pool = pool
     this.#shared = shared
     this.#clock = clock
@@ -351,10 +360,10 @@ class Listener {
   static async open(
     pool: QueuedPool,
     clock: Clock,
-    shared: Shared,
+    shared: SharedQueueState,
     onWaiting: () => void,
-  ): Promise<Listener> {
-    const listener = new Listener(pool, clock, shared, onWaiting)
+  ): Promise<PoolQueue> {
+    const listener = new PoolQueue(pool, clock, shared, onWaiting)
     const path = `${pool.path}.new`
     await rm(path, { force: true })
     await once(listener.#server.listen({ path, backlog: BACKLOG }), 'listening')
@@ -391,12 +400,12 @@ class Listener {
     if (addresses === undefined) return
     const nowMs = this.#clock.nowMs()
     const due = [...this.waiting].filter(({ notBeforeMs }) => notBeforeMs <= nowMs)
-    for (const held of due.slice(0, BATCH)) {
+    for (const held of due.slice(0, RELEASE_BATCH_MAX)) {
       // The queue has to forward these requests itself, because an old worker doesn't know the new
       // servers, and a retry by HAProxy can't switch to a renamed pool.
       if (target !== this.pool || this.#isFromOldWorker(held, worker))
-        this.#forwardOrAnswer(held, addresses)
-      else this.#answer(held, 425) // makes the current worker retry the request
+        this.#forwardOrRespond(held, addresses)
+      else this.#respond(held, 425) // makes the current worker retry the request
     }
   }
 
@@ -413,14 +422,14 @@ class Listener {
    * Forwards a request to a server, once its body has arrived completely. Responds with 503 or 425 if
    * the request can't be forwarded.
    */
-  #forwardOrAnswer(held: HeldRequest, addresses: readonly string[]): void {
+  #forwardOrRespond(held: HeldRequest, addresses: readonly string[]): void {
     const { forwardLimits } = this.target
     const address = addresses[this.#nextServer++ % addresses.length]
     const isTunnel = held.request.headers.upgrade !== undefined
     if (forwardLimits === undefined || address === undefined || isTunnel) {
       // A request without a PID may have come from the current worker, which can retry it after a 425.
       const hasPid = !Number.isNaN(held.workerPid)
-      this.#answer(held, hasPid ? 503 : 425)
+      this.#respond(held, hasPid ? 503 : 425)
     } else if (held.request.readableEnded) void this.#forward(held, address, forwardLimits)
   }
 
@@ -434,25 +443,25 @@ class Listener {
     const result = await forward(complete, address, limits, this.#clock).catch(() => 'lost' as const)
     this.#forwardingCount--
     if (result === 'done') return
-    if (result === 'late') return this.#answer(held, 504)
+    if (result === 'late') return this.#respond(held, 504)
     const nowMs = this.#clock.nowMs()
     if (result === 'lost') {
-      if (held.wasLost || !SAFE_METHOD.test(request.method ?? '')) return this.#answer(held, 502)
+      if (held.wasLost || !SAFE_METHOD.test(request.method ?? '')) return this.#respond(held, 502)
       held.wasLost = true
     }
-    if (this.#isClosed || nowMs >= held.untilMs) return this.#answer(held, 503)
+    if (this.#isClosed || nowMs >= held.untilMs) return this.#respond(held, 503)
     held.attempts++
     held.notBeforeMs = nowMs + Math.min(held.attempts * BACKOFF_MS, 1_000)
     this.waiting.add(held)
     this.#onWaiting()
   }
 
-  answerExpired(nowMs: number): void {
+  respondToExpired(nowMs: number): void {
     const isStarting = this.#shared.startingPools.has(this.target.name)
     for (const held of this.waiting) {
       if (nowMs < held.untilMs) continue
-      if (!isStarting || held.wasLost) this.#answer(held, 503)
-      else if (nowMs >= held.sinceMs + this.pool.responseMsMax) this.#answer(held, 425)
+      if (!isStarting || held.wasLost) this.#respond(held, 503)
+      else if (nowMs >= held.sinceMs + this.pool.responseMsMax) this.#respond(held, 425)
     }
   }
 
@@ -462,14 +471,14 @@ class Listener {
    */
   async linkToTarpit(): Promise<void> {
     const { path, tarpitPath } = this.pool
-    if ((await inodeOf(tarpitPath)) === undefined || !(await this.#ownsPath())) return
+    if ((await readInode(tarpitPath)) === undefined || !(await this.#ownsPath())) return
     await symlink(tarpitPath, `${path}.new`)
     await rename(`${path}.new`, path)
   }
 
   async close(): Promise<void> {
     this.#isClosed = true
-    for (const held of this.waiting) this.#answer(held, 425) // makes HAProxy retry the request
+    for (const held of this.waiting) this.#respond(held, 425) // makes HAProxy retry the request
     const closed = new Promise<void>(resolve => this.#server.close(() => resolve()))
     if (await this.#ownsPath()) await rm(this.pool.path, { force: true })
     this.#server.closeIdleConnections()
@@ -482,7 +491,7 @@ class Listener {
 
   /** Returns false if the socket path now points to the tarpit, or to the next agent's socket. */
   async #ownsPath(): Promise<boolean> {
-    return this.#inode !== undefined && (await inodeOf(this.pool.path)) === this.#inode
+    return this.#inode !== undefined && (await readInode(this.pool.path)) === this.#inode
   }
 
   #receive(request: IncomingMessage, response: ServerResponse): void {
@@ -493,7 +502,7 @@ class Listener {
       sinceMs,
       untilMs: sinceMs + this.pool.waitMsMax,
       workerPid: Number.parseInt(String(request.headers[WORKER_PID_HEADER]), 10),
-      client: visitorOf(request),
+      client: identifyClient(request),
       chunks: [],
       attempts: 0,
       notBeforeMs: 0,
@@ -511,7 +520,7 @@ class Listener {
     // Handled by the `close` event that follows.
     for (const stream of [request, response]) stream.on('error', () => undefined)
     const isStopped = this.#shared.stoppedPools.has(this.pool.name)
-    if (isStopped || receivedBytes + bodyBytes > RETRYABLE_BYTES_MAX) return this.#answer(held, 503)
+    if (isStopped || receivedBytes + bodyBytes > RETRYABLE_BYTES_MAX) return this.#respond(held, 503)
     this.waiting.add(held)
     if (this.waiting.size > this.pool.requestsMax) this.#refuseOne()
     else if (this.#shared.bytes > WAITING_BYTES_MAX) this.#largestPool().#refuseOne()
@@ -521,14 +530,14 @@ class Listener {
       if (response.closed) return // the request's memory is no longer being counted
       receivedBytes += chunk.length
       this.#shared.bytes += chunk.length
-      if (receivedBytes > RETRYABLE_BYTES_MAX) this.#answer(held, 503)
+      if (receivedBytes > RETRYABLE_BYTES_MAX) this.#respond(held, 503)
       else held.chunks.push(chunk)
     })
     this.#onWaiting()
   }
 
-  #largestPool(): Listener {
-    const larger = (a: Listener, b: Listener) => (b.waiting.size > a.waiting.size ? b : a)
+  #largestPool(): PoolQueue {
+    const larger = (a: PoolQueue, b: PoolQueue) => (b.waiting.size > a.waiting.size ? b : a)
     return [...this.#shared.listeners.values()].reduce(larger, this)
   }
 
@@ -545,10 +554,10 @@ class Listener {
       counts.set(held.client, count)
       if (count >= countMax) [refused, countMax] = [held, count]
     }
-    if (refused !== undefined) this.#answer(refused, 503)
+    if (refused !== undefined) this.#respond(refused, 503)
   }
 
-  #answer(held: HeldRequest, status: 425 | 502 | 503 | 504): void {
+  #respond(held: HeldRequest, status: 425 | 502 | 503 | 504): void {
     this.waiting.delete(held)
     const { response } = held
     if (response.headersSent || response.destroyed) return
@@ -564,7 +573,7 @@ class Listener {
   }
 }
 
-async function inodeOf(path: string): Promise<number | undefined> {
+async function readInode(path: string): Promise<number | undefined> {
   return (await stat(path).catch(() => undefined))?.ino
 }
 
@@ -572,7 +581,7 @@ async function inodeOf(path: string): Promise<number | undefined> {
  * Returns a key that identifies the client, based on the last `X-Forwarded-For` entry, which HAProxy
  * added. For IPv6, only the address's /64 prefix is used.
  */
-function visitorOf({ headers }: IncomingMessage): string {
+function identifyClient({ headers }: IncomingMessage): string {
   const address = String(headers['x-forwarded-for']).split(',').at(-1) ?? ''
   return (
     ipToBytes(canonicalIp(address.trim()) ?? '')

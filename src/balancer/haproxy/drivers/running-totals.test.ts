@@ -27,7 +27,7 @@ test('the agent logs a warning if HAProxy drops access log lines', async () => {
   const { start, port } = await rig({ pools }, { log, accessLog })
   const balancer = await start()
   // Retry, because a busy HAProxy may respond too late.
-  const sample = () => until(() => balancer.counters().then(Boolean, () => false))
+  const sample = () => until(() => balancer.readCounters().then(Boolean, () => false))
   await sample()
   expect(warnings.join()).not.toContain('dropped log lines')
 

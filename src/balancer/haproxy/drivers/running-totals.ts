@@ -1,6 +1,6 @@
 import { type Clock, groupBy, type Log, sleep, sumOf } from '../../../base/tools/index.ts'
 import { REFUSED_TABLE } from '../config/config.ts'
-import { numberIn } from '../runtime/commands.ts'
+import { parseInfoNumber } from '../runtime/commands.ts'
 import { type BackendCounters, parseBackends, SHOW_BACKENDS } from '../runtime/statistics.ts'
 import {
   askMaster,
@@ -11,7 +11,7 @@ import {
 } from './runtime-socket.ts'
 
 /** The fields of `BackendCounters` that are cumulative counters. The other fields are gauges. */
-const SUMS = [
+const CUMULATIVE_FIELDS = [
   'requests',
   'errors',
   'clientErrors',
@@ -23,7 +23,7 @@ const SUMS = [
   'serverAborts',
 ] as const
 
-type Sums = Record<(typeof SUMS)[number], number>
+type Sums = Record<(typeof CUMULATIVE_FIELDS)[number], number>
 
 /** A backend's counters, summed over all workers. */
 export interface BackendTotals extends BackendCounters {
@@ -70,9 +70,9 @@ export class RunningTotals {
    * Open socket sessions with the workers that a reload is replacing. An open session keeps its worker
    * alive, so that the worker's final counters can still be read.
    */
-  readonly #held = new Set<RuntimeSession>()
+  readonly #heldSessions = new Set<RuntimeSession>()
   /** The counters that each old worker last reported, keyed by PID. */
-  readonly #old = new Map<number, readonly BackendCounters[]>()
+  readonly #oldWorkerCounters = new Map<number, readonly BackendCounters[]>()
   #isReadingOld = false
   #turn = 0
   readonly #log: Log
@@ -93,23 +93,25 @@ export class RunningTotals {
    */
   async read(oldPids: readonly number[] = []): Promise<BackendTotals[]> {
     const { backends, info } = await withSession(this.#sockets, this.#options, session =>
-      this.#ask(session),
+      this.#readWorker(session),
     )
     this.#warnOfDroppedLogs(info)
-    for (const session of this.#held) await this.#ask(session).catch(() => undefined)
+    for (const session of this.#heldSessions) await this.#readWorker(session).catch(() => undefined)
     void this.#readOld(oldPids)
-    const old = groupBy([...this.#old.values()].flat(), ({ backend }) => backend)
+    const old = groupBy([...this.#oldWorkerCounters.values()].flat(), ({ backend }) => backend)
     const totals = backends.map(counters => ({
       openInOldWorkers: sumOf(old.get(counters.backend) ?? [], 'open'),
       ...counters,
       ...this.#totals.get(counters.backend),
     }))
-    this.#totals = new Map(totals.map(counters => [counters.backend, sumsOf(name => counters[name])]))
+    this.#totals = new Map(
+      totals.map(counters => [counters.backend, buildSums(name => counters[name])]),
+    )
     return totals
   }
 
   /** Runs a reload, and reads the final counters of the worker that the reload replaces. */
-  async across<T>(reload: () => Promise<T>): Promise<T> {
+  async trackAcrossReload<T>(reload: () => Promise<T>): Promise<T> {
     // No counters have been read, so there are none to preserve.
     if (this.#workers.size === 0) return await reload()
     const { admin } = this.#sockets
@@ -119,12 +121,12 @@ export class RunningTotals {
       await this.read().catch(() => undefined)
       return await reload()
     }
-    this.#held.add(session)
+    this.#heldSessions.add(session)
     try {
       return await reload()
     } finally {
-      void this.#askLast(session).finally(() => {
-        this.#held.delete(session)
+      void this.#readFinalCounters(session).finally(() => {
+        this.#heldSessions.delete(session)
         session.close()
       })
     }
@@ -135,7 +137,7 @@ export class RunningTotals {
    * another thread takes too long to write one.
    */
   #warnOfDroppedLogs(info: string): void {
-    const [pid = 0, dropped = 0] = [numberIn(info, 'Pid'), numberIn(info, 'DroppedLogs')]
+    const [pid = 0, dropped = 0] = [parseInfoNumber(info, 'Pid'), parseInfoNumber(info, 'DroppedLogs')]
     const lines = dropped - (pid === this.#warned.pid ? this.#warned.dropped : 0)
     const atMs = this.#options.clock.nowMs()
     if (lines <= 0 || atMs < this.#warned.atMs + WARNING_PAUSE_MS) return
@@ -143,11 +145,11 @@ export class RunningTotals {
     this.#log.warn({ lines }, DROPPED_LOGS)
   }
 
-  async #askLast(session: RuntimeSession): Promise<void> {
-    const { connections = 0 } = (await this.#ask(session).catch(() => undefined)) ?? {}
+  async #readFinalCounters(session: RuntimeSession): Promise<void> {
+    const { connections = 0 } = (await this.#readWorker(session).catch(() => undefined)) ?? {}
     if (connections === 0) return
     await sleep(this.#options.clock, LAST_REQUESTS_MS)
-    await this.#ask(session).catch(() => undefined)
+    await this.#readWorker(session).catch(() => undefined)
   }
 
   /**
@@ -155,7 +157,8 @@ export class RunningTotals {
    * the results appear in the next sample.
    */
   async #readOld(pids: readonly number[]): Promise<void> {
-    for (const pid of this.#old.keys()) if (!pids.includes(pid)) this.#old.delete(pid)
+    for (const pid of this.#oldWorkerCounters.keys())
+      if (!pids.includes(pid)) this.#oldWorkerCounters.delete(pid)
     if (this.#isReadingOld) return
     this.#isReadingOld = true
     const older = pids.slice(OLD_WORKERS_READ)
@@ -164,19 +167,19 @@ export class RunningTotals {
     for (const pid of [...pids.slice(0, OLD_WORKERS_READ), ...inTurn]) {
       const response = askMaster(this.#sockets.master, `@!${pid} ${SHOW_BACKENDS}`, this.#options)
       const backends = parseBackends(await response.catch(() => ''))
-      this.#old.set(pid, backends)
+      this.#oldWorkerCounters.set(pid, backends)
       // Skip workers that were never read while active, because their counts predate this agent.
       if (this.#workers.has(pid)) this.#add(pid, backends)
     }
     this.#isReadingOld = false
   }
 
-  async #ask(session: RuntimeSession) {
+  async #readWorker(session: RuntimeSession) {
     const info = await session.command('show info')
     const backends = parseBackends(await session.command(SHOW_BACKENDS))
     const table = await session.command(`show table ${REFUSED_TABLE}`) // a custom template may lack this table
-    this.#add(numberIn(info, 'Pid'), backends, Number(/conn_cnt=(\d+)/.exec(table)?.[1] ?? 0))
-    return { backends, info, connections: numberIn(info, 'CurrConns') }
+    this.#add(parseInfoNumber(info, 'Pid'), backends, Number(/conn_cnt=(\d+)/.exec(table)?.[1] ?? 0))
+    return { backends, info, connections: parseInfoNumber(info, 'CurrConns') }
   }
 
   #add(pid: number | undefined, backends: readonly BackendCounters[], refused = 0): void {
@@ -187,15 +190,15 @@ export class RunningTotals {
     if (this.#workers.size > WORKERS_KEPT) this.#workers.delete(this.#workers.keys().next().value)
     for (const now of backends) {
       const [before, total] = [last.backends.get(now.backend), this.#totals.get(now.backend)]
-      const sums = sumsOf(name => (total?.[name] ?? 0) + now[name] - (before?.[name] ?? 0))
+      const sums = buildSums(name => (total?.[name] ?? 0) + now[name] - (before?.[name] ?? 0))
       this.#totals.set(now.backend, sums)
       last.backends.set(now.backend, now)
     }
   }
 }
 
-function sumsOf(valueOf: (name: keyof Sums) => number): Sums {
+function buildSums(valueOf: (name: keyof Sums) => number): Sums {
   const sums = {} as Sums
-  for (const name of SUMS) sums[name] = valueOf(name)
+  for (const name of CUMULATIVE_FIELDS) sums[name] = valueOf(name)
   return sums
 }

@@ -187,7 +187,7 @@ export function askMaster(
  * Creates a session that goes through the master, which forwards commands prefixed with `@1` to the
  * current worker.
  */
-function masterSession(path: string, options: SocketOptions): RuntimeSession {
+function createMasterSession(path: string, options: SocketOptions): RuntimeSession {
   return {
     takesPayload: false,
     async command(line, payload) {
@@ -218,7 +218,7 @@ export async function withSession<T>(
 ): Promise<T> {
   const session =
     admin === undefined ? undefined : await openRuntimeSession(admin, options).catch(() => undefined)
-  if (session === undefined) return useSession(masterSession(master, options))
+  if (session === undefined) return useSession(createMasterSession(master, options))
   try {
     return await useSession(session)
   } finally {

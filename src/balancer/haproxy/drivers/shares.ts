@@ -2,15 +2,15 @@
  * Reads and renews each client's share of a pool, which is the number of unanswered requests that the
  * client may have. The HAProxy rules from `turns.ts` count these requests.
  */
-import { networkTest } from '../../../base/tools/index.ts'
+import { createNetworkMatcher } from '../../../base/tools/index.ts'
 import { poolOf } from '../../pool/index.ts'
 import { LIMITED_TABLE, TURNS_TABLE } from '../config/config.ts'
-import { OFFENCES, UNANSWERED } from '../file/turns.ts'
-import { parseBackends, parseSessions, type Session, tableRows } from '../runtime/statistics.ts'
-import { isUploadKey, networkOf, type PoolVisitor, poolVisitorOf } from './blocking-visitors.ts'
+import { OFFENSES, UNANSWERED_LIMITS } from '../file/turns.ts'
+import { parseBackends, parseSessions, type Session, parseTableRows } from '../runtime/statistics.ts'
+import { isUploadKey, toNetworkKey, type PoolClient, parseClientKey } from './blocking-visitors.ts'
 import type { RuntimeSession } from './runtime-socket.ts'
 
-export interface Share extends PoolVisitor {
+export interface Share extends PoolClient {
   readonly key: string
   /** The number of requests that count against the share. */
   readonly used: number
@@ -25,16 +25,16 @@ const UPLOADS_MAX = 200
  * Lists the shares that are at least half used, so that they can be renewed before a request has to
  * wait. A client that was limited for flooding is listed as soon as it uses any of its share.
  */
-export async function usedShares(haproxy: RuntimeSession): Promise<Share[]> {
-  const show = async (table: string) => tableRows(await haproxy.command(`show table ${table}`))
-  const shares = (await show(`${TURNS_TABLE} data.gpc0 ge ${UNANSWERED.uploads / 2}`))
+export async function listUsedShares(haproxy: RuntimeSession): Promise<Share[]> {
+  const show = async (table: string) => parseTableRows(await haproxy.command(`show table ${table}`))
+  const shares = (await show(`${TURNS_TABLE} data.gpc0 ge ${UNANSWERED_LIMITS.uploads / 2}`))
     .map(({ key, counterOf }) => ({ key, used: counterOf('gpc0') - counterOf('gpc1') }))
-    .filter(({ key, used }) => 2 * used >= UNANSWERED[isUploadKey(key) ? 'uploads' : 'requests'])
-  for (const { key } of await show(`${LIMITED_TABLE} data.gpt0 eq ${OFFENCES.flooded}`))
+    .filter(({ key, used }) => 2 * used >= UNANSWERED_LIMITS[isUploadKey(key) ? 'uploads' : 'requests'])
+  for (const { key } of await show(`${LIMITED_TABLE} data.gpt0 eq ${OFFENSES.flooded}`))
     for (const { counterOf } of await show(`${TURNS_TABLE} key ${key}`))
       if (counterOf('gpc0') + counterOf('gpc1') > 0)
         shares.push({ key, used: Math.max(counterOf('gpc0'), counterOf('conn_cur')) })
-  return shares.map(share => ({ ...share, ...poolVisitorOf(share.key) }))
+  return shares.map(share => ({ ...share, ...parseClientKey(share.key) }))
 }
 
 /**
@@ -53,33 +53,34 @@ export async function renewShares(
   for (const backend of [pool, `${pool}.unsafe`])
     if (parseBackends(await haproxy.command(`show stat ${backend} 2 -1`))[0]?.queued) return false
   const trickling = shares.some(({ key }) => isUploadKey(key))
-    ? await tricklingUploads(haproxy, pool)
+    ? await listTricklingUploads(haproxy, pool)
     : []
-  const isProxy = networkTest(proxies)
+  const isProxy = createNetworkMatcher(proxies)
   const commands = shares.flatMap(({ key, address, used }) => {
-    const isHis = ({ client }: Session) => isProxy(client) || networkOf(client) === networkOf(address)
-    const kept = isUploadKey(key) ? trickling.filter(isHis).length : 0
+    const isFromClient = ({ client }: Session) =>
+      isProxy(client) || toNetworkKey(client) === toNetworkKey(address)
+    const kept = isUploadKey(key) ? trickling.filter(isFromClient).length : 0
     return kept < used ? `set table ${TURNS_TABLE} key ${key} data.gpc0 ${kept} data.gpc1 0` : []
   })
   await Promise.all(commands.map(line => haproxy.command(line)))
   return commands.length > 0
 }
 
-async function tricklingUploads(haproxy: RuntimeSession, pool: string): Promise<Session[]> {
+async function listTricklingUploads(haproxy: RuntimeSession, pool: string): Promise<Session[]> {
   const uploads = parseSessions(await haproxy.command('show sess')).filter(
     ({ server, kind }) => kind === 'uploads' && poolOf(server) === pool && !server.endsWith('/<none>'),
   )
   const dumps = await Promise.all(
     uploads.slice(0, UPLOADS_MAX).map(({ id }) => haproxy.command(`show sess ${id}`)),
   )
-  return uploads.filter((_, index) => bytesPerSecond(dumps[index] ?? '') < UPLOAD_BYTES_PER_S_MIN)
+  return uploads.filter((_, index) => parseBytesPerSecond(dumps[index] ?? '') < UPLOAD_BYTES_PER_S_MIN)
 }
 
 /**
  * Computes a request's average speed from the output of `show sess ID`. Returns 0 if the request is
  * more than an hour old, or if the output can't be parsed.
  */
-function bytesPerSecond(dump: string): number {
+function parseBytesPerSecond(dump: string): number {
   const [, minutes = 0, seconds = 0, bytes = 0] =
     / age=(?:(\d+)m)?(?:(\d+)s)?\).*? req=[^\n]* total=(\d+)/s.exec(dump) ?? []
   return Number(bytes) / (60 * Number(minutes) + Number(seconds) + 1)

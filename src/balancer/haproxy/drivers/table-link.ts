@@ -23,7 +23,7 @@ export interface TableLink {
   close(): void
 }
 
-const GREETED = '200\n'
+const HANDSHAKE_OK = '200\n'
 /**
  * Every message starts with a class and a type. These constants are the control class, followed by
  * three of its message types.
@@ -70,25 +70,25 @@ export function linkTables(
   const [learned, ended] = [deferred<void>(), deferred<void>()]
   let resync: Timer | undefined
   let greeting = ''
-  let isHeard = false
+  let hasReceivedData = false
   const begin = () => {
-    passMessages(remote, local, type => {
+    relayMessages(remote, local, type => {
       if (type === RESYNC_REQUEST) resync?.cancel()
       if (type === RESYNC_FINISHED || type === RESYNC_PARTIAL) learned.resolve()
     })
-    remote.on('data', () => (isHeard = true))
+    remote.on('data', () => (hasReceivedData = true))
     resync = clock.after(RESYNC_AFTER_MS, () => local.write(Uint8Array.of(CONTROL, RESYNC_REQUEST)))
   }
   const local = connectInBatches(socketPath, clock, (bytes, done) => {
-    const missing = GREETED.length - greeting.length
+    const missing = HANDSHAKE_OK.length - greeting.length
     greeting += bytes.toString('latin1', 0, missing)
-    if (!GREETED.startsWith(greeting)) return close()
-    if (missing > 0 && greeting === GREETED) begin()
+    if (!HANDSHAKE_OK.startsWith(greeting)) return close()
+    if (missing > 0 && greeting === HANDSHAKE_OK) begin()
     remote.write(bytes.subarray(missing), done)
   })
   const checkSilence = () => {
-    if (!isHeard) return close()
-    isHeard = false
+    if (!hasReceivedData) return close()
+    hasReceivedData = false
     silence = clock.after(SILENCE_MS_MAX, checkSilence)
   }
   let silence = clock.after(SILENCE_MS_MAX, checkSilence)
@@ -127,13 +127,13 @@ function connectInBatches(
  * Relays peers protocol messages from one stream to another. Only complete messages are written, so
  * that the agent can insert a message of its own between them.
  */
-function passMessages(from: Duplex, to: Duplex, onControl: (type: number | undefined) => void): void {
+function relayMessages(from: Duplex, to: Duplex, onControl: (type: number | undefined) => void): void {
   let rest: Buffer = Buffer.alloc(0)
   to.on('drain', () => from.resume())
   from.on('data', (chunk: Buffer) => {
     const bytes = rest.length === 0 ? chunk : Buffer.concat([rest, chunk])
     let start = 0
-    for (let end = messageEnd(bytes, 0); end <= bytes.length; end = messageEnd(bytes, start)) {
+    for (let end = findMessageEnd(bytes, 0); end <= bytes.length; end = findMessageEnd(bytes, start)) {
       if (bytes[start] === CONTROL) onControl(bytes[start + 1])
       start = end
     }
@@ -147,7 +147,7 @@ function passMessages(from: Duplex, to: Duplex, onControl: (type: number | undef
  * Returns the position after the message that begins at `start`. If the message is incomplete, the
  * result is greater than `bytes.length`.
  */
-function messageEnd(bytes: Uint8Array, start: number): number {
+function findMessageEnd(bytes: Uint8Array, start: number): number {
   if ((bytes[start + 1] ?? 0) < TYPE_WITH_BODY) return start + 2
   // The length is a variable-length integer in HAProxy's encoding. Another byte follows if the first
   // byte is at least 240, or if a later byte is at least 128.

@@ -1,5 +1,5 @@
 import { createServer, isIP } from 'node:net'
-import { hasCode, listenProblem } from '../../../base/tools/index.ts'
+import { hasCode, describeListenFailure } from '../../../base/tools/index.ts'
 import { BindError } from '../config/errors.ts'
 
 /**
@@ -13,15 +13,15 @@ export async function assertBindable(wanted: readonly string[], current: readonl
   const currentPorts = new Set(current.map(address => /:(\d+)$/.exec(address)?.[1]))
   for (const address of wanted) {
     if (current.includes(address)) continue
-    const found = /^(?:ipv[46]@)?\[?([^\]]*?)\]?:(\d{1,5})$/.exec(address)
-    if (found === null) continue
-    const [, host = '', port = ''] = found
+    const match = /^(?:ipv[46]@)?\[?([^\]]*?)\]?:(\d{1,5})$/.exec(address)
+    if (match === null) continue
+    const [, host = '', port = ''] = match
     const ip = host === '' || host === '*' ? '0.0.0.0' : host
     if (isIP(ip) === 0) continue
-    const failure = await bindFailure(ip, Number(port))
+    const failure = await tryBind(ip, Number(port))
     if (failure === undefined) continue
     if (hasCode(failure, 'EADDRINUSE') && currentPorts.has(port)) continue // HAProxy itself is using the port
-    const reason = listenProblem(failure, { ip, port: Number(port) })
+    const reason = describeListenFailure(failure, { ip, port: Number(port) })
     throw new BindError(`cannot listen on ${address}: ${reason}. Nothing was changed`, address)
   }
 }
@@ -31,10 +31,10 @@ export async function assertBindable(wanted: readonly string[], current: readonl
  * may get one later.
  */
 export async function hasIpv6(): Promise<boolean> {
-  return (await bindFailure('::', 0)) === undefined
+  return (await tryBind('::', 0)) === undefined
 }
 
-function bindFailure(ip: string, port: number): Promise<Error | undefined> {
+function tryBind(ip: string, port: number): Promise<Error | undefined> {
   return new Promise(resolve => {
     const server = createServer()
     server.once('error', resolve)

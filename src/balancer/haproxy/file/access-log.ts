@@ -78,7 +78,10 @@ export function parseAccessLine(line: string): AccessLine | undefined {
   const numbers = { atMs: Number(atMs), status: Number(status), durationMs: Number(durationMs), bodyMs }
   const grpcStatus = /^\d{1,2}$/.test(grpc) ? Number(grpc) : undefined
   // Only decode the brackets and colons of an IPv6 address.
-  const names = { host: valueOf(host)?.replace(/%5B|%3A|%5D/g, decodeURIComponent), id: valueOf(id) }
+  const names = {
+    host: parseOptionalField(host)?.replace(/%5B|%3A|%5D/g, decodeURIComponent),
+    id: parseOptionalField(id),
+  }
   const isUpload = upload === '1' || undefined
   return {
     grpcStatus,
@@ -97,6 +100,6 @@ export function parseAccessLine(line: string): AccessLine | undefined {
 }
 
 /** Returns a log field's value, or undefined if the field is empty, which HAProxy writes as `-`. */
-function valueOf(field: string | undefined): string | undefined {
+function parseOptionalField(field: string | undefined): string | undefined {
   return field === '-' || field === '' ? undefined : field
 }

@@ -9,7 +9,7 @@
  * HAProxy's built-in `cookie` and `stick` aren't suitable, because they also send requests to drained
  * servers.
  */
-import { applicationOf } from '../../../cluster/tags/tags.ts'
+import { getApplicationPrefix } from '../../../cluster/tags/tags.ts'
 import type { Server } from '../../pool/index.ts'
 import { AFFINITY_TABLE, fnv1a } from '../config/config.ts'
 import type { PoolSettings } from '../config/schema.ts'
@@ -31,7 +31,7 @@ const COOKIE_AGE_S = 3_600
  * server.
  */
 export function affinityLines(pool: string, { sticky }: PoolSettings): string[] {
-  if (applicationOf(pool) === '' || sticky !== null) return []
+  if (getApplicationPrefix(pool) === '' || sticky !== null) return []
   const lookUp = `table_gpt0(${AFFINITY_TABLE})`
   const cookie = `muster_${pool}=%[var(txn.muster_server_id)]; Path=/; Max-Age=${COOKIE_AGE_S}; HttpOnly; SameSite=Lax`
   return [

@@ -7,11 +7,11 @@ import { afterEach, beforeEach, expect, test } from 'vitest'
 import type { Clock } from '../../../base/tools/index.ts'
 import { classicTemplate, endAll, rig } from '../../../../test/support/index.ts'
 import {
-  attachmentChanges,
+  planAttachmentChanges,
   parseEntries,
-  parseShown,
+  parseShowReply,
   type Reference,
-  references,
+  listReferences,
 } from './attachments.ts'
 import { parseStructure } from './config-structure.ts'
 import { readAttachments } from '../drivers/files.ts'
@@ -50,7 +50,7 @@ function surroundings(maps: ReadonlyMap<string, string>) {
       parseStructure(`frontend www\n  http-request set-header a %[src,map(${path})]`),
       rereads,
     )
-    return attachmentChanges(seen.attachments ?? new Map(), seen.wantedAttachments)
+    return planAttachmentChanges(seen.attachments ?? new Map(), seen.wantedAttachments)
   }
   const made = new AttachedFiles(
     { attachments } as unknown as HaproxyControl,
@@ -103,8 +103,10 @@ test("a map entry or path that could inject a command is never sent to HAProxy's
 })
 
 test('an error message from HAProxy is not read as an empty map', () => {
-  expect(parseShown('map', '[3]: Unknown map identifier. Please use #<id> or <file>.')).toBeUndefined()
-  expect(parseShown('map', '')).toEqual({ kind: 'map', entries: new Map() })
+  expect(
+    parseShowReply('map', '[3]: Unknown map identifier. Please use #<id> or <file>.'),
+  ).toBeUndefined()
+  expect(parseShowReply('map', '')).toEqual({ kind: 'map', entries: new Map() })
 })
 
 test('a pipe or a device is not read', async () => {
@@ -204,13 +206,13 @@ backend web
 test('the CA file of a pool with TLS to its servers is checked for changes', () => {
   const text =
     'backend web\n  server slot1 127.0.0.1:1 id 1 ssl verify required ca-file /etc/ca.pem sni str(x) check weight 1'
-  expect(references(parseStructure(text))).toEqual([{ kind: 'other', path: '/etc/ca.pem' }])
+  expect(listReferences(parseStructure(text))).toEqual([{ kind: 'other', path: '/etc/ca.pem' }])
 })
 
 test('Lua programs and error pages are checked for changes', () => {
   const text =
     'global\n  lua-load /etc/a.lua\nfrontend www\n  http-request return status 200 file /etc/page.html\n'
-  expect(references(parseStructure(text)).map(({ path }) => path)).toEqual([
+  expect(listReferences(parseStructure(text)).map(({ path }) => path)).toEqual([
     '/etc/a.lua',
     '/etc/page.html',
   ])

@@ -1,5 +1,5 @@
 import { memoize } from '../../../base/tools/index.ts'
-import { ORDERED_LIST } from '../config/config.ts'
+import { ACME_LIST_PATTERN } from '../config/config.ts'
 import type { Structure } from './config-structure.ts'
 
 /** A file that HAProxy's configuration refers to, and what HAProxy uses it for. */
@@ -106,9 +106,9 @@ const CA_FILE = / (?:ca-file|crl-file|ca-verify-file|ca-sign-file) (\S+)/g
  * Lists the files that a configuration refers to. A file that is used in two ways, for example as both
  * a map and an ACL, gets the kind `other`.
  */
-export const references = memoize((structure: Structure): readonly Reference[] => {
+export const listReferences = memoize((structure: Structure): readonly Reference[] => {
   const kinds = new Map<string, Reference['kind']>()
-  const bases = basesIn(structure)
+  const bases = findBaseDirectories(structure)
   const allLines = structure.flatMap(({ lines, servers }) => [
     ...lines,
     // Remove `id` and `track` before deduplicating, because thousands of server lines can differ in
@@ -116,7 +116,7 @@ export const references = memoize((structure: Structure): readonly Reference[] =
     ...new Set(servers.map(({ rest }) => `server ${rest}`.replaceAll(/ (?:id|track) \S+/g, ''))),
   ])
   for (const line of new Set(allLines))
-    for (const { kind, path } of referencesIn(line, bases)) {
+    for (const { kind, path } of findReferencesInLine(line, bases)) {
       if (!path.startsWith('/') || kinds.size >= REFERENCES_MAX) continue
       const known = kinds.get(path)
       kinds.set(path, known === undefined || known === kind ? kind : 'other')
@@ -124,13 +124,13 @@ export const references = memoize((structure: Structure): readonly Reference[] =
   return [...kinds].map(([path, kind]) => ({ path, kind }))
 })
 
-function* referencesIn(line: string, bases: Bases): Generator<Reference> {
+function* findReferencesInLine(line: string, bases: BaseDirectories): Generator<Reference> {
   const unordered = new Set([...line.matchAll(UNORDERED_MAP)].map(([, path]) => path))
   for (const [, path = ''] of line.matchAll(ANY_MAP))
     yield { kind: unordered.has(path) ? 'map' : 'other', path }
   for (const [, path = ''] of line.matchAll(/ -f (\S+)/g)) yield { kind: 'acl', path }
   for (const [, path = ''] of line.matchAll(OTHER_FILE))
-    if (!ORDERED_LIST.test(path)) yield { kind: 'other', path }
+    if (!ACME_LIST_PATTERN.test(path)) yield { kind: 'other', path }
   for (const [, path = ''] of line.matchAll(CA_FILE))
     yield { kind: 'other', path: fullPath(bases.ca, path) }
   const [keyword = ''] = line.split(' ', 1)
@@ -143,12 +143,12 @@ function* referencesIn(line: string, bases: Bases): Generator<Reference> {
 }
 
 /** HAProxy's `crt-base` and `ca-base` settings, which are the base directories for relative paths. */
-interface Bases {
+interface BaseDirectories {
   readonly crt: string | undefined
   readonly ca: string | undefined
 }
 
-function basesIn(structure: Structure): Bases {
+function findBaseDirectories(structure: Structure): BaseDirectories {
   const lines = structure
     .filter(({ title }) => title.startsWith('global'))
     .flatMap(section => section.lines)
@@ -193,12 +193,15 @@ export function fitsInCommand(path: string): boolean {
  * Parses the response to `show map`, `show acl` or `show ssl cert`. Returns undefined if the response
  * is unusable.
  */
-export function parseShown(kind: 'map' | 'acl' | 'certificate', reply: string): Attachment | undefined {
+export function parseShowReply(
+  kind: 'map' | 'acl' | 'certificate',
+  reply: string,
+): Attachment | undefined {
   if (kind === 'certificate') {
     const sha1 = /^SHA1 FingerPrint: ([0-9A-F:]+)/im.exec(reply)?.[1]
     const issuers = [...reply.matchAll(/^Chain Subject: /gm)].length
     if (sha1 === undefined) return undefined
-    return { kind, fingerprint: fingerprintOf(sha1, issuers), pem: undefined }
+    return { kind, fingerprint: formatFingerprint(sha1, issuers), pem: undefined }
   }
   const rows = reply.split('\n').filter(row => /^0x[0-9a-f]+ /.test(row))
   if (rows.length === 0 && reply.trim() !== '') return undefined // an error message
@@ -209,7 +212,7 @@ export function parseShown(kind: 'map' | 'acl' | 'certificate', reply: string): 
  * Returns a string by which certificates can be compared. It consists of the SHA-1 fingerprint in
  * lowercase and the number of issuers in the chain.
  */
-export function fingerprintOf(sha1: string, issuers: number): string {
+export function formatFingerprint(sha1: string, issuers: number): string {
   return sha1.replaceAll(':', '').toLowerCase() + (issuers === 0 ? '' : ` +${issuers}`)
 }
 
@@ -242,7 +245,7 @@ function isLoadedFrom(running: Certificate, file: Certificate): boolean {
  * that update them, and a reason for each change that needs a reload instead.
  * @param takesPayload whether HAProxy's socket accepts multi-line commands
  */
-export function attachmentChanges(
+export function planAttachmentChanges(
   running: Attachments,
   wanted: Attachments,
   takesPayload = true,
@@ -252,7 +255,7 @@ export function attachmentChanges(
   for (const [path, want] of wanted) {
     const have = running.get(path)
     if (have === undefined) continue // HAProxy doesn't report this file, or isn't using it yet
-    const change = attachmentChange(path, have, want, takesPayload)
+    const change = planFileChange(path, have, want, takesPayload)
     if (typeof change === 'string') reasons.push(change)
     else commands.push(...change)
   }
@@ -261,16 +264,16 @@ export function attachmentChanges(
 
 type ReloadReason = string
 
-function attachmentChange(
+function planFileChange(
   path: string,
   have: Attachment,
   want: Attachment,
   takesPayload: boolean,
 ): AttachmentCommand[] | ReloadReason {
   if (have.kind === 'certificate' && want.kind === 'certificate')
-    return certificateChange(path, have, want, takesPayload)
+    return planCertificateChange(path, have, want, takesPayload)
   if ('entries' in have && 'entries' in want && have.kind === want.kind) {
-    const commands = entryChanges(want.kind, path, have.entries, want.entries)
+    const commands = planEntryChanges(want.kind, path, have.entries, want.entries)
     return commands.length > ENTRIES_CHANGED_MAX
       ? `${path}: ${commands.length} entries changed`
       : commands
@@ -279,7 +282,7 @@ function attachmentChange(
   return isSame ? [] : `${path}: changed`
 }
 
-function certificateChange(
+function planCertificateChange(
   path: string,
   have: Certificate,
   want: Certificate,
@@ -302,7 +305,7 @@ function certificateChange(
  * Returns the commands that change the entries of a map or an ACL. New entries are added before old
  * entries are deleted, because requests can arrive between two commands.
  */
-function entryChanges(
+function planEntryChanges(
   kind: 'map' | 'acl',
   path: string,
   have: ReadonlyMap<string, string>,

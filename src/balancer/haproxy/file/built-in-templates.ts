@@ -4,7 +4,7 @@ import {
   ONLY_QUEUE_CONNECTIONS,
   RETRYABLE_BYTES_MAX,
 } from '../config/config.ts'
-import { attemptExpression, UPLOAD_MS } from './lua.ts'
+import { attemptExpression, UPLOAD_TIMEOUT_MS } from './lua.ts'
 import { BODY_LENGTH } from './visitors.ts'
 
 /**
@@ -255,7 +255,7 @@ const STICK_TABLE = `
  * requests don't use it, because it would also abort a tunnel or an upload if the server read nothing
  * for 3 s while all buffers were full.
  */
-const keepalive = (probes: number) => `
+const keepaliveLines = (probes: number) => `
     option srvtcpka
     srvtcpka-idle {{#if tcp}}3s{{else}}1s{{/if}}
     srvtcpka-intvl 1s
@@ -304,7 +304,7 @@ const REQUEST_RULES = `
 .endif
     http-request set-var(txn.muster_upload) int(1) if ${IS_LARGE} || ${HAS_UNKNOWN_LENGTH}
     acl muster.upload var(txn.muster_upload) -m found
-    http-request set-timeout server ${UPLOAD_MS} if muster.upload { be_server_timeout lt ${UPLOAD_MS} }
+    http-request set-timeout server ${UPLOAD_TIMEOUT_MS} if muster.upload { be_server_timeout lt ${UPLOAD_TIMEOUT_MS} }
     http-request set-timeout server be_tunnel_timeout if muster.stream
 {{#if h2}}
     http-request wait-for-body time 60s unless muster.upload
@@ -326,7 +326,7 @@ const REQUEST_RULES = `
  * stream timeout up front, and `muster_watch` limits the wait for the response headers. Because that
  * requires Lua, it is only done for requests to JSON APIs.
  */
-const MAY_STREAM = `
+const STREAMING_POST_RULES = `
 {{#if isUnsafeWatched}}
 .if version_before(3.0)
     acl muster.json req.hdr(content-type) -i -m sub json
@@ -340,7 +340,7 @@ const MAY_STREAM = `
  * The rules that mark a request whose entire body is in HAProxy's buffer. `watchLines` can skip Lua for
  * such a request.
  */
-const MARK_WHOLE = `
+const MARK_BUFFERED_RULES = `
     http-request set-var(txn.muster_read) req.body_len
     http-request set-var(txn.muster_whole) int(1) unless muster.upload || { var(txn.muster_length) -m found } || { ${BODY_LENGTH},sub(txn.muster_read) gt 0 }`
 
@@ -463,17 +463,17 @@ frontend {{name}}
  * Builds a built-in template. Each server line ends with a comment containing the member's name, which
  * the agent reads back after a restart.
  */
-function templateOf(list: 'slots' | 'servers'): string {
+function buildTemplate(list: 'slots' | 'servers'): string {
   const options = '{{../serverOptions}} check weight {{weight}}{{disabledOption}}{{comment}}'
   const affinity = list === 'slots' ? AFFINITY_LINES : ''
   return `${HEAD}{{#each pools}}
 {{#unless tcp}}
-backend {{name}}${PROTECTION_LINES}${BACKEND}${RETRYABLE}${STICK_TABLE}${CHECKS}${keepalive(2)}${REQUEST_RULES}${WAIT_RULES}${affinity}${EXTRA_LINES}
+backend {{name}}${PROTECTION_LINES}${BACKEND}${RETRYABLE}${STICK_TABLE}${CHECKS}${keepaliveLines(2)}${REQUEST_RULES}${WAIT_RULES}${affinity}${EXTRA_LINES}
 {{#each ${list}}}
     server {{server}} {{address}} id {{id}} tcp-ut 3s${options}
 {{/each}}${QUEUE_SERVER}
 
-backend {{name}}.unsafe${PROTECTION_LINES}${BACKEND}${UNSAFE}${keepalive(3)}${REQUEST_RULES}${MAY_STREAM}${MARK_WHOLE}${WAIT_RULES}${affinity}${EXTRA_LINES}
+backend {{name}}.unsafe${PROTECTION_LINES}${BACKEND}${UNSAFE}${keepaliveLines(3)}${REQUEST_RULES}${STREAMING_POST_RULES}${MARK_BUFFERED_RULES}${WAIT_RULES}${affinity}${EXTRA_LINES}
 {{#each ${list}}}
     server {{server}} {{address}} id {{id}}{{../serverOptions}} track {{../name}}/{{server}} weight {{weight}}
 {{/each}}${QUEUE_SERVER}
@@ -483,7 +483,7 @@ backend {{name}}.unsafe${PROTECTION_LINES}${BACKEND}${UNSAFE}${keepalive(3)}${RE
 {{#if settings.tcp}}${TCP_FRONTENDS}
 {{#each pools}}
 {{#if tcp}}
-backend {{name}}${BACKEND}${STICK_TABLE}${CHECKS}${keepalive(2)}${EXTRA_LINES}
+backend {{name}}${BACKEND}${STICK_TABLE}${CHECKS}${keepaliveLines(2)}${EXTRA_LINES}
 {{#each ${list}}}
     server {{server}} {{address}} id {{id}}${options}
 {{/each}}
@@ -496,10 +496,10 @@ backend {{name}}${BACKEND}${STICK_TABLE}${CHECKS}${keepalive(2)}${EXTRA_LINES}
 
 export const BUILT_IN_TEMPLATES = {
   /** The servers are numbered slots. A member's server takes a free slot without a reload. */
-  slots: templateOf('slots'),
+  slots: buildTemplate('slots'),
   /**
    * Each server is named after its member, so HAProxy has to be reloaded whenever a member joins or
    * leaves.
    */
-  named: templateOf('servers'),
+  named: buildTemplate('servers'),
 }

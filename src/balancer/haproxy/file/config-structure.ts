@@ -60,7 +60,7 @@ export type Structure = readonly Section[]
  * The placeholder title for lines that come before the first section. Such lines are either conditions,
  * or lines that HAProxy rejects.
  */
-const TOP = 'above all sections'
+const PREAMBLE_TITLE = 'above all sections'
 
 /**
  * Caches the parsed server lines from earlier versions of the file. The outer key is the section's
@@ -154,11 +154,11 @@ class Parser {
     const isPlain =
       /^[\w.-]+$/.test(name) && this.#openConditions === 0 && !this.#titleCounts.has(title)
     const inherited = JSON.stringify(this.#defaults?.inherited ?? null)
-    const known = earlier.get(title)
-    if (isPlain && known?.text === text && known.inherited === inherited) {
+    const cached = earlier.get(title)
+    if (isPlain && cached?.text === text && cached.inherited === inherited) {
       this.#titleCounts.set(title, 1)
-      this.backends.set(title, known)
-      return void this.#drafts.push(known.draft)
+      this.backends.set(title, cached)
+      return void this.#drafts.push(cached.draft)
     }
     // Copy `text`, which would otherwise keep the whole file in memory.
     const copy = Buffer.from(text).toString()
@@ -178,7 +178,7 @@ class Parser {
     const [keyword] = words
     if (keyword === undefined) return
     if (SECTIONS.has(keyword)) return void this.#beginSection(words, quoted)
-    const draft = section ?? this.#beginSection([TOP], [])
+    const draft = section ?? this.#beginSection([PREAMBLE_TITLE], [])
     if (keyword === 'server' && words.length >= 3 && draft.canHaveServers) {
       // Copy `line`, which would otherwise keep the whole file in memory.
       const copy = Buffer.from(line).toString()
@@ -193,8 +193,8 @@ class Parser {
     if (keyword === '.if') this.#openConditions++
     else if (keyword === '.endif') this.#openConditions = Math.max(0, this.#openConditions - 1)
     else if (keyword === 'default-server') {
-      draft.inherited = withOptions(words, draft.inherited, isConditional)
-      draft.cache = this.#cacheFor(draft)
+      draft.inherited = applyServerOptions(words, draft.inherited, isConditional)
+      draft.cache = this.#getLineCache(draft)
     } else if (keyword === COOKIE_KEY)
       draft.cookieKeys.push(isConditional ? '' : joinWords(words.slice(1), quoted))
   }
@@ -206,7 +206,7 @@ class Parser {
     this.#titleCounts.set(title, count)
     const heading = {
       title: count === 1 ? title : `${title} (${count})`,
-      inherited: this.#inheritedBy(words),
+      inherited: this.#resolveInherited(words),
     }
     const draft = {
       canHaveServers: kind === 'backend' || kind === 'listen',
@@ -214,7 +214,7 @@ class Parser {
       servers: [],
       conditionalServers: [],
       cookieKeys: [],
-      cache: this.#cacheFor(heading),
+      cache: this.#getLineCache(heading),
       ...heading,
     }
     this.#drafts.push(draft)
@@ -229,13 +229,13 @@ class Parser {
    * section. Without `from`, they come from the last `defaults` section, unless the section is itself a
    * `defaults`.
    */
-  #inheritedBy(words: readonly string[]): Inherited {
+  #resolveInherited(words: readonly string[]): Inherited {
     const [keyword, name = ''] = words.slice(isNameless(words) ? 1 : 2) // after the section's name
     if (keyword === 'from') return this.#defaultsByName.get(name)?.inherited ?? NOTHING_INHERITED
     return (words[0] === 'defaults' ? undefined : this.#defaults?.inherited) ?? NOTHING_INHERITED
   }
 
-  #cacheFor({ title, inherited }: Pick<Draft, 'title' | 'inherited'>): Map<string, ServerLine> {
+  #getLineCache({ title, inherited }: Pick<Draft, 'title' | 'inherited'>): Map<string, ServerLine> {
     const key = `${title} ${inherited.checked} ${inherited.agentChecked} ${inherited.disabled} ${inherited.backup}`
     const cache = this.#cache.get(key) ?? new Map<string, ServerLine>()
     this.#cache.set(key, cache)
@@ -301,7 +301,7 @@ export function backendOf(server: string): string {
 }
 
 /** Returns `web` for the section `backend web`. */
-export function nameIn(title: string): string {
+export function sectionName(title: string): string {
   return title.split(' ')[1] ?? ''
 }
 
@@ -310,7 +310,7 @@ export function nameIn(title: string): string {
  * @returns `conditional` if that depends on how the `.if` conditions evaluate, and otherwise `always`
  *   or `never`
  */
-export function bindStatus(structure: Structure): 'always' | 'conditional' | 'never' {
+export function classifyBinds(structure: Structure): 'always' | 'conditional' | 'never' {
   const keywords = structure.flatMap(({ title, lines }) => {
     const isFrontend = FRONTEND_FOR_CLIENTS.test(title) && !lines.includes('disabled')
     return lines
@@ -321,7 +321,7 @@ export function bindStatus(structure: Structure): 'always' | 'conditional' | 'ne
   if (!outline.includes('bind')) return 'never'
   while (INNERMOST_IF.test(outline))
     outline = outline.replace(INNERMOST_IF, (_, branches: string) =>
-      bindsInAll(branches) ? 'bind' : '',
+      bindsInAllBranches(branches) ? 'bind' : '',
     )
   const [unconditional = ''] = outline.split('.if', 1) // any `.if` that remains has no matching `.endif`
   return unconditional.includes('bind') ? 'always' : 'conditional'
@@ -331,7 +331,7 @@ const FRONTEND_FOR_CLIENTS = /^(?:frontend|listen) (?!muster-(?:stats|tarpit)$)/
 const CONDITIONS = new Set(['.if', '.elif', '.else', '.endif'])
 const INNERMOST_IF = /\.if((?: (?!\.if|\.endif)\S+)*) \.endif/
 
-function bindsInAll(branches: string): boolean {
+function bindsInAllBranches(branches: string): boolean {
   return (
     branches.includes('.else') &&
     branches.split(/\.elif|\.else/).every(branch => branch.includes('bind'))
@@ -354,7 +354,7 @@ export function bindAddresses(structure: Structure): string[] {
 export function cookieKeys(structure: Structure): Map<string, string> {
   const keys = new Map<string, string>()
   for (const { title, cookieKey } of structure)
-    if (cookieKey !== undefined) keys.set(nameIn(title), cookieKey)
+    if (cookieKey !== undefined) keys.set(sectionName(title), cookieKey)
   return keys
 }
 
@@ -367,12 +367,16 @@ const PLAIN_KEY = /^[A-Za-z0-9_.-]{1,128}$/
  * may skip a `default-server` line inside an `.if`, such a line can turn `checked` off but not on.
  * Otherwise, Muster could wait for a health check that never runs.
  */
-function withOptions(words: readonly string[], inherited: Inherited, isConditional = false): Inherited {
-  const checked = settingIn(words, 'check') ?? inherited.checked
-  const agentChecked = settingIn(words, 'agent-check') ?? inherited.agentChecked
+function applyServerOptions(
+  words: readonly string[],
+  inherited: Inherited,
+  isConditional = false,
+): Inherited {
+  const checked = findSetting(words, 'check') ?? inherited.checked
+  const agentChecked = findSetting(words, 'agent-check') ?? inherited.agentChecked
   const state = words.findLast(word => word === 'disabled' || word === 'enabled')
   const disabled = state === undefined ? inherited.disabled : state === 'disabled'
-  const backup = settingIn(words, 'backup') ?? inherited.backup
+  const backup = findSetting(words, 'backup') ?? inherited.backup
   if (!isConditional) return { checked, agentChecked, disabled, backup }
   return {
     backup: inherited.backup && backup,
@@ -383,7 +387,7 @@ function withOptions(words: readonly string[], inherited: Inherited, isCondition
   }
 }
 
-function settingIn(
+function findSetting(
   words: readonly string[],
   setting: 'check' | 'agent-check' | 'backup',
 ): boolean | undefined {
@@ -393,7 +397,7 @@ function settingIn(
 
 function parseServer({ words, quoted }: SplitLine, { title, inherited }: Draft): ServerLine {
   const [, name = '', address = ''] = words
-  const key = `${nameIn(title)}/${name}`
+  const key = `${sectionName(title)}/${name}`
   const { ip, port } = parseAddress(address)
   const rest = ip === undefined ? [address] : [] // collects what only a reload can change, such as a host name
   const amounts: Record<'weight' | 'maxconn', number | undefined> = {
@@ -410,7 +414,7 @@ function parseServer({ words, quoted }: SplitLine, { title, inherited }: Draft):
       i++ // skips the value
     } else rest.push(word)
   }
-  const settings = withOptions(words.slice(3), inherited)
+  const settings = applyServerOptions(words.slice(3), inherited)
   const ipWithoutPort = ip === undefined ? parseIpWithoutPort(address) : undefined
   return {
     name,
@@ -477,14 +481,14 @@ interface SplitLine {
 function splitWords(raw: string): SplitLine {
   const line = raw.endsWith('\r') ? raw.slice(0, -1) : raw
   if (line.includes('\0')) return { words: [line], quoted: [] } // HAProxy rejects \0, even in a comment
-  const spans = spansOf(line)
+  const spans = splitRawWords(line)
   if (!QUOTING.test(line)) return { words: spans, quoted: [] }
   const quoted = spans.filter(span => QUOTING.test(span) && !NEEDLESS_QUOTES.test(span))
-  return { words: spans.map(unquoted), quoted }
+  return { words: spans.map(unquote), quoted }
 }
 
 /** Splits a line into its words as they are written, keeping their quotes and dropping any comment. */
-export function spansOf(line: string): readonly string[] {
+export function splitRawWords(line: string): readonly string[] {
   const found: readonly string[] = line.match(SPAN) ?? []
   const commentStart = found.indexOf('#')
   return commentStart === -1 ? found : found.slice(0, commentStart)
@@ -496,7 +500,7 @@ const SPAN = /(?:"(?:\\.?|[^"\\])*(?:"|$)|'[^']*(?:'|$)|\\.?|[^ \t"'\\#])+|#/gs
 const NEEDLESS_QUOTES = /^(?:"[^"'\\$# \t\r]*"|'[^"'\\$# \t\r]*')$/
 
 /** Removes the quotes from a word in HAProxy's configuration, but keeps any backslashes. */
-export function unquoted(span: string): string {
+export function unquote(span: string): string {
   return span.replace(/"((?:\\.?|[^"\\])*)"?|'([^']*)'?/gs, '$1$2')
 }
 

@@ -2,33 +2,33 @@ import { formatAddress, groupBy } from '../../../base/tools/index.ts'
 import type { TemplateServer } from '../../pool/index.ts'
 import {
   type BalancerConfig,
-  bindsOf,
-  chrootOf,
+  buildBindArguments,
+  chrootPath,
   DASHBOARD_BACKEND,
   dashboardOrigin,
   dashboardPath,
-  checkTimeoutOf,
+  computeCheckTimeoutMs,
   queuePath,
-  EXTRA,
+  EXTRA_SETTING,
   fnv1a,
-  frontendNameOf,
-  httpsPortOf,
-  orderedOptions,
+  resolveFrontendName,
+  formatHttpsPortSuffix,
+  buildAcmeBindOptions,
   OWN_REQUESTS,
-  retriesOf,
-  retryOnOf,
+  computeRetries,
+  buildRetryOn,
   socketPaths,
-  hashes,
+  usesHashBalancing,
 } from '../config/config.ts'
-import { isClosed } from '../config/protections.ts'
+import { hasAccessRestrictions } from '../config/protections.ts'
 import type { FrontendSettings, PoolSettings } from '../config/schema.ts'
 import { ACCESS_LOG_FORMAT } from './access-log.ts'
 import { AFFINITY_TABLE_LINES, affinityLines } from './affinity.ts'
 import { luaLines, markVariable, watchLines } from './lua.ts'
-import { challengeTests, mapRoute, redirectTests, splitRoutes } from './name-maps.ts'
+import { challengeTests, buildMapRoute, redirectTests, splitRoutes } from './name-maps.ts'
 import { peersLines } from './peers.ts'
 import { protectionLines, rateTableLines, spellingTests } from './protections.ts'
-import { roomLines, TURN_TABLE_LINES, turnLines } from './turns.ts'
+import { capacityLines, TURN_TABLE_LINES, turnLines } from './turns.ts'
 import { forwardedLines, idleLines, limitLines, TABLE_LINES, targetLines } from './visitors.ts'
 
 /**
@@ -42,7 +42,7 @@ interface Slot {
   readonly lastOccupant?: string | undefined
 }
 
-export type TemplateData = ReturnType<typeof templateData>
+export type TemplateData = ReturnType<typeof buildTemplateData>
 export type DataCache = Map<string, { readonly key: string; readonly data: unknown }>
 type ServerData = ReturnType<typeof serverData>
 
@@ -62,7 +62,7 @@ interface StaticServers {
  * @param cache results from earlier calls with the same `config`. An unchanged pool or frontend keeps
  *   its object identity, so that its text doesn't have to be rendered again.
  */
-export function templateData(
+export function buildTemplateData(
   config: BalancerConfig,
   servers: readonly TemplateServer[],
   slots: ReadonlyMap<string, readonly Slot[]>,
@@ -88,10 +88,10 @@ export function templateData(
        * Lines that keep a single client or pool from using up HAProxy's capacity. They require
        * `settings.tableLines`.
        */
-      roomLines: roomLines(name, config, maxconn),
+      roomLines: capacityLines(name, config, maxconn),
       slots: slotsData(slots.get(name) ?? [], inPool, config, pool),
       get servers() {
-        return namedServers(sorted(inPool.filter(isNotStatic)), staticServers)
+        return namedServers(sortServers(inPool.filter(isNotStatic)), staticServers)
       },
     }))
   })
@@ -106,7 +106,7 @@ export function templateData(
     /** The same pools by name: `{{#each pool.web.servers}}`. */
     pool: Object.fromEntries(pools.map(pool => [pool.name, pool])),
     get members() {
-      const members = uniqueBy(sorted(inUse), server => server.name)
+      const members = uniqueBy(sortServers(inUse), server => server.name)
       return members.map(({ name, host, ip }) => ({ name, host, ip }))
     },
     /**
@@ -115,7 +115,7 @@ export function templateData(
      * HAProxy needs unique names.
      */
     get addresses() {
-      return addressesOf(sorted(inUse.filter(isNotStatic)), staticServers)
+      return listAddresses(sortServers(inUse.filter(isNotStatic)), staticServers)
     },
     settings: {
       adminSocket: socketPaths(config).admin,
@@ -127,7 +127,7 @@ export function templateData(
        * The chroot directory of HAProxy's workers. Null if they run as the agent's user, without a
        * chroot.
        */
-      chroot: config.workerUser === undefined ? null : chrootOf(config),
+      chroot: config.workerUser === undefined ? null : chrootPath(config),
       workerLines: workerLines(config),
       /** Lines for the `global` section that load the Lua actions used by `watchLines`. */
       luaLines: luaLines(config),
@@ -162,7 +162,7 @@ export function templateData(
      * listens on port 80.
      */
     acme: {
-      crt: challenges.length === 0 ? '' : orderedOptions(config),
+      crt: challenges.length === 0 ? '' : buildAcmeBindOptions(config),
       lines: challenges,
     },
     /**
@@ -189,11 +189,11 @@ function frontendData(
   config: BalancerConfig,
   maxconn: number,
 ) {
-  const binds = bindsOf(frontend, config)
+  const binds = buildBindArguments(frontend, config)
   const isTcp = frontend.mode === 'tcp'
   return {
     settings: frontend,
-    name: frontendNameOf(name, config),
+    name: resolveFrontendName(name, config),
     tcp: isTcp,
     /**
      * The text for `bind {{bind}}`. If there are several addresses, it includes an additional `bind`
@@ -202,7 +202,7 @@ function frontendData(
     bind: binds.join('\n    bind '),
     binds,
     pool: frontend.pool,
-    extra: extraLines(linesFor(config.extra.frontends, name), `frontends.${name}`),
+    extra: extraLines(findExtraLines(config.extra.frontends, name), `frontends.${name}`),
     /**
      * Lines that keep a single IP address from using up all connections. They require
      * `settings.tableLines`.
@@ -221,7 +221,7 @@ function frontendData(
      */
     httpsDomains: redirectTests(frontend, config),
     /** The port suffix for redirects to HTTPS, such as `:8443`. Empty for port 443. */
-    httpsPort: httpsPortOf(frontend),
+    httpsPort: formatHttpsPortSuffix(frontend),
     /** The client timeout. In TCP mode, it is the same as the pool's server timeout. */
     timeoutClientMs: isTcp ? (config.pools[frontend.pool ?? '']?.timeouts.server ?? 3_600_000) : 60_000,
   }
@@ -275,7 +275,7 @@ function dashboardData(config: BalancerConfig) {
 function routesData(frontend: FrontendSettings, config: BalancerConfig) {
   const { before, mapped, after } = splitRoutes(frontend, config)
   const listed = [...before, ...after].map((route, index) => routeData(route, index, config))
-  return mapped.length === 0 ? listed : listed.toSpliced(before.length, 0, mapRoute(config))
+  return mapped.length === 0 ? listed : listed.toSpliced(before.length, 0, buildMapRoute(config))
 }
 
 function routeData(
@@ -295,7 +295,7 @@ function routeData(
     ),
     /** The tests that make up the route's `ID.path` ACL. */
     pathTests: path
-      ? [...pathTests(path), ...(isClosed(config.pools[pool]) ? spellingTests(path) : [])]
+      ? [...pathTests(path), ...(hasAccessRestrictions(config.pools[pool]) ? spellingTests(path) : [])]
       : [],
     /** The names of the ACLs that a request must all match to take this route. */
     condition: acls.join(' '),
@@ -378,7 +378,7 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
     tcp: pool.mode === 'tcp',
     balance: pool.balance,
     /** True if `balance` chooses the server by a hash. */
-    hashes: hashes(pool),
+    hashes: usesHashBalancing(pool),
     /**
      * The name of the HAProxy variable that holds the time until which the queue serves the newest
      * request first.
@@ -388,7 +388,7 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
     checkHost: check.host,
     checkExpect: check.expect,
     checkPort: check.port,
-    checkTimeoutMs: checkTimeoutOf(pool),
+    checkTimeoutMs: computeCheckTimeoutMs(pool),
     checkFall: check.fall,
     checkRise: check.rise,
     /**
@@ -425,13 +425,13 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
      * `settings.tableLines` and `settings.luaLines`.
      */
     turnLines: turnLines(name, pool),
-    retries: retriesOf(pool),
+    retries: computeRetries(pool),
     /**
      * The `retry-on` values for methods that may be retried. `retryOnUnsafe` has the values for all
      * other methods.
      */
-    retryOn: retryOnOf(pool, attempts),
-    retryOnUnsafe: retryOnOf(pool, unsafeAttempts),
+    retryOn: buildRetryOn(pool, attempts),
+    retryOnUnsafe: buildRetryOn(pool, unsafeAttempts),
     /**
      * Lines that limit how often a request is sent, for methods that may be retried. `watchLinesUnsafe`
      * has the lines for all other methods.
@@ -463,7 +463,7 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
      */
     serverOptions: serverOptions(pool),
     serverTls: pool.server_tls !== null,
-    extra: extraLines(linesFor(config.extra.pools, name), `pools.${name}`),
+    extra: extraLines(findExtraLines(config.extra.pools, name), `pools.${name}`),
   }
 }
 
@@ -471,7 +471,7 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
  * Returns the user's extra lines for a pool or a frontend. Uses `hasOwn`, because the name can be that
  * of an inherited property, such as `constructor`.
  */
-function linesFor(byName: Readonly<Record<string, readonly string[]>>, name: string) {
+function findExtraLines(byName: Readonly<Record<string, readonly string[]>>, name: string) {
   return Object.hasOwn(byName, name) ? byName[name] : undefined
 }
 
@@ -479,7 +479,7 @@ function linesFor(byName: Readonly<Record<string, readonly string[]>>, name: str
  * Appends the setting's name to each line as a comment, so that `checkConfig` can name it in errors.
  */
 function extraLines(lines: readonly string[] = [], setting: string): string[] {
-  return lines.map(line => `${line} # ${EXTRA}.${setting}`)
+  return lines.map(line => `${line} # ${EXTRA_SETTING}.${setting}`)
 }
 
 /**
@@ -488,11 +488,11 @@ function extraLines(lines: readonly string[] = [], setting: string): string[] {
  */
 function workerLines(config: BalancerConfig): string[] {
   if (config.workerUser === undefined) return []
-  const isOwn = (keywords: RegExp) => config.extra.global.some(line => keywords.test(line))
+  const isSetByUser = (keywords: RegExp) => config.extra.global.some(line => keywords.test(line))
   const lines = [
-    isOwn(/^chroot\s/) ? '' : `chroot ${chrootOf(config)}`,
-    isOwn(/^(?:user|uid)\s/) ? '' : 'user haproxy',
-    isOwn(/^(?:group|gid)\s/) ? '' : 'group haproxy',
+    isSetByUser(/^chroot\s/) ? '' : `chroot ${chrootPath(config)}`,
+    isSetByUser(/^(?:user|uid)\s/) ? '' : 'user haproxy',
+    isSetByUser(/^(?:group|gid)\s/) ? '' : 'group haproxy',
   ]
   return lines.filter(line => line !== '')
 }
@@ -516,19 +516,19 @@ function serverOptions({ server_tls: tls, send_proxy: proxy, protocol }: PoolSet
 }
 
 /** Sorts servers, so that the generated file doesn't depend on the order in which they joined. */
-function sorted(servers: readonly TemplateServer[]): TemplateServer[] {
+function sortServers(servers: readonly TemplateServer[]): TemplateServer[] {
   const key = (server: TemplateServer) => `${server.pool}\0${server.name}\0${formatAddress(server)}`
   return [...servers].sort((a, b) => (key(a) < key(b) ? -1 : 1))
 }
 
-function addressesOf(
+function listAddresses(
   servers: readonly TemplateServer[],
   staticServers?: StaticServers,
 ): { host: string; ip: string; port: number }[] {
   const unique = uniqueBy(servers, server => `${server.host} ${formatAddress(server)}`)
   const taken = new Set<string>()
   return unique.map(server => ({
-    host: uniqueName(server, taken, staticServers),
+    host: reserveUniqueName(server, taken, staticServers),
     ip: server.ip,
     port: server.port,
   }))
@@ -538,7 +538,11 @@ function addressesOf(
  * Chooses a unique name for a server, and adds it to `taken`. The name is the server's host, followed
  * by its port or a hash if the host alone is already taken.
  */
-function uniqueName(server: TemplateServer, taken: Set<string>, staticServers?: StaticServers): string {
+function reserveUniqueName(
+  server: TemplateServer,
+  taken: Set<string>,
+  staticServers?: StaticServers,
+): string {
   const { host, port } = server
   const isTaken = (name: string) => taken.has(name) || staticServers?.isTaken(name) === true
   let name = isTaken(host) ? `${host}:${port}` : host
@@ -552,7 +556,7 @@ function namedServers(servers: readonly TemplateServer[], staticServers?: Static
   const taken = new Set(['muster_queue']) // reserved for the request queue in the built-in templates
   const ids = new Set(staticServers?.ids)
   return servers.map(server => {
-    const unique = uniqueName(server, taken, staticServers)
+    const unique = reserveUniqueName(server, taken, staticServers)
     // Consistent hashing places a server by its ID, so the ID must not depend on the other servers.
     let id = 1_000_000 + (fnv1a(unique) % 1_000_000_000)
     while (ids.has(id)) id++
@@ -567,12 +571,16 @@ function slotsData(
   config: BalancerConfig,
   pool: PoolSettings,
 ): ServerData[] {
-  const ids = hashes(pool) && config.sharesAddress ? idsByAddress(slots) : undefined
+  const ids = usesHashBalancing(pool) && config.sharesAddress ? deriveSlotIds(slots) : undefined
   const firstId = firstSlotId(config, pool)
   const byEndpoint = new Map(servers.map(server => [formatAddress(server), server]))
   return slots.map(({ number, occupant }) => {
     const server = occupant === undefined ? undefined : byEndpoint.get(occupant)
-    return serverData(`slot${number}`, ids?.get(number) ?? firstId + number, server ?? freeSlot(number))
+    return serverData(
+      `slot${number}`,
+      ids?.get(number) ?? firstId + number,
+      server ?? createFreeSlotServer(number),
+    )
   })
 }
 
@@ -602,7 +610,7 @@ function firstSlotId({ node }: BalancerConfig, { sticky }: PoolSettings): number
  * its last ID.
  * @returns the IDs keyed by slot number, for the slots that have ever had a server
  */
-function idsByAddress(slots: readonly Slot[]): Map<number, number> {
+function deriveSlotIds(slots: readonly Slot[]): Map<number, number> {
   const key = (slot: Slot) => `${slot.occupant === undefined ? 'free' : ''} ${slot.lastOccupant}`
   const used = slots.filter(slot => slot.lastOccupant !== undefined)
   const slotsById = new Map<number, number>()
@@ -618,7 +626,7 @@ function idsByAddress(slots: readonly Slot[]): Map<number, number> {
  * Returns the placeholder server for a free slot. Each placeholder has its own unused address (RFC
  * 5737), because HAProxy derives sticky cookies from addresses.
  */
-function freeSlot(number: number): ServerOrFreeSlot {
+function createFreeSlotServer(number: number): ServerOrFreeSlot {
   const ip = `192.0.2.${1 + (number % 250)}`
   const port = 1 + Math.floor(number / 250)
   return { name: '', host: '', ip, port, weight: 1, targetState: 'maint' }

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { Certificate } from './attachments.ts'
-import { withReplacements } from './expired-certificates.ts'
+import { replaceExpiredCertificates } from './expired-certificates.ts'
 
 const DAY_MS = 86_400_000
 
@@ -22,8 +22,12 @@ test.each([
   (ownDomain, ownEndMs, orderedDomain, orderedEndMs, expected) => {
     const own = certificate(ownDomain, ownEndMs)
     const ordered = certificate(orderedDomain, orderedEndMs)
-    const files = withReplacements(new Map([['/own', own]]), new Map([['/ordered', ordered]]), 0)
+    const files = replaceExpiredCertificates(
+      new Map([['/own', own]]),
+      new Map([['/ordered', ordered]]),
+      0,
+    )
     expect(files.get('/own')).toEqual(expected === 'own' ? own : { ...ordered, replaces: own })
-    expect(withReplacements(files, new Map(), 0).get('/own')).toBe(own)
+    expect(replaceExpiredCertificates(files, new Map(), 0).get('/own')).toBe(own)
   },
 )

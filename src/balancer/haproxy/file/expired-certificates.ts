@@ -16,11 +16,15 @@ const MARGIN_MS = 60_000
  * Replaces each expired certificate in the user's files with a valid ACME certificate that shares a
  * domain with it. An earlier replacement is undone if it no longer applies.
  */
-export function withReplacements(files: Attachments, ordered: Attachments, nowMs: number): Attachments {
+export function replaceExpiredCertificates(
+  files: Attachments,
+  acmeCertificates: Attachments,
+  nowMs: number,
+): Attachments {
   const replace = (file: Attachment): Attachment => {
     if (file.kind !== 'certificate') return file
     const original = file.replaces ?? file
-    const replacement = findReplacement(original, ordered, nowMs)
+    const replacement = findReplacement(original, acmeCertificates, nowMs)
     return replacement === undefined ? original : { ...replacement, replaces: original }
   }
   return new Map([...files].map(([path, file]) => [path, replace(file)]))

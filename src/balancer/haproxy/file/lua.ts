@@ -19,7 +19,7 @@ export function luaLines(config: BalancerConfig): string[] {
  * Other requests have to be watched in Lua, because HAProxy 2.6 treats a request as a tunnel if its
  * client stalls while a rule is waiting.
  */
-const IS_WHOLE = '{ var(txn.muster_whole) -m found }'
+const IS_FULLY_BUFFERED = '{ var(txn.muster_whole) -m found }'
 
 /**
  * Returns the lines that limit a request to `retriesMax` retries. HAProxy's `retries` option can't do
@@ -35,11 +35,11 @@ export function watchLines(pool: string, retriesMax: number): string[] {
   if (retriesMax === 0)
     return [
       ...forEachAttempt,
-      `tcp-response content set-var(txn.muster_since,ifnotset) date(0,ms) if ${IS_WHOLE}`,
+      `tcp-response content set-var(txn.muster_since,ifnotset) date(0,ms) if ${IS_FULLY_BUFFERED}`,
       // This rule waits for the response, so Lua only runs if there is no response, an interim
       // response, or a 425. The `bc_err` test avoids waiting after an early connection reset, when
       // HAProxy 3.2 would drop the rule and close the client's connection.
-      `tcp-response content accept if ${IS_WHOLE} !{ bc_err gt 0 } { status 200:424 426:999 }`,
+      `tcp-response content accept if ${IS_FULLY_BUFFERED} !{ bc_err gt 0 } { status 200:424 426:999 }`,
       watch,
     ]
   const smallPool = smallPoolRules(pool)
@@ -58,7 +58,7 @@ export function watchLines(pool: string, retriesMax: number): string[] {
  * The server timeout for an upload. It is slightly longer than `timeout client`, so that HAProxy 3
  * doesn't blame the server when a client stalls.
  */
-export const UPLOAD_MS = 62_000
+export const UPLOAD_TIMEOUT_MS = 62_000
 /**
  * The assumed speed of an upload. Lua can't tell when an upload ends, so its response timeout includes
  * the time to send the body at this speed.
@@ -200,7 +200,7 @@ local function watch(txn, retries_max)
   if length and timeout_ms == txn.f:be_tunnel_timeout() and txn.res:may_recv() and not has_error then
     -- The request has the timeout of a stream, so HAProxy does not limit the wait for the headers.
     local limit_ms = txn.f:be_server_timeout()
-    if is_upload then limit_ms = math.max(limit_ms, ${UPLOAD_MS}) + length // ${UPLOAD_BYTES_PER_MS} end
+    if is_upload then limit_ms = math.max(limit_ms, ${UPLOAD_TIMEOUT_MS}) + length // ${UPLOAD_BYTES_PER_MS} end
     if since_ms then return time_ms - since_ms > limit_ms - 20 and answer(txn, 504) end -- or no valid response has come
     txn:set_var('txn.muster_since', time_ms)
     act.wake_time(limit_ms)

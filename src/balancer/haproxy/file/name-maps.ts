@@ -7,12 +7,12 @@
  * restores the maps that match its backends.
  */
 import { hostOf, memoize } from '../../../base/tools/index.ts'
-import { type BalancerConfig, ORDERED_LIST } from '../config/config.ts'
-import { domainsFrontendOf, httpsDomainsOf } from '../config/domains.ts'
+import { type BalancerConfig, ACME_LIST_PATTERN } from '../config/config.ts'
+import { findDomainsFrontend, listHttpsDomains } from '../config/domains.ts'
 import type { FrontendSettings } from '../config/schema.ts'
 
 type Route = FrontendSettings['routes'][number]
-type Place = Pick<BalancerConfig, 'runDir'>
+type RunDirConfig = Pick<BalancerConfig, 'runDir'>
 
 /**
  * `domains.map` maps each domain to its pool. `https.map` lists the domains for which Muster obtains
@@ -24,25 +24,25 @@ const HOST = 'req.hdr(host),host_only'
 
 /** Appends the map entries to a rendered configuration, if the configuration uses any of the maps. */
 export function withMapEntries(text: string, config: BalancerConfig): string {
-  const isUsed = MAPS.some(name => text.includes(pathOf(config, name)))
-  return isUsed ? `${text}${HEADER}${entriesOf(config)}` : text
+  const isUsed = MAPS.some(name => text.includes(mapPath(config, name)))
+  return isUsed ? `${text}${HEADER}${buildMapEntries(config)}` : text
 }
 
 /** Returns the part of HAProxy's configuration file that contains the map entries. */
-export function mapEntriesIn(text: string): string {
+export function extractMapEntries(text: string): string {
   const start = text.lastIndexOf(HEADER)
   return start === -1 ? '' : text.slice(start)
 }
 
 /**
  * Returns the contents of each map file, keyed by path.
- * @param entries the result of `mapEntriesIn`
+ * @param entries the result of `extractMapEntries`
  */
-export function mapFilesOf(entries: string, place: Place): Map<string, string> {
+export function buildMapFiles(entries: string, place: RunDirConfig): Map<string, string> {
   const lines = entries.split('\n')
   const textOf = (prefix: string) =>
     lines.flatMap(line => (line.startsWith(prefix) ? `${line.slice(prefix.length)}\n` : [])).join('')
-  return new Map(MAPS.map(name => [pathOf(place, name), textOf(`# ${name}: `)]))
+  return new Map(MAPS.map(name => [mapPath(place, name), textOf(`# ${name}: `)]))
 }
 
 /**
@@ -52,23 +52,23 @@ export function mapFilesOf(entries: string, place: Place): Map<string, string> {
  */
 export function splitRoutes(frontend: FrontendSettings, config: BalancerConfig) {
   const { routes } = frontend
-  const isOfDomain = ({ host, path, pool }: Route) => {
+  const isDomainRoute = ({ host, path, pool }: Route) => {
     const { domains, redirect_from } = config.pools[pool] ?? {}
     const names = [...(domains ?? []), ...(redirect_from ?? [])].filter(name => !isWildcard(name))
     return path === null && host.length === 1 && names.some(name => hostOf(name) === host[0])
   }
-  const start = hasDomains(frontend, config) ? routes.findIndex(isOfDomain) : -1
+  const start = isDomainsFrontend(frontend, config) ? routes.findIndex(isDomainRoute) : -1
   if (start === -1) return { before: routes, mapped: [], after: [] }
   let end = start
-  while (end < routes.length && isOfDomain(routes[end] as Route)) end++
+  while (end < routes.length && isDomainRoute(routes[end] as Route)) end++
   return { before: routes.slice(0, start), mapped: routes.slice(start, end), after: routes.slice(end) }
 }
 
 /**
  * Returns the template data for the single route that stands in for all the routes in the domain map.
  */
-export function mapRoute(config: BalancerConfig) {
-  const pool = `var(txn.muster_site),map(${pathOf(config, 'domains.map')})`
+export function buildMapRoute(config: BalancerConfig) {
+  const pool = `var(txn.muster_site),map(${mapPath(config, 'domains.map')})`
   return {
     id: 'domains',
     hosts: [],
@@ -80,34 +80,36 @@ export function mapRoute(config: BalancerConfig) {
 
 /** Returns the ACL tests that match the domains whose ACME challenges HAProxy responds to. */
 export function challengeTests(config: BalancerConfig): string[] {
-  const hosts = orderedHostsOf(config)
+  const hosts = listAcmeDomains(config)
   if (hosts.length === 0) return []
-  const inMap = `${HOST},map(${pathOf(config, 'https.map')}) -m found`
-  return [inMap, ...hosts.filter(isWildcard).map(testOf)]
+  const inMap = `${HOST},map(${mapPath(config, 'https.map')}) -m found`
+  return [inMap, ...hosts.filter(isWildcard).map(buildHostTest)]
 }
 
 /** Returns the ACL tests for the domains that a frontend redirects to HTTPS. */
 export function redirectTests(frontend: FrontendSettings, config: BalancerConfig): string[] {
   const hosts = new Set(frontend.tls?.hosts)
-  const domains = httpsDomainsOf(config.pools).filter(host => hosts.has(host))
-  if (domains.length === 0 || !hasDomains(frontend, config)) return domains.map(testOf)
-  const inMap = `${HOST},map(${pathOf(config, 'https.map')}) -m str redirect`
-  return [inMap, ...domains.filter(isWildcard).map(testOf)]
+  const domains = listHttpsDomains(config.pools).filter(host => hosts.has(host))
+  if (domains.length === 0 || !isDomainsFrontend(frontend, config)) return domains.map(buildHostTest)
+  const inMap = `${HOST},map(${mapPath(config, 'https.map')}) -m str redirect`
+  return [inMap, ...domains.filter(isWildcard).map(buildHostTest)]
 }
 
 /**
  * Removes the list of ACME certificates from a configuration, to speed up `haproxy -c`. Muster has
  * already validated these certificates, and HAProxy needs 3 ms to load each one.
  */
-export function withoutOrderedCertificates(text: string): string {
-  return text.replace(/ crt-list (\S+)/g, (option, path) => (ORDERED_LIST.test(path) ? '' : option))
+export function withoutAcmeCertificates(text: string): string {
+  return text.replace(/ crt-list (\S+)/g, (option, path) =>
+    ACME_LIST_PATTERN.test(path) ? '' : option,
+  )
 }
 
-const entriesOf = memoize((config: BalancerConfig): string => {
+const buildMapEntries = memoize((config: BalancerConfig): string => {
   const routes = Object.values(config.frontends).flatMap(each => splitRoutes(each, config).mapped)
   const pools = new Map(routes.toReversed().map(({ host, pool }) => [host[0], pool])) // the first route wins
-  const redirected = new Set(httpsDomainsOf(config.pools))
-  const https = new Set(orderedHostsOf(config).filter(host => !isWildcard(host)))
+  const redirected = new Set(listHttpsDomains(config.pools))
+  const https = new Set(listAcmeDomains(config).filter(host => !isWildcard(host)))
   const lines = [
     ...[...pools].map(([host, pool]) => `# domains.map: ${host} ${pool}\n`),
     ...[...https].map(
@@ -117,15 +119,15 @@ const entriesOf = memoize((config: BalancerConfig): string => {
   return lines.sort().join('')
 })
 
-function orderedHostsOf({ frontends }: BalancerConfig): string[] {
+function listAcmeDomains({ frontends }: BalancerConfig): string[] {
   return Object.values(frontends).flatMap(({ tls }) => tls?.hosts ?? [])
 }
 
-function hasDomains(frontend: FrontendSettings, { frontends }: BalancerConfig): boolean {
-  return domainsFrontendOf(frontends)?.[1] === frontend
+function isDomainsFrontend(frontend: FrontendSettings, { frontends }: BalancerConfig): boolean {
+  return findDomainsFrontend(frontends)?.[1] === frontend
 }
 
-function testOf(host: string): string {
+function buildHostTest(host: string): string {
   return `${HOST} -i -m ${isWildcard(host) ? `end ${host.slice(1)}` : `str ${host}`}`
 }
 
@@ -133,6 +135,6 @@ function isWildcard(domain: string): boolean {
   return domain.includes('*')
 }
 
-function pathOf({ runDir }: Place, name: (typeof MAPS)[number]): string {
+function mapPath({ runDir }: RunDirConfig, name: (typeof MAPS)[number]): string {
   return `${runDir}/${name}`
 }

@@ -8,18 +8,18 @@
  * counts it separately from the servers' responses.
  */
 import { createHash } from 'node:crypto'
-import { hostOf, parseDuration, PLAIN } from '../../../base/tools/index.ts'
+import { hostOf, parseDuration, PLAIN_HTTP_PREFIX } from '../../../base/tools/index.ts'
 import { poolOf } from '../../pool/index.ts'
 import {
   type BalancerConfig,
-  httpsPortOf,
+  formatHttpsPortSuffix,
   maintenancePath,
   RATE_TABLE,
   RETRYABLE_BYTES_MAX,
 } from '../config/config.ts'
-import { isClosed, protectionsOf } from '../config/protections.ts'
+import { hasAccessRestrictions, listProtections } from '../config/protections.ts'
 import type { PoolSettings } from '../config/schema.ts'
-import { nameIn, type Structure } from './config-structure.ts'
+import { sectionName, type Structure } from './config-structure.ts'
 import { BODY_LENGTH } from './visitors.ts'
 
 /**
@@ -37,10 +37,10 @@ export function protectionLines(name: string, pool: PoolSettings, config: Balanc
   const needsScheme = pool.basic_auth !== null || pool.hsts !== null
   return [
     ...(needsScheme ? HTTPS_ACL : []),
-    ...(protectionsOf(pool).length > 0 ? [READ_FORM] : []),
+    ...(listProtections(pool).length > 0 ? [WAIT_FOR_SMALL_BODY] : []),
     ...hstsLines(pool),
     ...redirectLines(pool, config),
-    ...(isClosed(pool) ? twoMeaningsLines(name, config) : []),
+    ...(hasAccessRestrictions(pool) ? ambiguousPathLines(name, config) : []),
     ...allowListLines(pool),
     ...rateLines(name, pool),
     ...passwordLines(name, pool, config),
@@ -75,10 +75,10 @@ export function rateTableLines({ pools }: BalancerConfig): string[] {
  */
 export function hasProtectionLines(structure: Structure, pool: string): boolean {
   const backends = structure.filter(
-    ({ title }) => /^(?:backend|listen) /.test(title) && poolOf(nameIn(title)) === pool,
+    ({ title }) => /^(?:backend|listen) /.test(title) && poolOf(sectionName(title)) === pool,
   )
-  const isOwn = (line: string) => line.startsWith(`${SET_MAINTENANCE} str(${pool}),`)
-  return backends.length > 0 && backends.every(({ lines }) => lines.some(isOwn))
+  const isMaintenanceLine = (line: string) => line.startsWith(`${SET_MAINTENANCE} str(${pool}),`)
+  return backends.length > 0 && backends.every(({ lines }) => lines.some(isMaintenanceLine))
 }
 
 /**
@@ -104,7 +104,7 @@ const HTTPS_ACL = ['acl muster.https ssl_fc', 'acl muster.https req.hdr(x-forwar
  * Waits for a small request body before a rule can reject the request. If HAProxy responds while the
  * client is still sending, it resets the stream, and the client may lose the response.
  */
-const READ_FORM = `http-request wait-for-body time 60s if { ${BODY_LENGTH} 1:${RETRYABLE_BYTES_MAX} }`
+const WAIT_FOR_SMALL_BODY = `http-request wait-for-body time 60s if { ${BODY_LENGTH} 1:${RETRYABLE_BYTES_MAX} }`
 
 /**
  * The lines that enable gzip. HAProxy doesn't compress a response that is already compressed or has
@@ -122,14 +122,16 @@ const AUTHORITY = String.raw`[/\\]{2,}[^/\\]+`
  * Matches the optional file extension of a page. Assets such as `/admin.css` and `/admin.js` don't
  * match, so they aren't routed to the protected pool.
  */
-const FORMAT = '([.](html?|php|json|xml|csv))?'
+const PAGE_EXTENSION = '([.](html?|php|json|xml|csv))?'
 
 function spellingTest(start: string, path: string): string {
   const segments = path
     .replace(/[*$]$/, '')
     .replace(/[.+]/g, '[$&]')
     .replaceAll('/', String.raw`[/\\]+`)
-  const end = path.endsWith('*') ? '' : FORMAT + (path.endsWith('$') ? '/*$' : String.raw`([/\\;]|$)`)
+  const end = path.endsWith('*')
+    ? ''
+    : PAGE_EXTENSION + (path.endsWith('$') ? '/*$' : String.raw`([/\\;]|$)`)
   return `path,url_dec -i -m reg '^${start}${segments}${end}'`
 }
 
@@ -137,7 +139,7 @@ function spellingTest(start: string, path: string): string {
  * Returns the lines that reject ambiguous paths. For example, `//admin/login` is routed to the pool for
  * `/login`, but the server may interpret it as `/admin/login`, which has different protections.
  */
-function twoMeaningsLines(name: string, { frontends }: BalancerConfig): string[] {
+function ambiguousPathLines(name: string, { frontends }: BalancerConfig): string[] {
   const routes = Object.values(frontends).flatMap(frontend => frontend.routes)
   const paths = new Set(routes.flatMap(({ pool, path }) => (pool === name && path ? path : [])))
   return [...paths].map(path => `${deny(400, 'Bad Request')} if { ${spellingTest(AUTHORITY, path)} }`)
@@ -165,7 +167,7 @@ function redirectLines({ redirect_from: names, domains }: PoolSettings, config: 
   const [target] = domains ?? []
   if (!names?.length || target === undefined) return []
   // If the target domain has no certificate, the redirect keeps the client's scheme and port.
-  const origin = target.startsWith(PLAIN)
+  const origin = target.startsWith(PLAIN_HTTP_PREFIX)
     ? `"//${hostOf(target)}%[req.hdr(host),regsub('^[^:]*','')]"`
     : httpsOrigin(hostOf(target), config)
   return [
@@ -176,7 +178,7 @@ function redirectLines({ redirect_from: names, domains }: PoolSettings, config: 
 
 function httpsOrigin(host: string, { frontends }: BalancerConfig): string {
   const secure = Object.values(frontends).filter(({ mode, tls }) => mode === 'http' && tls !== null)
-  return `https://${host}${httpsPortOf(secure.find(({ bind }) => bind.length > 0) ?? secure[0])}`
+  return `https://${host}${formatHttpsPortSuffix(secure.find(({ bind }) => bind.length > 0) ?? secure[0])}`
 }
 
 function allowListLines({ ip_allow_list: networks }: PoolSettings): string[] {
@@ -246,7 +248,7 @@ function maintenanceLines(name: string, { error_page }: PoolSettings, config: Ba
     '<h1>Down for maintenance</h1><p>%[var(txn.muster_maintenance),b64dec]'
   return [
     `${SET_MAINTENANCE} str(${name}),map(${maintenancePath(config)})`,
-    `${READ_FORM} ${IS_IN_MAINTENANCE}`,
+    `${WAIT_FOR_SMALL_BODY} ${IS_IN_MAINTENANCE}`,
     ...(error_page === null
       ? []
       : [

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { parseStructure } from './config-structure.ts'
-import { expectedResponse, missingSettings, usesQueue } from './retries.ts'
+import { findExpectedResponse, findMissingSettings, usesQueue } from './retries.ts'
 
 const site = (mode: string, server: string) =>
   parseStructure(
@@ -11,7 +11,7 @@ const CONFIG = { runDir: '/run/muster' }
 
 test('the advice for an HTTP configuration lists missing settings, and servers without a health check', () => {
   expect(
-    missingSettings(site('http', ''), CONFIG).map(({ setting, servers }) => [
+    findMissingSettings(site('http', ''), CONFIG).map(({ setting, servers }) => [
       setting.split(' ', 2).join(' '),
       servers,
     ]),
@@ -24,15 +24,15 @@ test('the advice for an HTTP configuration lists missing settings, and servers w
 })
 
 test('there is no HTTP advice for TCP backends, and no advice for servers with `no-check`', () => {
-  expect(missingSettings(site('tcp', 'check'), CONFIG)).toEqual([])
-  expect(missingSettings(site('tcp', 'no-check'), CONFIG)).toEqual([])
+  expect(findMissingSettings(site('tcp', 'check'), CONFIG)).toEqual([])
+  expect(findMissingSettings(site('tcp', 'no-check'), CONFIG)).toEqual([])
 })
 
 test("the response that a health check expects, and whether requests can be queued, are read from HAProxy's configuration", () => {
   const file = parseStructure(
     'defaults\n  option tcp-check\n  tcp-check expect string role:master\nfrontend web\nbackend web from x\n  server muster_queue unix@/run/web.sock backup\n',
   )
-  expect([expectedResponse(file, 'web'), expectedResponse(file, 'api')]).toEqual([
+  expect([findExpectedResponse(file, 'web'), findExpectedResponse(file, 'api')]).toEqual([
     'string role:master',
     undefined,
   ])
@@ -44,7 +44,7 @@ test("the response that a health check expects, and whether requests can be queu
 test("the advice for a template says what to change if HAProxy cannot reach the request queue's socket", () => {
   const adviceFor = (global: string) => {
     const file = `global\n  ${global}\nbackend web\n  server muster_queue unix@/run/muster/haproxy/queue.web.sock backup\n`
-    return missingSettings(parseStructure(file), CONFIG).map(({ setting }) => setting)
+    return findMissingSettings(parseStructure(file), CONFIG).map(({ setting }) => setting)
   }
   expect(adviceFor('chroot /var/lib/haproxy\n  user nobody')).toEqual([
     'chroot {{settings.chroot}}',

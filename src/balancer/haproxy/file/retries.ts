@@ -1,6 +1,11 @@
 import { memoize } from '../../../base/tools/index.ts'
-import { type BalancerConfig, chrootOf, OWN_REQUESTS, workerSocketDirectory } from '../config/config.ts'
-import { nameIn, type Section, type ServerLine, type Structure } from './config-structure.ts'
+import {
+  type BalancerConfig,
+  chrootPath,
+  OWN_REQUESTS,
+  workerSocketDirectory,
+} from '../config/config.ts'
+import { sectionName, type Section, type ServerLine, type Structure } from './config-structure.ts'
 
 /**
  * Something that a custom template lacks. This is either a line without which requests are lost when a
@@ -43,12 +48,12 @@ interface ProxySection extends Section {
  * In a test, one of four servers was killed at 1,000 requests per second. Without these settings 522 of
  * 14,000 requests failed, and with them none did. A drain loses no requests either way.
  */
-export function missingSettings(
+export function findMissingSettings(
   structure: Structure,
   config: Pick<BalancerConfig, 'runDir'>,
   hasMember: (server: string) => boolean = () => true,
 ): MissingSetting[] {
-  const { lacks, withoutCheck } = searchFile(structure)
+  const { lacks, withoutCheck } = scanConfig(structure)
   const unchecked = withoutCheck
     .filter(line => !isOnThisHost(line) || hasMember(line.key))
     .map(({ key }) => key)
@@ -58,7 +63,7 @@ export function missingSettings(
   if (unchecked.length > 0) missing.push({ setting: 'check', servers: unchecked })
   if (lacks.idleClose) missing.push({ setting: 'option idle-close-on-response' })
   return usesQueue(structure, workerSocketDirectory(config))
-    ? [...missing, ...missingForQueue(structure, chrootOf(config))]
+    ? [...missing, ...findMissingQueueSettings(structure, chrootPath(config))]
     : missing
 }
 
@@ -66,8 +71,10 @@ export function missingSettings(
  * Scans a configuration for missing settings and unchecked servers. The result is memoized because
  * every report needs it, and with 50 pools the scan took a third of a busy agent's time.
  */
-const searchFile = memoize((structure: Structure) => {
-  const proxies = proxiesOf(structure).filter(({ title }) => nameIn(title) !== OWN_REQUESTS)
+const scanConfig = memoize((structure: Structure) => {
+  const proxies = listProxySections(structure).filter(
+    ({ title }) => sectionName(title) !== OWN_REQUESTS,
+  )
   const backends = proxies.filter(({ servers }) => servers.length > 0)
   const frontends = proxies.filter(({ title }) => !title.startsWith('backend'))
   const isMissingInAny = (sections: readonly ProxySection[], setting: RegExp) =>
@@ -84,7 +91,7 @@ const searchFile = memoize((structure: Structure) => {
  * Finds a `chroot` or `user` setting in the `global` section that would keep HAProxy's workers from
  * opening the request queue's socket.
  */
-function missingForQueue(structure: Structure, chroot: string): MissingSetting[] {
+function findMissingQueueSettings(structure: Structure, chroot: string): MissingSetting[] {
   const lines = structure.find(({ title }) => title === 'global')?.lines ?? []
   const valueOf = (keyword: string) =>
     lines.find(line => line.startsWith(`${keyword} `))?.slice(keyword.length + 1)
@@ -99,9 +106,9 @@ function missingForQueue(structure: Structure, chroot: string): MissingSetting[]
 const EXPECT = 'tcp-check expect '
 
 /** Returns the response that a pool's `tcp-check` expects, or undefined if it accepts any response. */
-export function expectedResponse(structure: Structure, pool: string): string | undefined {
-  const proxies = proxiesOf(structure).filter(({ title }) => !title.startsWith('frontend'))
-  const lines = proxies.find(({ title }) => nameIn(title) === pool)?.lines
+export function findExpectedResponse(structure: Structure, pool: string): string | undefined {
+  const proxies = listProxySections(structure).filter(({ title }) => !title.startsWith('frontend'))
+  const lines = proxies.find(({ title }) => sectionName(title) === pool)?.lines
   return lines?.findLast(line => line.startsWith(EXPECT))?.slice(EXPECT.length)
 }
 
@@ -126,17 +133,17 @@ export function logsToStdout(structure: Structure): boolean {
  * server is up.
  */
 export function usesQueue(structure: Structure, path: string): boolean {
-  return namedServersOf(structure).some(({ rest }) => rest.includes(path))
+  return listServersWithoutIp(structure).some(({ rest }) => rest.includes(path))
 }
 
 /** Lists the servers that have a host name or a socket path instead of an IP address. */
-const namedServersOf = memoize((structure: Structure) =>
+const listServersWithoutIp = memoize((structure: Structure) =>
   structure.flatMap(({ servers, conditionalServers }) =>
     [...servers, ...conditionalServers].filter(({ ip }) => ip === undefined),
   ),
 )
 
-const proxiesOf = memoize((structure: Structure): readonly ProxySection[] => {
+const listProxySections = memoize((structure: Structure): readonly ProxySection[] => {
   let inherited: readonly string[] = []
   return structure.flatMap(section => {
     if (section.title.startsWith('defaults')) inherited = section.lines

@@ -30,7 +30,7 @@ function lineDifferences(title: string, old: Section, now: Section): string[] {
   const before = haveKeys ? withoutKeyValue(old) : old.lines
   const after = haveKeys ? withoutKeyValue(now) : now.lines
   if (before.join('\n') === after.join('\n')) return []
-  const names = changedNames(
+  const names = describeChangedLines(
     before.filter(line => !after.includes(line)),
     after.filter(line => !before.includes(line)),
   )
@@ -50,8 +50,8 @@ function serverDifferences(title: string, old: Section, now: Section): string[] 
   const added = now.servers.filter(line => !before.has(line.name))
   const removed = old.servers.filter(line => !names.has(line.name))
   const reasons: string[] = []
-  if (added.length > 0) reasons.push(`${title}: ${nameServers(added)} added`)
-  if (removed.length > 0) reasons.push(`${title}: ${nameServers(removed)} removed`)
+  if (added.length > 0) reasons.push(`${title}: ${describeServers(added)} added`)
+  if (removed.length > 0) reasons.push(`${title}: ${describeServers(removed)} removed`)
   const changed = now.servers.find(line => {
     const other = before.get(line.name)
     return other !== undefined && needsReload(other, line)
@@ -64,7 +64,7 @@ function serverDifferences(title: string, old: Section, now: Section): string[] 
 }
 
 /** Returns `server a`, or `servers a, b, c, d and 7 more` for a long list. */
-function nameServers(lines: readonly ServerLine[]): string {
+function describeServers(lines: readonly ServerLine[]): string {
   return `${lines.length === 1 ? 'server' : 'servers'} ${joinNames(lines.map(line => line.name))}`
 }
 
@@ -83,26 +83,26 @@ const SETTING_LISTS = new Set(['default-server', 'stick-table'])
 /**
  * Describes the changed lines briefly, for example as `timeout server` or `default-server fall 3 → 2`.
  */
-function changedNames(removed: readonly string[], added: readonly string[]): string[] {
+function describeChangedLines(removed: readonly string[], added: readonly string[]): string[] {
   const unmatched = [...removed]
   const names = added.map(line => {
     const isList = SETTING_LISTS.has(keywordOf(line))
     const before = isList
       ? unmatched.find(other => firstTwoWords(other) === firstTwoWords(line))
       : undefined
-    if (before === undefined) return nameOf(line)
+    if (before === undefined) return describeLine(line)
     unmatched.splice(unmatched.indexOf(before), 1)
-    return changeOf(before, line)
+    return describeLineChange(before, line)
   })
-  return [...new Set([...names, ...unmatched.map(nameOf)])]
+  return [...new Set([...names, ...unmatched.map(describeLine)])]
 }
 
 /**
  * Returns a short name for a line, such as `timeout server`, or just `default-server` for a line with
  * several settings.
  */
-function nameOf(line: string): string {
-  const hasSeveralSettings = SETTING_LISTS.has(keywordOf(line)) && wordsOf(line).length > 3
+function describeLine(line: string): string {
+  const hasSeveralSettings = SETTING_LISTS.has(keywordOf(line)) && splitLine(line).length > 3
   return hasSeveralSettings ? keywordOf(line) : firstTwoWords(line)
 }
 
@@ -110,9 +110,9 @@ function nameOf(line: string): string {
  * Describes how a line changed. The result looks like `default-server fall 3 → 2` if only values
  * changed, and is just the keyword otherwise.
  */
-function changeOf(before: string, after: string): string {
-  const old = wordsOf(before)
-  const now = wordsOf(after)
+function describeLineChange(before: string, after: string): string {
+  const old = splitLine(before)
+  const now = splitLine(after)
   const positions = now.flatMap((word, i) => (word === old[i] ? [] : [i])) // the indexes of the changed words
   // A changed word is taken to be a value if the words on both sides of it are unchanged.
   const areValues = positions.every(
@@ -123,14 +123,14 @@ function changeOf(before: string, after: string): string {
 }
 
 function keywordOf(line: string): string {
-  return wordsOf(line)[0] ?? ''
+  return splitLine(line)[0] ?? ''
 }
 
 function firstTwoWords(line: string): string {
-  return wordsOf(line).slice(0, 2).join(' ')
+  return splitLine(line).slice(0, 2).join(' ')
 }
 
 /** Splits a line into words, without the text that `parseStructure` adds after ` # `. */
-function wordsOf(line: string): string[] {
+function splitLine(line: string): string[] {
   return (line.split(' # ', 1)[0] ?? '').split(' ')
 }

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { BUILT_IN_TEMPLATES } from './built-in-templates.ts'
 import type { BalancerConfig } from '../config/config.ts'
 import type { TemplateServer } from '../../pool/index.ts'
-import { templateData } from './data.ts'
+import { buildTemplateData } from './data.ts'
 import { compileTemplate, requireBindLine } from './template.ts'
 import { frontendsOf, poolsOf, settingsOf } from '../../../../test/support/balancer-settings.ts'
 
@@ -26,7 +26,7 @@ test('a simple template that predates Muster still works', async () => {
     'classic.hbs',
     config,
   )
-  expect(render(templateData(config, [web2, web1], new Map(), 1000))).toBe(
+  expect(render(buildTemplateData(config, [web2, web1], new Map(), 1000))).toBe(
     'server web-1 10.0.0.1:3000 check\nserver web-2 10.0.0.2:3000 check\n',
   )
 })
@@ -79,13 +79,13 @@ test('the order of the servers does not change the file, and nothing is escaped'
     config,
   )
   const odd = { ...config, node: { name: '<&"\'>', ip: '::1' } }
-  const text = render(templateData(odd, [web1, web2], new Map(), 1))
-  expect(render(templateData(odd, [web2, web1], new Map(), 1))).toBe(text)
+  const text = render(buildTemplateData(odd, [web1, web2], new Map(), 1))
+  expect(render(buildTemplateData(odd, [web2, web1], new Map(), 1))).toBe(text)
   expect(text.endsWith('<&"\'>\n')).toBe(true)
 })
 
 test('two endpoints of the same member get different server names', () => {
-  const data = templateData(config, [web1, server('web-1', '10.0.0.1', 3001)], new Map(), 1)
+  const data = buildTemplateData(config, [web1, server('web-1', '10.0.0.1', 3001)], new Map(), 1)
   expect(data.pools[0]?.servers.map(({ server: name }) => name)).toEqual(['web-1', 'web-1:3001'])
 })
 
@@ -95,7 +95,7 @@ test('each address of a frontend has its own bind line and parameters', async ()
     frontends: frontendsOf({ www: { bind: [':80', ':443 ssl crt /x.pem'], pool: 'web' } }),
   }
   const render = async (source: string) =>
-    (await compileTemplate(source, 'slots', two))(templateData(two, [], new Map(), 1))
+    (await compileTemplate(source, 'slots', two))(buildTemplateData(two, [], new Map(), 1))
       .split('\n')
       .map(line => line.trim())
       .filter(line => line.startsWith('bind :'))
@@ -108,7 +108,7 @@ test('each address of a frontend has its own bind line and parameters', async ()
 test('`addresses` lists each address in the configured pools once, with a unique name', () => {
   const api = { ...server('web-1', '10.0.0.1', 14_000), pool: 'api' }
   const servers = [api, server('web-1', '10.0.0.1', 13_000), server('web-1', '10.0.0.1', 13_001), web2]
-  expect(templateData(config, servers, new Map(), 1)).toMatchObject({
+  expect(buildTemplateData(config, servers, new Map(), 1)).toMatchObject({
     addresses: [
       { host: 'web-1', port: 13_000 },
       { host: 'web-1:13001', port: 13_001 },
@@ -127,10 +127,10 @@ test("`data` contains the user's own values, and an unknown name in it causes an
   const source =
     '{{data.region}}{{#each data.sites}} {{host}}{{port}}{{/each}}{{#each data.limits}} {{@key}}={{rate}}{{/each}}'
   const render = await compileTemplate(source, 'my.hbs', { ...config, data })
-  expect(render(templateData({ ...config, data }, [], new Map(), 1))).toBe('north a b1 x=5\n')
+  expect(render(buildTemplateData({ ...config, data }, [], new Map(), 1))).toBe('north a b1 x=5\n')
   const empty = { ...data, sites: [], limits: {} }
   const bare = await compileTemplate(source, 'my.hbs', { ...config, data: empty })
-  expect(bare(templateData({ ...config, data: empty }, [], new Map(), 1))).toBe('north\n')
+  expect(bare(buildTemplateData({ ...config, data: empty }, [], new Map(), 1))).toBe('north\n')
   await expect(compileTemplate('\n{{data.regoin}}', 'my.hbs', { ...config, data })).rejects.toThrow(
     'my.hbs:2: the data has no data.regoin',
   )
@@ -144,7 +144,9 @@ test('a template can read every pool setting under the name that it has in the c
   const sites = { ...config, pools }
   const source = `{{#each pools}}{{name}} {{settings.slow_start}} {{settings.timeouts.queue}} {{settings.sticky.header}};{{/each}}`
   const render = await compileTemplate(source, 'my.hbs', sites)
-  expect(render(templateData(sites, [], new Map(), 1))).toBe('web 5000 7000 X-User;api 0 30000 ;\n')
+  expect(render(buildTemplateData(sites, [], new Map(), 1))).toBe(
+    'web 5000 7000 X-User;api 0 30000 ;\n',
+  )
   for (const name of Object.keys(pools['web'] ?? {}))
     await compileTemplate(`{{#each pools}}{{#if settings.${name}}}x{{/if}}{{/each}}`, 'my.hbs', sites)
   await expect(
@@ -156,7 +158,7 @@ test('a template that renders no bind line is refused, because HAProxy would sto
   const outcome = async (source: string) => {
     const render = requireBindLine(await compileTemplate(source, 'my.hbs', config), 'my.hbs')
     try {
-      return render(templateData(config, [], new Map(), 1000))
+      return render(buildTemplateData(config, [], new Map(), 1000))
     } catch (failure) {
       return (failure as Error).message
     }
@@ -185,7 +187,7 @@ test('a template is refused if its bind lines depend on conditions, and some bra
     const source = lines.replaceAll(';', '\n')
     const render = requireBindLine(await compileTemplate(source, 'my.hbs', config), 'my.hbs')
     try {
-      return render(templateData(config, [], new Map(), 1000)).replaceAll('\n', ';')
+      return render(buildTemplateData(config, [], new Map(), 1000)).replaceAll('\n', ';')
     } catch (failure) {
       return (failure as Error).message
     }
@@ -207,7 +209,7 @@ test('a template is refused if its bind lines depend on conditions, and some bra
 
 test('a byte order mark at the start of a template is removed, because HAProxy refuses it', async () => {
   const render = await compileTemplate('\uFEFFlisten x\n', 'my.hbs', config)
-  expect(render(templateData(config, [], new Map(), 1000))).toBe('listen x\n')
+  expect(render(buildTemplateData(config, [], new Map(), 1000))).toBe('listen x\n')
 })
 
 test('a reloaded template renders the same file, and is checked against the new configuration', async () => {
@@ -218,20 +220,20 @@ test('a reloaded template renders the same file, and is checked against the new 
   ]
   for (let time = 0; time < 2; time++) {
     const render = await compileTemplate(source, 'own.hbs', colored)
-    expect(render(templateData(colored, [], new Map(), 1000))).toBe('  red\n')
+    expect(render(buildTemplateData(colored, [], new Map(), 1000))).toBe('  red\n')
   }
   await expect(compileTemplate(source, 'own.hbs', other)).rejects.toThrow('the data has no data.color')
 })
 
 test('with leastconn, servers get a maxconn, so that HAProxy 3.2 does not leave requests stuck in its queue', async () => {
   const render = await compileTemplate(BUILT_IN_TEMPLATES.named, 'named', config)
-  const text = render(templateData(config, [web1], new Map(), 1000))
+  const text = render(buildTemplateData(config, [web1], new Map(), 1000))
   expect(text.match(/version_atleast\(3\.2\)\n +default-server maxconn \d+/g)).toHaveLength(2)
 })
 
 test("with slow_start, which would lower the servers' maxconn, HAProxy 3.2 uses random(2) instead of leastconn", async () => {
   const slow = { ...config, ...settingsOf({ pools: { web: { slow_start: '5s' } } }) }
   const render = await compileTemplate(BUILT_IN_TEMPLATES.named, 'named', slow)
-  const text = render(templateData(slow, [web1], new Map(), 1000))
+  const text = render(buildTemplateData(slow, [web1], new Map(), 1000))
   expect(text.match(/version_atleast\(3\.2\)\n +balance random\(2\)/g)).toHaveLength(2)
 })

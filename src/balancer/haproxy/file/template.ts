@@ -3,8 +3,8 @@ import { formatAddress, messageOf } from '../../../base/tools/index.ts'
 import type { BalancerConfig } from '../config/config.ts'
 import { TemplateError } from '../config/errors.ts'
 import type { PoolSettings } from '../config/schema.ts'
-import { bindStatus, parseStructure } from './config-structure.ts'
-import { type TemplateData, templateData } from './data.ts'
+import { classifyBinds, parseStructure } from './config-structure.ts'
+import { type TemplateData, buildTemplateData } from './data.ts'
 
 /**
  * Renders HAProxy's configuration file from a compiled template.
@@ -45,7 +45,7 @@ export async function compileTemplate(
   isBuiltIn = false,
 ): Promise<Render> {
   const { tree, template } = await parseTemplate(source.replace(/^\uFEFF/, ''), path, isBuiltIn)
-  checkBlock(tree, [namesIn(exampleData(config))], path)
+  checkBlock(tree, [collectNames(exampleData(config))], path)
   const render = (data: TemplateData) => {
     const rendered = callHandlebars(path, () => template(data))
     // HAProxy rejects a file whose last line doesn't end with a newline.
@@ -53,7 +53,7 @@ export async function compileTemplate(
   }
   const usesSlots = hasBlockOver(tree, ['slots']) && !hasBlockOver(tree, ['servers', 'addresses'])
   const hasNoPlaceForMembers = !hasBlockOver(tree, ['slots', 'servers', 'addresses', 'members'])
-  const placeOf = (server: string) => placeIn(source, path, server)
+  const placeOf = (server: string) => locateServerLine(source, path, server)
   return Object.assign(render, { usesSlots, hasNoPlaceForMembers, placeOf })
 }
 
@@ -61,7 +61,7 @@ export async function compileTemplate(
  * Returns the location of a server's line in a template, as `path:line`. Returns only the path if the
  * server doesn't appear literally, for example because a helper generates it.
  */
-function placeIn(source: string, path: string, server: string): string {
+function locateServerLine(source: string, path: string, server: string): string {
   let backend = ''
   const index = source.split('\n').findIndex(line => {
     const [keyword, name = ''] = line.trim().split(/\s+/)
@@ -87,7 +87,7 @@ async function parseTemplate(text: string, path: string, isBuiltIn: boolean): Pr
   if (lastParsed?.text === text) return lastParsed
   const handlebars = (await import('handlebars')).default.create()
   if (isBuiltIn) reuseUnchangedItems(handlebars)
-  refuseGoTemplate(text, path)
+  assertNotGoTemplate(text, path)
   // Avoid `parse`, because it strips whitespace, which `compile` does itself. `compile` modifies the
   // tree, so it gets a copy.
   const tree = callHandlebars(path, () => handlebars.parseWithoutProcessing(text))
@@ -126,7 +126,7 @@ const GO_SYNTAX = /\{\{-?\s*(?:range\s|end\s*-?\}\}|\.[A-Z])/
  * Throws a helpful `TemplateError` if the text is a Go template, as used by consul-template.
  * Handlebars' own error would only list the tokens that it expected.
  */
-function refuseGoTemplate(text: string, path: string): void {
+function assertNotGoTemplate(text: string, path: string): void {
   const found = GO_SYNTAX.exec(text)
   if (found === null) return
   const line = text.slice(0, found.index).split('\n').length
@@ -162,7 +162,7 @@ export function requireBindLine(render: Render, path: string): Render {
   const checkedRender = (data: TemplateData) => {
     const text = render(data)
     const structure = parseStructure(text)
-    const status = structure.length === 0 ? 'empty' : bindStatus(structure)
+    const status = structure.length === 0 ? 'empty' : classifyBinds(structure)
     if (status === 'always') return text
     throw new TemplateError(`${path}: ${NO_BIND_LINE[status]}, so no client could connect`)
   }
@@ -210,11 +210,11 @@ const ITEM = '[]'
 
 /**
  * Returns sample data that contains every name a template can use. Each pool has one server.
- * @param slotOf chooses the slot number for that server
+ * @param chooseSlot chooses the slot number for that server
  */
 export function exampleData(
   config: BalancerConfig,
-  slotOf: (pool: PoolSettings) => number = () => 1,
+  chooseSlot: (pool: PoolSettings) => number = () => 1,
 ): TemplateData {
   const member = {
     name: 'example',
@@ -229,18 +229,18 @@ export function exampleData(
   const slots = new Map(
     Object.entries(config.pools).map(([name, pool]) => [
       name,
-      [{ number: slotOf(pool), occupant: formatAddress({ ip: member.ip, port: pool.port }) }],
+      [{ number: chooseSlot(pool), occupant: formatAddress({ ip: member.ip, port: pool.port }) }],
     ]),
   )
-  return templateData(config, servers, slots, config.max_connections ?? 10_000)
+  return buildTemplateData(config, servers, slots, config.max_connections ?? 10_000)
 }
 
-function namesIn(value: unknown): Names {
+function collectNames(value: unknown): Names {
   if (typeof value !== 'object' || value === null) return 'none'
-  if (Array.isArray(value)) return { [ITEM]: allNames(value.map(namesIn)) }
+  if (Array.isArray(value)) return { [ITEM]: mergeNames(value.map(collectNames)) }
   const names: Record<string, Names> = {}
   for (const [name, inner] of Object.entries(value))
-    names[name] = name === 'settings' ? settingsNames(inner) : namesIn(inner)
+    names[name] = name === 'settings' ? settingsNames(inner) : collectNames(inner)
   return names
 }
 
@@ -253,7 +253,7 @@ function settingsNames(settings: unknown): Names {
 }
 
 /** Merges the names of all items, because a loop may use names that only some items have. */
-function allNames(names: readonly Names[]): Names {
+function mergeNames(names: readonly Names[]): Names {
   if (names.length === 0 || names.includes('any')) return 'any'
   const maps = names.filter(inner => inner !== 'none')
   return maps.length === 0 ? 'none' : Object.assign({}, ...maps)
@@ -280,7 +280,7 @@ function checkStatement(node: Node, scopes: readonly Names[], path: string): voi
     // error here.
     if (param !== undefined || (node.hash?.pairs.length ?? 0) > 0)
       throw errorAt(node, path, `there is no helper ${name}`)
-    if (node.path !== undefined) findNames(node.path, scopes, path)
+    if (node.path !== undefined) resolveNames(node.path, scopes, path)
     return
   }
   if (node.type !== 'BlockStatement')
@@ -292,7 +292,7 @@ function checkStatement(node: Node, scopes: readonly Names[], path: string): voi
     throw errorAt(node, path, `there is no helper ${name}`)
   if (isHelper && (param === undefined || others.length > 0))
     throw errorAt(node, path, `#${name} requires exactly one name`)
-  const names = findNames(param ?? node.path, scopes, path)
+  const names = resolveNames(param ?? node.path, scopes, path)
   const isCondition = name === 'if' || name === 'unless'
   const isLoop = name === 'each' || isList(names) // {{#pools}} is a loop, too
   const innerScopes = isCondition ? scopes : [...scopes, isLoop ? itemNames(names) : names]
@@ -304,7 +304,7 @@ function checkStatement(node: Node, scopes: readonly Names[], path: string): voi
  * Resolves a path expression, and returns the names that are available on its value.
  * @throws TemplateError if the data has no such value
  */
-function findNames(node: Node, scopes: readonly Names[], path: string): Names {
+function resolveNames(node: Node, scopes: readonly Names[], path: string): Names {
   if (node.type !== 'PathExpression') return 'none' // a string or number literal
   const parts = [...(node.parts ?? [])]
   let names = scopes[scopes.length - 1 - (node.depth ?? 0)]
@@ -316,14 +316,14 @@ function findNames(node: Node, scopes: readonly Names[], path: string): Names {
   for (const part of parts) {
     if (names === 'any') return names
     const tree: NameTree = typeof names === 'object' ? names : {}
-    if (!Object.hasOwn(tree, part)) throw unknownName(node, path, Object.keys(tree))
+    if (!Object.hasOwn(tree, part)) throw createUnknownNameError(node, path, Object.keys(tree))
     names = tree[part]
   }
-  if (names === undefined) throw unknownName(node, path, [])
+  if (names === undefined) throw createUnknownNameError(node, path, [])
   return names
 }
 
-function unknownName(node: Node, path: string, names: readonly string[]): TemplateError {
+function createUnknownNameError(node: Node, path: string, names: readonly string[]): TemplateError {
   const known = names.filter(name => name !== ITEM)
   const hint = known.length > 0 ? `; available names: ${known.join(', ')}` : ''
   return errorAt(node, path, `the data has no ${node.original ?? 'such name'} here${hint}`)
@@ -340,5 +340,5 @@ function isList(names: Names): names is NameTree {
 /** Returns the names that a template can use inside an `#each` over a list or a map. */
 function itemNames(names: Names): Names {
   if (typeof names === 'string') return names
-  return isList(names) ? (names[ITEM] ?? 'none') : allNames(Object.values(names))
+  return isList(names) ? (names[ITEM] ?? 'none') : mergeNames(Object.values(names))
 }

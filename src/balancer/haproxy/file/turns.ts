@@ -14,23 +14,23 @@ import {
   TURNS_TABLE,
 } from '../config/config.ts'
 import type { PoolSettings } from '../config/schema.ts'
-import { NEARLY_FULL, VISITOR } from './visitors.ts'
+import { NEARLY_FULL, CLIENT_KEY } from './visitors.ts'
 
 /**
  * How many unanswered requests one client may have per server before its further requests have to wait.
  * With `WAITED_FACTOR`, a client can have up to 8 uploads, which leaves half of a 16-thread worker
  * free. The HTTP/2 limit is 100 because a browser sends at most that many requests at once.
  */
-export const UNANSWERED = { requests: 32, uploads: 6, http2Uploads: 100, afterFlood: 4 }
+export const UNANSWERED_LIMITS = { requests: 32, uploads: 6, http2Uploads: 100, afterFlood: 4 }
 /** The minimum number of open requests at which a client can count as flooding a pool. */
 export const FLOOD_REQUESTS_MIN = 16
 /**
  * The reasons for which a client can be limited: it blocked a server or flooded a pool. They are stored
  * as `gpt0` in `LIMITED_TABLE`.
  */
-export const OFFENCES = { blocked: 1, flooded: 2 } as const
+export const OFFENSES = { blocked: 1, flooded: 2 } as const
 /**
- * Requests that have already waited may exceed `UNANSWERED` by this factor, so that new requests can't
+ * Requests that have already waited may exceed `UNANSWERED_LIMITS` by this factor, so that new requests can't
  * keep overtaking them.
  */
 const WAITED_FACTOR = 1.25
@@ -38,18 +38,18 @@ const WAITED_FACTOR = 1.25
  * A response that arrives within this time counts as quick, because its request can't have waited long
  * for a worker.
  */
-export const QUICK_MS = 1_000
+export const QUICK_RESPONSE_MS = 1_000
 /**
  * A deprioritized request is queued as if it had arrived this much later. Giving it a lower priority
  * class instead would starve it while the queue is full.
  */
-const STEP_BACK_MS = 2_000
+const PRIORITY_PENALTY_MS = 2_000
 /**
  * Once per interval of this many seconds, one new request and one waiting request of a client are let
  * through as probes, despite the limit. A quick response to them resets the client's count even if no
  * agent is running.
  */
-const PROBE_S = 2
+const PROBE_INTERVAL_S = 2
 /**
  * The fraction of `maxconn` above which each pool's requests are limited. It is higher than
  * `NEARLY_FULL`, the most that one IP address can use, so that a single client can't lock other clients
@@ -79,8 +79,8 @@ export const TURN_TABLE_LINES = [
  * so that these refusals can be distinguished from those caused by `rate_limit` or by the user's own
  * lines.
  */
-const LIMITED = 'txn.muster_limited'
-const IF_LIMITED = `if { var(${LIMITED}) -m found }`
+const LIMITED_VARIABLE = 'txn.muster_limited'
+const IF_LIMITED = `if { var(${LIMITED_VARIABLE}) -m found }`
 
 /**
  * Returns the lines that prevent one client or one pool from using up HAProxy's capacity. They must
@@ -90,27 +90,30 @@ const IF_LIMITED = `if { var(${LIMITED}) -m found }`
  *   already use that counter.
  * - Above `POOLS_FULL`, a backend may have at most as many requests as HAProxy has free connections.
  */
-export function roomLines(pool: string, config: BalancerConfig, maxconn: number): string[] {
-  const ownLines = Object.entries(config.extra.pools).flatMap(([name, lines]) =>
+export function capacityLines(pool: string, config: BalancerConfig, maxconn: number): string[] {
+  const userLines = Object.entries(config.extra.pools).flatMap(([name, lines]) =>
     name === pool ? lines : [],
   )
   const sharesConnection = config.trusted_proxies.length > 0 ? 'TRUE' : '{ fc_http_major ge 2 }'
-  const hasTooMany = `{ ${VISITOR},table_conn_cur(${STREAMS_TABLE}) gt ${Math.floor(maxconn / 2)} }`
-  const ofVisitor = [
-    `http-request track-sc0 ${VISITOR} table ${STREAMS_TABLE} if ${sharesConnection}`,
-    `http-request set-var(${LIMITED}) int(1) if ${sharesConnection} ${hasTooMany}`,
+  const hasTooMany = `{ ${CLIENT_KEY},table_conn_cur(${STREAMS_TABLE}) gt ${Math.floor(maxconn / 2)} }`
+  const perClientLines = [
+    `http-request track-sc0 ${CLIENT_KEY} table ${STREAMS_TABLE} if ${sharesConnection}`,
+    `http-request set-var(${LIMITED_VARIABLE}) int(1) if ${sharesConnection} ${hasTooMany}`,
     `http-request deny deny_status 429 ${IF_LIMITED}`,
   ]
   const isFull = `{ var(sess.muster_used) -m int gt ${Math.floor(maxconn * POOLS_FULL)} }`
-  const full =
+  const fullResponse =
     'deny_status 503 content-type text/plain string "Too many requests.\\n" hdr Connection close'
-  const ofPool = [
-    `http-request set-var(${LIMITED}) int(1) if ${isFull} { be_conn,add(sess.muster_used) gt ${maxconn} }`,
-    `http-request deny ${full} ${IF_LIMITED}`,
+  const perPoolLines = [
+    `http-request set-var(${LIMITED_VARIABLE}) int(1) if ${isFull} { be_conn,add(sess.muster_used) gt ${maxconn} }`,
+    `http-request deny ${fullResponse} ${IF_LIMITED}`,
   ]
-  const countsVisitors =
-    config.pools[pool]?.client_limits && !ownLines.some(line => line.includes('track-sc0'))
-  return [...(countsVisitors ? ofVisitor : []), ...(Object.keys(config.pools).length > 1 ? ofPool : [])]
+  const countsClients =
+    config.pools[pool]?.client_limits && !userLines.some(line => line.includes('track-sc0'))
+  return [
+    ...(countsClients ? perClientLines : []),
+    ...(Object.keys(config.pools).length > 1 ? perPoolLines : []),
+  ]
 }
 
 /**
@@ -126,20 +129,20 @@ export function turnLines(pool: string, { protocol, timeouts, client_limits }: P
   const isUpload = '!{ internal.htx.has_eom }'
   const hasSent = (count: number) => `{ ${key},table_gpc0(${TURNS_TABLE}) ge ${count} }`
   const mayWait = [
-    hasSent(UNANSWERED.requests),
-    `${isUpload} ${hasSent(UNANSWERED.uploads)}`,
+    hasSent(UNANSWERED_LIMITS.requests),
+    `${isUpload} ${hasSent(UNANSWERED_LIMITS.uploads)}`,
     `{ ${key},in_table(${LIMITED_TABLE}) }`,
   ]
-  const isQuick = `{ date(0,ms),sub(txn.muster_turn_ms) lt ${QUICK_MS} }`
+  const isQuick = `{ date(0,ms),sub(txn.muster_turn_ms) lt ${QUICK_RESPONSE_MS} }`
   return [
-    `http-request set-var(txn.muster_key) ${VISITOR},concat(@${pool})`,
+    `http-request set-var(txn.muster_key) ${CLIENT_KEY},concat(@${pool})`,
     `http-request set-var(txn.muster_key) ${key},concat(@upload) if ${isUpload}`,
     `http-request lua.muster_turn if ${mayWait.join(' || ')}`,
     `http-request deny deny_status 429 ${IF_LIMITED}`,
     `http-request track-sc1 ${key} table ${TURNS_TABLE}`,
     // If the servers have a `maxconn`, give a client with many requests a lower priority in HAProxy's
     // queue.
-    `http-request set-priority-offset int(${Math.min(STEP_BACK_MS, Math.floor(timeouts.queue / 4))}) if { sc1_inc_gpc0 gt ${UNANSWERED.uploads} } { sc1_conn_cur gt ${UNANSWERED.uploads} }`,
+    `http-request set-priority-offset int(${Math.min(PRIORITY_PENALTY_MS, Math.floor(timeouts.queue / 4))}) if { sc1_inc_gpc0 gt ${UNANSWERED_LIMITS.uploads} } { sc1_conn_cur gt ${UNANSWERED_LIMITS.uploads} }`,
     'http-request set-var(txn.muster_turn_ms) date(0,ms)',
     'http-response sc-inc-gpc1(1)',
     'http-response sc-set-gpt0(1) sc1_get_gpt0,add(1) if { status 101 } || { res.hdr(content-type) -i -m beg text/event-stream }',
@@ -157,40 +160,40 @@ export const TURN_LUA = `-- The number of pauses of each visitor's waiting reque
 local period, pauses, probed = 0, {}, {}
 
 local function has_turn(txn, key, limit, factor)
-  local now = core.now().sec // ${PROBE_S}
+  local now = core.now().sec // ${PROBE_INTERVAL_S}
   if now ~= period then period, pauses, probed = now, {}, {} end
   local function count(name) return txn.c['table_' .. name](txn.c, key, '${TURNS_TABLE}') or 0 end
   local servers = txn.f:nbsrv(txn.f:be_name())
   if servers == 0 or servers == 1 and txn.f:be_conn_free() >= ${ONLY_QUEUE_CONNECTIONS} then return true end -- no server is up
   local offence = txn.c:table_gpt0(key, '${LIMITED_TABLE}')
-  if offence == ${OFFENCES.blocked} and count('conn_cur') > count('gpt0') then return false end
+  if offence == ${OFFENSES.blocked} and count('conn_cur') > count('gpt0') then return false end
   local unanswered = count('gpc0') - count('gpc1')
   -- After a slow response, all requests of a flood count, also those from before its last quick response.
-  if offence == ${OFFENCES.flooded} and count('gpc1') > 0 then unanswered = count('conn_cur') - count('gpt0') end
-  local each = offence == ${OFFENCES.flooded} and ${UNANSWERED.afterFlood} or limit
+  if offence == ${OFFENSES.flooded} and count('gpc1') > 0 then unanswered = count('conn_cur') - count('gpt0') end
+  local each = offence == ${OFFENSES.flooded} and ${UNANSWERED_LIMITS.afterFlood} or limit
   if unanswered < each * servers * factor then return true end
-  if limit ~= ${UNANSWERED.requests} or probed[key .. factor] then return false end
+  if limit ~= ${UNANSWERED_LIMITS.requests} or probed[key .. factor] then return false end
   probed[key .. factor] = true
   return true
 end
 
--- Waits until the visitor has few unanswered requests. Leaves \`${LIMITED}\` set if that does not happen.
+-- Waits until the visitor has few unanswered requests. Leaves \`${LIMITED_VARIABLE}\` set if that does not happen.
 local function turn(txn)
   local key = txn:get_var('txn.muster_key')
-  local limit, wait_ms = ${UNANSWERED.requests}, txn.f:be_server_timeout()
-  if key:find('@upload$') then limit = ${UNANSWERED.uploads} end
+  local limit, wait_ms = ${UNANSWERED_LIMITS.requests}, txn.f:be_server_timeout()
+  if key:find('@upload$') then limit = ${UNANSWERED_LIMITS.uploads} end
   -- An upload that waits stops its whole HTTP/2 connection, and so the uploads that it waits for. It waits only for a probe.
-  if limit == ${UNANSWERED.uploads} and txn.f:fc_http_major() >= 2 then
-    limit, wait_ms = ${UNANSWERED.http2Uploads}, (txn.c:table_gpt0(key, '${LIMITED_TABLE}') or 0) > 0 and 0 or ${2 * QUICK_MS}
+  if limit == ${UNANSWERED_LIMITS.uploads} and txn.f:fc_http_major() >= 2 then
+    limit, wait_ms = ${UNANSWERED_LIMITS.http2Uploads}, (txn.c:table_gpt0(key, '${LIMITED_TABLE}') or 0) > 0 and 0 or ${2 * QUICK_RESPONSE_MS}
   end
   if has_turn(txn, key, limit, 1) then return end
-  txn:set_var('${LIMITED}', 1)
+  txn:set_var('${LIMITED_VARIABLE}', 1)
   local until_ms = now_ms() + wait_ms
   while now_ms() < until_ms do
     pauses[key] = (pauses[key] or 0) + 1
     core.msleep(math.random(20 + pauses[key] // 10)) -- many requests pause longer, so they cost little CPU
     if has_turn(txn, key, limit, ${WAITED_FACTOR}) then
-      txn:unset_var('${LIMITED}')
+      txn:unset_var('${LIMITED_VARIABLE}')
       return
     end
   end

@@ -2,8 +2,13 @@
  * Generates the frontend lines that protect against untrusted clients, by limiting each client's
  * connections and sanitizing request headers.
  */
-import { type BalancerConfig, frontendNameOf, REFUSED_TABLE, VISITORS_TABLE } from '../config/config.ts'
-import { isClosed } from '../config/protections.ts'
+import {
+  type BalancerConfig,
+  resolveFrontendName,
+  REFUSED_TABLE,
+  CLIENTS_TABLE,
+} from '../config/config.ts'
+import { hasAccessRestrictions } from '../config/protections.ts'
 import type { FrontendSettings } from '../config/schema.ts'
 
 /**
@@ -12,7 +17,7 @@ import type { FrontendSettings } from '../config/schema.ts'
  * `muster doctor` uses.
  */
 export const TABLE_LINES = [
-  `backend ${VISITORS_TABLE}`,
+  `backend ${CLIENTS_TABLE}`,
   '    stick-table type ipv6 size 100k expire 1m store conn_cur,gpc0_rate(1m)',
   `backend ${REFUSED_TABLE}`,
   '    stick-table type integer size 1k store conn_cnt',
@@ -21,7 +26,7 @@ export const TABLE_LINES = [
 /**
  * The HAProxy expression that identifies a client: its IPv4 address, or its whole /64 network for IPv6.
  */
-export const VISITOR = 'src,ipmask(32,64)'
+export const CLIENT_KEY = 'src,ipmask(32,64)'
 /**
  * The HAProxy expression for a request's `Content-Length`. It saturates at 2^63 - 1, whereas
  * `req.hdr_val` would wrap around at 32 bits.
@@ -49,16 +54,16 @@ export function limitLines(
   const rule = `tcp-request ${frontend.accept_proxy ? 'session' : 'connection'}`
   const counts = Object.keys(config.frontends).map((name, index) => {
     const sum = index === 0 ? '' : ',add(sess.muster_used)'
-    return `${rule} set-var(sess.muster_used) fe_conn(${frontendNameOf(name, config)})${sum}`
+    return `${rule} set-var(sess.muster_used) fe_conn(${resolveFrontendName(name, config)})${sum}`
   })
   const isNearlyFull = `{ var(sess.muster_used) -m int gt ${Math.floor(maxconn * NEARLY_FULL)} }`
   const hasTooMany = `{ sc2_conn_cur,add(sess.muster_used) gt ${maxconn} }`
-  const isRefused = `${isNearlyFull} ${hasTooMany}${andUntrusted(frontend, config)}`
+  const isRefused = `${isNearlyFull} ${hasTooMany}${untrustedCondition(frontend, config)}`
   return [
     ...config.trusted_proxies.map(network => `acl muster.trusted src ${network}`),
     // This rule runs before HAProxy reads the PROXY header, so `src` is still the address of the proxy.
     ...(frontend.accept_proxy ? ['tcp-request connection reject unless muster.trusted'] : []),
-    `${rule} track-sc2 ${VISITOR} table ${VISITORS_TABLE}`,
+    `${rule} track-sc2 ${CLIENT_KEY} table ${CLIENTS_TABLE}`,
     ...counts,
     `${rule} track-sc1 int(0) table ${REFUSED_TABLE} if ${isRefused}`,
     `${rule} reject if ${isRefused}`,
@@ -83,10 +88,10 @@ const HOST = String.raw`^([A-Za-z0-9_.-]{0,254}|\[[0-9A-Fa-f:.]{2,45}\])(:[0-9]{
  * see the same host and path as the application.
  */
 export function targetLines(frontend: FrontendSettings, { extra, pools }: BalancerConfig): string[] {
-  const ownLines = [...Object.values(extra.frontends), ...Object.values(extra.pools)].flat()
+  const userLines = [...Object.values(extra.frontends), ...Object.values(extra.pools)].flat()
   const hasPathRules =
     frontend.routes.some(({ path }) => path !== null) ||
-    ownLines.some(line => /\b(?:path|url|base)/.test(line))
+    userLines.some(line => /\b(?:path|url|base)/.test(line))
   return [
     'http-request deny deny_status 405 if METH_CONNECT',
     `http-request return status 204 hdr Cache-Control no-store hdr Muster-Probe ok if { path_beg ${PROBE_PATH} }`,
@@ -102,7 +107,9 @@ export function targetLines(frontend: FrontendSettings, { extra, pools }: Balanc
       : []),
     // These routes match against the URL-decoded path. A path with an invalid escape can't be decoded
     // and would bypass them, so refuse it.
-    ...(frontend.routes.some(({ path, pool }) => path && (/[*$]$/.test(path) || isClosed(pools[pool])))
+    ...(frontend.routes.some(
+      ({ path, pool }) => path && (/[*$]$/.test(path) || hasAccessRestrictions(pools[pool])),
+    )
       ? ['http-request deny deny_status 400 if { path -m found } !{ path,url_dec -m found }']
       : []),
   ]
@@ -135,11 +142,11 @@ const FORBIDDEN_HEADERS = ['proxy', 'x-muster-queue', 'x[-_.]request[-_.]id']
  */
 export function forwardedLines(frontend: FrontendSettings, config: BalancerConfig): string[] {
   const binds = [...frontend.bind, ...(frontend.tls?.bind ?? [])]
-  const takesIpv4OverIpv6 = binds.some(bind => /^\[?::\]?:\d/.test(bind) && !bind.includes(' v6only'))
-  const hops = headerHops(frontend, config)
+  const acceptsIpv4OverIpv6 = binds.some(bind => /^\[?::\]?:\d/.test(bind) && !bind.includes(' v6only'))
+  const hops = countHeaderHops(frontend, config)
   return [
-    ...(takesIpv4OverIpv6 ? ['http-request set-src src,regsub(^::ffff:,)'] : []),
-    `http-request sc-inc-gpc0(2) if { req.hdr(x-forwarded-for) -m found }${andUntrusted(frontend, config)}`,
+    ...(acceptsIpv4OverIpv6 ? ['http-request set-src src,regsub(^::ffff:,)'] : []),
+    `http-request sc-inc-gpc0(2) if { req.hdr(x-forwarded-for) -m found }${untrustedCondition(frontend, config)}`,
     // A later proxy, such as nginx in front of PHP, removes every header that is listed in
     // `Connection`. Don't let a client use this to strip the headers that Muster sets.
     'http-request del-header connection if { req.hdr(connection) -i -m beg x-forwarded x-request-id host }',
@@ -210,13 +217,13 @@ function proxiedLines(hops: number): string[] {
  * must not make the proxy stop using the load balancer for the other applications.
  */
 function healthCheckLines({ pool, routes }: FrontendSettings, config: BalancerConfig): string[] {
-  const takesAddress = ({ host }: FrontendSettings['routes'][number]) =>
+  const matchesIpAddress = ({ host }: FrontendSettings['routes'][number]) =>
     host.length === 0 || host.some(name => new RegExp(ADDRESS).test(name))
-  if (config.trusted_proxies.length === 0 || pool !== null || routes.some(takesAddress)) return []
+  if (config.trusted_proxies.length === 0 || pool !== null || routes.some(matchesIpAddress)) return []
   const isCheck = `muster.trusted !{ req.hdr(x-forwarded-for) -m found }`
-  const hasNoName = [`{ req.hdr(host) -m reg '${ADDRESS}' }`, '!{ req.hdr(host) -m len 1: }']
+  const hasNoDomain = [`{ req.hdr(host) -m reg '${ADDRESS}' }`, '!{ req.hdr(host) -m len 1: }']
   return [
-    `http-request return status 200 content-type text/plain string "ok\\n" if ${hasNoName.map(test => `${isCheck} ${test}`).join(' || ')}`,
+    `http-request return status 200 content-type text/plain string "ok\\n" if ${hasNoDomain.map(test => `${isCheck} ${test}`).join(' || ')}`,
   ]
 }
 
@@ -238,7 +245,7 @@ export function idleLines({ trusted_proxies }: BalancerConfig): string[] {
  * Returns the number of proxies that are trusted to report the client's address in a header. A proxy
  * that uses the PROXY protocol isn't counted, because it has already reported the address that way.
  */
-function headerHops({ accept_proxy }: FrontendSettings, config: BalancerConfig): number {
+function countHeaderHops({ accept_proxy }: FrontendSettings, config: BalancerConfig): number {
   return config.trusted_proxies.length === 0 ? 0 : config.trusted_hops - Number(accept_proxy)
 }
 
@@ -246,8 +253,8 @@ function headerHops({ accept_proxy }: FrontendSettings, config: BalancerConfig):
  * Returns the suffix that restricts an HAProxy condition to senders that aren't trusted proxies. It is
  * empty if no proxy is trusted to send headers.
  */
-function andUntrusted(frontend: FrontendSettings, config: BalancerConfig): string {
-  return headerHops(frontend, config) === 0 ? '' : ' !muster.trusted'
+function untrustedCondition(frontend: FrontendSettings, config: BalancerConfig): string {
+  return countHeaderHops(frontend, config) === 0 ? '' : ' !muster.trusted'
 }
 
 /**

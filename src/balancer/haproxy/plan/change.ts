@@ -4,20 +4,20 @@ import type { Decided, ObservedServer, Server } from '../../pool/index.ts'
 import { type Attachments, parseEntries } from '../file/attachments.ts'
 import {
   backendOf,
-  nameIn,
+  sectionName,
   serverLines,
   type ServerLine,
   type Structure,
   withDisabledServers,
 } from '../file/config-structure.ts'
-import { mapEntriesIn, mapFilesOf } from '../file/name-maps.ts'
-import { type RuntimeCommand, commandLine, payloadOf } from '../runtime/commands.ts'
+import { extractMapEntries, buildMapFiles } from '../file/name-maps.ts'
+import { type RuntimeCommand, formatCommand, payloadOf } from '../runtime/commands.ts'
 import type { Layout, ServerFinder, ServerOnLine } from './layout.ts'
 import {
   serversToDisableInFile,
   type Plan,
   plan,
-  renamedServers,
+  findRenamedServers,
   type Running,
   type ServerTarget,
   type Wanted,
@@ -79,21 +79,21 @@ export interface Change {
  * @param reloadReasons If not empty, forces a reload for these reasons.
  * @throws TemplateError
  */
-export function planFor(
+export function planChange(
   observed: Observation,
   decided: Pick<Decided, 'servers' | 'removed'>,
   layout: Layout,
   reloadReasons: readonly string[] = [],
 ): Change {
   const { removed } = decided
-  const servers = layout.inOwnPools(decided.servers)
+  const servers = layout.filterByConfiguredPools(decided.servers)
   const { text, structure: config } = layout.renderFile(servers)
-  const targets = targetsOf(config, layout.serverFinder(servers))
-  addRemoved(targets, observed, removed, layout)
+  const targets = buildTargets(config, layout.createServerFinder(servers))
+  addTargetsForRemovedServers(targets, observed, removed, layout)
   const wanted: Wanted = {
     config,
     servers: targets,
-    attachments: withMapsOf(text, observed.wantedAttachments, layout),
+    attachments: withRenderedMaps(text, observed.wantedAttachments, layout),
   }
   return {
     text,
@@ -110,10 +110,10 @@ export function planFor(
  * Returns `attachments`, with the contents of each Muster-generated map replaced by the map entries in
  * `text`, the newly rendered configuration.
  */
-function withMapsOf(text: string, attachments: Attachments, { config }: Layout): Attachments {
+function withRenderedMaps(text: string, attachments: Attachments, { config }: Layout): Attachments {
   if (attachments.size === 0) return attachments
   const wanted = new Map(attachments)
-  for (const [path, entries] of mapFilesOf(mapEntriesIn(text), config)) {
+  for (const [path, entries] of buildMapFiles(extractMapEntries(text), config)) {
     const map = wanted.has(path) ? parseEntries('map', entries) : undefined
     if (map !== undefined) wanted.set(path, map)
   }
@@ -126,7 +126,7 @@ function withMapsOf(text: string, attachments: Attachments, { config }: Layout):
  */
 export function planWithoutReload({ wanted }: Change, observed: Observation): Plan {
   const { servers, loaded } = observed
-  const renamed = renamedServers(observed, wanted)
+  const renamed = findRenamedServers(observed, wanted)
   const keepsName = ([key]: [string, unknown]) => servers.has(key) && !renamed.has(key)
   const targets = new Map([...wanted.servers].filter(keepsName))
   return plan({ loaded, servers }, { config: loaded, servers: targets })
@@ -141,10 +141,10 @@ export function planForSlots(
   { servers }: Pick<Decided, 'servers'>,
   layout: Layout,
 ): Plan {
-  const findServer = layout.serverFinder(servers)
+  const findServer = layout.createServerFinder(servers)
   const targets = new Map<string, ServerTarget>()
   for (const { title, servers: lines } of running.loaded) {
-    const findInBackend = findServer(nameIn(title))
+    const findInBackend = findServer(sectionName(title))
     for (const line of lines) {
       const server = findInBackend(line)
       if (server === 'unmanaged' || !running.servers.has(line.key)) continue
@@ -152,28 +152,31 @@ export function planForSlots(
         server === 'free'
           ? line
           : { ...line, ip: server.wanted.ip, port: server.wanted.port, weight: server.weight }
-      targets.set(line.key, targetOf(next, server))
+      targets.set(line.key, buildTarget(next, server))
     }
   }
   return plan(running, { config: running.loaded, servers: targets })
 }
 
-export function commandsOf(planned: Plan): readonly RuntimeCommand[] {
+export function listPlannedCommands(planned: Plan): readonly RuntimeCommand[] {
   if (planned.kind === 'nothing') return []
   return [...planned.out, ...planned.after]
 }
 
-export function linesOf(planned: Plan): string[] {
-  return commandsOf(planned).map(commandLine)
+export function formatPlannedCommands(planned: Plan): string[] {
+  return listPlannedCommands(planned).map(formatCommand)
 }
 
 /**
  * Returns a short hash that identifies a change. Two changes have the same ID if they have the same
  * file and the same commands.
  */
-export function idOf({ text, plan: planned }: Change): string {
+export function computeChangeId({ text, plan: planned }: Change): string {
   const reasons = planned.kind === 'reload' ? planned.reasons : []
-  const commands = commandsOf(planned).map(command => [commandLine(command), payloadOf(command) ?? ''])
+  const commands = listPlannedCommands(planned).map(command => [
+    formatCommand(command),
+    payloadOf(command) ?? '',
+  ])
   const all = JSON.stringify([text, planned.kind, reasons, commands])
   return createHash('sha256').update(all).digest('hex').slice(0, 12)
 }
@@ -195,17 +198,17 @@ export function healthDownCommands(
   })
 }
 
-function targetsOf(structure: Structure, findServer: ServerFinder): Map<string, ServerTarget> {
+function buildTargets(structure: Structure, findServer: ServerFinder): Map<string, ServerTarget> {
   const targets = new Map<string, ServerTarget>()
   for (const { title, servers } of structure) {
-    const findInBackend = findServer(nameIn(title))
-    for (const line of servers) targets.set(line.key, targetOf(line, findInBackend(line)))
+    const findInBackend = findServer(sectionName(title))
+    for (const line of servers) targets.set(line.key, buildTarget(line, findInBackend(line)))
   }
   const conditional = structure.flatMap(({ conditionalServers }) => conditionalServers)
   for (const [key, lines] of groupBy(conditional, line => line.key)) {
     if (targets.has(key)) continue // An unconditional line for the server takes precedence.
     const findInBackend = findServer(backendOf(key))
-    const target = commonTarget(lines.map(line => targetOf(line, findInBackend(line))))
+    const target = mergeConditionalTargets(lines.map(line => buildTarget(line, findInBackend(line))))
     if (target !== undefined) targets.set(key, target)
   }
   return targets
@@ -217,21 +220,23 @@ function targetsOf(structure: Structure, findServer: ServerFinder): Map<string, 
  * @returns undefined if the lines describe different servers, a free slot, or a server that the user
  *   manages.
  */
-function commonTarget([first, ...others]: readonly ServerTarget[]): ServerTarget | undefined {
+function mergeConditionalTargets([first, ...others]: readonly ServerTarget[]):
+  | ServerTarget
+  | undefined {
   const isSame = others.every(
     ({ ip, port, admin }) => ip === first?.ip && port === first?.port && admin === first?.admin,
   )
   if (!isSame || first?.admin === undefined || first.owner !== 'muster') return undefined
-  return { ...first, ...SETTINGS_STAY, isConditional: true }
+  return { ...first, ...UNCHANGED_SETTINGS, isConditional: true }
 }
 
 /**
  * Values for a `ServerTarget` that leave all of the server's settings unchanged. That includes the
  * address, because requests to it may still be in progress.
  */
-const SETTINGS_STAY = { ip: undefined, port: undefined, weight: undefined, maxconn: undefined }
+const UNCHANGED_SETTINGS = { ip: undefined, port: undefined, weight: undefined, maxconn: undefined }
 
-function targetOf(line: ServerLine, server: ServerOnLine): ServerTarget {
+function buildTarget(line: ServerLine, server: ServerOnLine): ServerTarget {
   const { ip, port, weight, maxconn } = line
   if (server === 'unmanaged') {
     // Leave the weight alone if `agent-check` controls it.
@@ -276,18 +281,18 @@ function targetOf(line: ServerLine, server: ServerOnLine): ServerTarget {
  * - If the server has a fixed line in the user's template and its member has left, HAProxy's health
  *   checks decide whether it gets traffic.
  */
-function addRemoved(
+function addTargetsForRemovedServers(
   targets: Map<string, ServerTarget>,
   { servers, loaded }: Observation,
   removed: readonly Readonly<Server>[],
   layout: Layout,
 ): void {
   if (removed.length === 0) return
-  const addressesOf = ({ endpoint, wanted }: Server) => [endpoint, `${wanted.pool} ${wanted.ip}`]
-  const endpoints = new Set(removed.flatMap(addressesOf))
+  const toAddressKeys = ({ endpoint, wanted }: Server) => [endpoint, `${wanted.pool} ${wanted.ip}`]
+  const endpoints = new Set(removed.flatMap(toAddressKeys))
   // Withdrawn servers may still be shutting down.
   const withdrawn = removed.filter(({ liveness }) => liveness === 'withdrawn')
-  const stopping = new Set(withdrawn.flatMap(addressesOf))
+  const stopping = new Set(withdrawn.flatMap(toAddressKeys))
   const lines = serverLines(loaded)
   for (const [key, server] of servers) {
     const line = lines.get(key)
@@ -297,7 +302,7 @@ function addRemoved(
         : `${layout.staticServers()?.poolOf(backendOf(key))} ${line.ipWithoutPort}`
     if (line?.track !== undefined || !endpoints.has(address)) continue
     const target = targets.get(key)
-    if (target === undefined) targets.set(key, { ...SETTINGS_STAY, admin: 'maint' })
+    if (target === undefined) targets.set(key, { ...UNCHANGED_SETTINGS, admin: 'maint' })
     if (target?.owner !== 'user' || server.admin === 'ready') continue
     // Use `maint` rather than `drain`. Clients with sticky sessions still reach a drained server, so
     // the stopping member would keep waiting for them.

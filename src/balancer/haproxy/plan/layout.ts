@@ -1,12 +1,12 @@
 import { poolOf, type Server, toTemplateServer } from '../../pool/index.ts'
-import { type BalancerConfig, probesLikeHaproxy } from '../config/config.ts'
+import { type BalancerConfig, isProbeAsStrictAsHealthCheck } from '../config/config.ts'
 import {
   type LineCache,
   parseStructure,
   type ServerLine,
   type Structure,
 } from '../file/config-structure.ts'
-import { type DataCache, templateData } from '../file/data.ts'
+import { type DataCache, buildTemplateData } from '../file/data.ts'
 import type { Render } from '../file/template.ts'
 import { StaticServers } from './static-servers.ts'
 
@@ -89,7 +89,8 @@ export class Layout {
     // Without slots, a server is added by a reload, after which HAProxy treats it as up before checking
     // it.
     const haproxyChecksBeforeTraffic = this.usesSlots
-    const isProbeAsStrictAsCheck = !this.hasUserTemplate && probesLikeHaproxy(this.config.pools[pool])
+    const isProbeAsStrictAsCheck =
+      !this.hasUserTemplate && isProbeAsStrictAsHealthCheck(this.config.pools[pool])
     return !haproxyChecksBeforeTraffic || isProbeAsStrictAsCheck
   }
 
@@ -101,7 +102,7 @@ export class Layout {
     return this.#slots.has(pool)
   }
 
-  inOwnPools(servers: readonly Readonly<Server>[]): Readonly<Server>[] {
+  filterByConfiguredPools(servers: readonly Readonly<Server>[]): Readonly<Server>[] {
     return servers.filter(({ wanted }) => this.hasPool(wanted.pool))
   }
 
@@ -139,17 +140,17 @@ export class Layout {
    * @param address If given, such as `10.0.0.7:3000`, the result is undefined unless the slot's latest
    *   occupant had this address.
    */
-  memberInSlot(server: string, address?: string): string | undefined {
-    const slot = this.#slotNamed(server)
+  findMemberInSlot(server: string, address?: string): string | undefined {
+    const slot = this.#findSlot(server)
     return address === undefined || slot?.lastOccupant === address ? slot?.member : undefined
   }
 
   isFreeSlot(server: string): boolean {
-    const slot = this.#slotNamed(server)
+    const slot = this.#findSlot(server)
     return this.usesSlots && slot !== undefined && slot.occupant === undefined
   }
 
-  #slotNamed(server: string): Readonly<Slot> | undefined {
+  #findSlot(server: string): Readonly<Slot> | undefined {
     return this.#slots.get(poolOf(server))?.get(server.slice(server.indexOf('/') + 1))
   }
 
@@ -158,7 +159,7 @@ export class Layout {
    * @throws TemplateError
    */
   renderFile(servers: readonly Readonly<Server>[]): RenderedFile {
-    const inFile = serversInFile(this.inOwnPools(servers))
+    const inFile = withoutEnteringServers(this.filterByConfiguredPools(servers))
     const slots = new Map<string, readonly Readonly<Slot>[]>()
     if (this.usesSlots) for (const [pool, map] of this.#slots) slots.set(pool, map.slots)
     const checkCount = this.usesSlots
@@ -168,9 +169,9 @@ export class Layout {
     const data = inFile.map(toTemplateServer)
     const key = JSON.stringify([checkCount, data, inFile.map(server => this.slotOf(server))])
     if (this.#lastFile?.key === key) return this.#lastFile
-    const maxconn = maxconnFor(this.#descriptors, checkCount, this.config.max_connections)
+    const maxconn = computeMaxconn(this.#descriptors, checkCount, this.config.max_connections)
     const text = this.render(
-      templateData(this.config, data, slots, maxconn, this.staticServers(), this.#dataCache),
+      buildTemplateData(this.config, data, slots, maxconn, this.staticServers(), this.#dataCache),
     )
     this.#lastFile = { key, text, structure: parseStructure(text, this.#lineCache) }
     return this.#lastFile
@@ -180,9 +181,9 @@ export class Layout {
    * Returns the open file limit if it forced a lower `maxconn` in the last rendered configuration, and
    * undefined otherwise.
    */
-  fileLimit(): FileLimit | undefined {
-    const wanted = this.config.max_connections ?? MAXCONN
-    const allowed = maxconnFor(this.#descriptors, this.#checkCount, wanted)
+  findRestrictingFileLimit(): FileLimit | undefined {
+    const wanted = this.config.max_connections ?? DEFAULT_MAXCONN
+    const allowed = computeMaxconn(this.#descriptors, this.#checkCount, wanted)
     return allowed < wanted ? { filesMax: this.#descriptors, allowed } : undefined
   }
 
@@ -190,8 +191,9 @@ export class Layout {
    * Returns a function that looks up which of `servers` a given line of HAProxy's configuration stands
    * for.
    */
-  serverFinder(servers: readonly Readonly<Server>[]): ServerFinder {
-    if (!this.usesSlots) return finderByLine(serversInFile(servers), this.staticServers())
+  createServerFinder(servers: readonly Readonly<Server>[]): ServerFinder {
+    if (!this.usesSlots)
+      return createFinderByLine(withoutEnteringServers(servers), this.staticServers())
     const bySlot = new Map(
       servers.map(server => [this.#slots.get(server.wanted.pool)?.slotOf(server.endpoint), server]),
     )
@@ -228,7 +230,7 @@ export interface FileLimit {
  */
 const CHECKS_BLOCK = 100
 /** The default of `max_connections`. */
-const MAXCONN = 10_000
+const DEFAULT_MAXCONN = 10_000
 
 /**
  * Computes the highest `maxconn`, up to `wanted`, that fits within a file descriptor limit. With a
@@ -236,7 +238,7 @@ const MAXCONN = 10_000
  * @param checks The number of servers with a health check in the file, including free slots.
  * @param wanted The configured maximum.
  */
-export function maxconnFor(descriptors: number, checks: number, wanted = MAXCONN): number {
+export function computeMaxconn(descriptors: number, checks: number, wanted = DEFAULT_MAXCONN): number {
   // Reserve an estimated 1,000 descriptors for listeners, or 30% if the limit is low.
   const available = descriptors >= 4_096 ? descriptors - 1_000 : descriptors * 0.7
   const forChecks = Math.ceil(checks / CHECKS_BLOCK) * CHECKS_BLOCK // Each health check needs one descriptor.
@@ -248,7 +250,7 @@ export function maxconnFor(descriptors: number, checks: number, wanted = MAXCONN
  * Returns the servers that belong in HAProxy's configuration file, which excludes those that haven't
  * passed a probe yet.
  */
-function serversInFile(servers: readonly Readonly<Server>[]): readonly Readonly<Server>[] {
+function withoutEnteringServers(servers: readonly Readonly<Server>[]): readonly Readonly<Server>[] {
   return servers.filter(({ decision }) => decision.targetState !== 'entering')
 }
 
@@ -262,19 +264,22 @@ function serversInFile(servers: readonly Readonly<Server>[]): readonly Readonly<
  * - If several servers match, the first one is used.
  * - A static line with `disabled` matches no server, so that it stays disabled.
  */
-function finderByLine(servers: readonly Readonly<Server>[], statics?: StaticServers): ServerFinder {
+function createFinderByLine(
+  servers: readonly Readonly<Server>[],
+  statics?: StaticServers,
+): ServerFinder {
   const anyPool = ''
-  const found = new Map<string, Readonly<Server>>()
+  const serversByKey = new Map<string, Readonly<Server>>()
   const pools = new Set(servers.map(({ wanted }) => wanted.pool))
   for (const server of servers) {
     const { pool, ip, port, host } = server.wanted
     for (const scope of [pool, anyPool])
       for (const key of [`${scope} address ${ip} ${port}`, `${scope} name ${host}`])
-        if (!found.has(key)) found.set(key, server)
+        if (!serversByKey.has(key)) serversByKey.set(key, server)
     // A line without a port covers every port on its host, so it is drained if any server on that host
     // is drained.
     const key = `${pool} host ${ip}`
-    if (!found.has(key) || server.decision.targetState === 'drain') found.set(key, server)
+    if (!serversByKey.has(key) || server.decision.targetState === 'drain') serversByKey.set(key, server)
   }
   return backend => {
     const scope = pools.has(poolOf(backend)) ? poolOf(backend) : anyPool
@@ -282,13 +287,15 @@ function finderByLine(servers: readonly Readonly<Server>[], statics?: StaticServ
       const isStatic = statics?.keys.has(line.key) === true
       if (isStatic && line.disabled) return 'unmanaged'
       if (isStatic && line.ipWithoutPort !== undefined)
-        return found.get(`${statics.poolOf(backend)} host ${line.ipWithoutPort}`) ?? 'unmanaged'
+        return serversByKey.get(`${statics.poolOf(backend)} host ${line.ipWithoutPort}`) ?? 'unmanaged'
       const hasOwnName = line.ip !== undefined && isStatic
       const atIp = isStatic
         ? undefined
-        : found.get(`${statics?.poolOf(backend)} host ${line.ipWithoutPort}`)
-      const byName = hasOwnName ? undefined : found.get(`${scope} name ${line.name}`)
-      return found.get(`${scope} address ${line.ip} ${line.port}`) ?? byName ?? atIp ?? 'unmanaged'
+        : serversByKey.get(`${statics?.poolOf(backend)} host ${line.ipWithoutPort}`)
+      const byName = hasOwnName ? undefined : serversByKey.get(`${scope} name ${line.name}`)
+      return (
+        serversByKey.get(`${scope} address ${line.ip} ${line.port}`) ?? byName ?? atIp ?? 'unmanaged'
+      )
     }
   }
 }
@@ -379,7 +386,7 @@ export class SlotMap {
     let slot = this.#byOccupant.get(endpoint)
     if (slot === undefined) {
       if (this.freeCount === 0) {
-        this.growTo(sizeFor(this.#byOccupant.size + 1))
+        this.growTo(computeSlotCount(this.#byOccupant.size + 1))
         this.#hasRunOut = true
       }
       slot = this.#chooseFree(endpoint)
@@ -418,7 +425,7 @@ export class SlotMap {
     const occupied = this.#byOccupant.size
     const shareMin = occupied < HUGE_POOL ? FREE_SHARE_MIN : HUGE_FREE_SHARE_MIN
     if (this.#hasRunOut || this.freeCount < this.#slots.length * shareMin)
-      this.growTo(sizeFor(occupied))
+      this.growTo(computeSlotCount(occupied))
     this.#hasRunOut = false
   }
 
@@ -453,7 +460,7 @@ export class SlotMap {
  * Computes the number of slots that a pool grows to, which is 1.4 to 3 times the number of occupied
  * slots. The reserve is large because adding slots requires a reload.
  */
-function sizeFor(occupied: number): number {
+function computeSlotCount(occupied: number): number {
   const factor = occupied < LARGE_POOL ? 3 : occupied < HUGE_POOL ? 2 : 1.4
   return Math.ceil((occupied * factor) / SLOTS_BLOCK) * SLOTS_BLOCK
 }

@@ -1,11 +1,11 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { parseStructure } from '../file/config-structure.ts'
-import type { Admin } from '../../pool/index.ts'
-import { type RuntimeCommand, commandLine } from '../runtime/commands.ts'
+import type { AdminState } from '../../pool/index.ts'
+import { type RuntimeCommand, formatCommand } from '../runtime/commands.ts'
 import { serversToDisableInFile, type LiveServer, plan, type ServerTarget } from './plan.ts'
 
-const admin = fc.constantFrom<Admin>('ready', 'drain', 'maint')
+const admin = fc.constantFrom<AdminState>('ready', 'drain', 'maint')
 const ip = fc.constantFrom('10.0.0.1', '10.0.0.2', '2001:db8::1')
 const port = fc.constantFrom(80, 3000)
 const weight = fc.integer({ min: 0, max: 256 })
@@ -73,7 +73,8 @@ test('a plan takes servers out of rotation before the file is written, and puts 
     ['web/slot2', { ...base, ip: '10.0.0.2', port: 80, admin: 'ready', startsDown: true }],
   ])
   const step = plan({ loaded: [], servers }, { config: [], servers: wants })
-  const lines = step.kind === 'runtime' ? [step.out.map(commandLine), step.after.map(commandLine)] : []
+  const lines =
+    step.kind === 'runtime' ? [step.out.map(formatCommand), step.after.map(formatCommand)] : []
   expect(lines).toEqual([
     ['set server web/slot1 state maint'],
     [
@@ -143,7 +144,7 @@ test('a server that is known to be down stays out of rotation after a reload tha
     admin: 'ready',
   } as const
   const running = { loaded: file(['slot1', 'slot2', 'slot3']), servers }
-  const wanted = (first: Admin) => ({
+  const wanted = (first: AdminState) => ({
     config: file(['web-1', 'web-2']),
     servers: new Map<string, ServerTarget>([
       ['web/web-1', { ...want, admin: first }],
@@ -165,7 +166,7 @@ test('a server that a reload will rename keeps its traffic until the reload', ()
   const config = parseStructure(
     'backend web\n server web-1 10.0.0.1:3000 check\n server web-1:3001 10.0.0.1:3001 check\n',
   )
-  const planned = (admin: Admin) => {
+  const planned = (admin: AdminState) => {
     const servers = new Map<string, ServerTarget>([
       ['web/web-1', { ...ready, ...second }],
       ['web/web-1:3001', { ...ready, ...first, admin }],

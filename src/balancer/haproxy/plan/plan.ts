@@ -1,5 +1,5 @@
 import { formatAddress } from '../../../base/tools/index.ts'
-import { attachmentChanges, type Attachments } from '../file/attachments.ts'
+import { planAttachmentChanges, type Attachments } from '../file/attachments.ts'
 import {
   backendOf,
   cookieKeys,
@@ -8,7 +8,7 @@ import {
   type Structure,
 } from '../file/config-structure.ts'
 import { structuralDifferences } from '../file/structural-differences.ts'
-import type { Admin, ObservedServer } from '../../pool/index.ts'
+import type { AdminState, ObservedServer } from '../../pool/index.ts'
 import type { RuntimeCommand } from '../runtime/commands.ts'
 
 /** A server's current state in the running HAProxy. */
@@ -29,7 +29,7 @@ export interface ServerTarget {
    * The administrative state. Undefined if the server follows another server's state (`track`), or if
    * the user wrote its `server` line.
    */
-  readonly admin: Admin | undefined
+  readonly admin: AdminState | undefined
   /**
    * If true, the server is marked as down when it leaves maintenance, and stays down until it passes a
    * health check. For a server whose line the user wrote, this also applies when a drain ends.
@@ -94,11 +94,11 @@ const LINE_REASONS_MAX = 5
  */
 export function plan(running: Running, wanted: Wanted, reloadReasons: readonly string[] = []): Plan {
   const { attachments = new Map(), takesPayload } = running
-  const attached = attachmentChanges(attachments, wanted.attachments ?? new Map(), takesPayload)
+  const attached = planAttachmentChanges(attachments, wanted.attachments ?? new Map(), takesPayload)
   const reasons = [
     ...reloadReasons,
     ...structuralDifferences(running.loaded, wanted.config),
-    ...lineReasons(running.loaded, wanted),
+    ...describeChangedLines(running.loaded, wanted),
     ...attached.reasons,
   ]
   const phases: Phases = { out: [], settings: [], states: [] }
@@ -113,11 +113,11 @@ export function plan(running: Running, wanted: Wanted, reloadReasons: readonly s
   }
   const { out, settings, states } = phases
   if (reasons.length > 0) {
-    const renamed = renamedServers(running, wanted)
+    const renamed = findRenamedServers(running, wanted)
     const outNow = out.filter(command => !('server' in command && renamed.has(command.server)))
-    return { kind: 'reload', reasons, out: outNow, after: afterReload(running, wanted) }
+    return { kind: 'reload', reasons, out: outNow, after: planCommandsAfterReload(running, wanted) }
   }
-  const keyCommands = cookieKeyChanges(running.loaded, wanted.config)
+  const keyCommands = planCookieKeyChanges(running.loaded, wanted.config)
   const after = [...attached.commands, ...keyCommands, ...settings, ...states]
   if (out.length + after.length === 0) return { kind: 'nothing' }
   return { kind: 'runtime', out, after }
@@ -127,7 +127,7 @@ export function plan(running: Running, wanted: Wanted, reloadReasons: readonly s
  * Finds the servers that a reload will rename, for example because their member now has a second
  * server. These servers must stay in rotation under their old name until the reload.
  */
-export function renamedServers({ servers }: Running, wanted: Wanted): ReadonlySet<string> {
+export function findRenamedServers({ servers }: Running, wanted: Wanted): ReadonlySet<string> {
   const isNew = ([server, { admin = 'ready' }]: [string, ServerTarget]) =>
     admin === 'ready' && !servers.has(server)
   const endpoints = new Set([...wanted.servers].filter(isNew).map(entry => endpointKey(...entry)))
@@ -136,7 +136,7 @@ export function renamedServers({ servers }: Running, wanted: Wanted): ReadonlySe
 }
 
 /** Describes the changes to `server` lines that can only take effect through a reload. */
-function lineReasons(loaded: Structure, { config, servers }: Wanted): string[] {
+function describeChangedLines(loaded: Structure, { config, servers }: Wanted): string[] {
   if (loaded === config) return []
   const reasons: string[] = []
   const before = serverLines(loaded)
@@ -148,7 +148,7 @@ function lineReasons(loaded: Structure, { config, servers }: Wanted): string[] {
     const old = before.get(server)
     const owner = servers.get(server)?.owner
     if (old === undefined || old === line || owner === undefined) continue
-    const setting = changedSetting(old, line, owner)
+    const setting = findSettingNeedingReload(old, line, owner)
     if (setting !== undefined) reasons.push(`server ${server}: ${setting} changed`)
     if (reasons.length === LINE_REASONS_MAX) break
   }
@@ -159,7 +159,7 @@ function lineReasons(loaded: Structure, { config, servers }: Wanted): string[] {
  * Returns the name of a setting that differs between the two lines and can only be changed by a reload,
  * or undefined if there is none.
  */
-function changedSetting(
+function findSettingNeedingReload(
   old: ServerLine,
   line: ServerLine,
   owner: 'muster' | 'user',
@@ -179,7 +179,7 @@ function changedSetting(
  * Returns the commands that update changed dynamic cookie keys. Adding or removing a key isn't handled
  * here, because that requires a reload.
  */
-function cookieKeyChanges(loaded: Structure, wanted: Structure): RuntimeCommand[] {
+function planCookieKeyChanges(loaded: Structure, wanted: Structure): RuntimeCommand[] {
   const before = cookieKeys(loaded)
   return [...cookieKeys(wanted)]
     .filter(([backend, key]) => before.has(backend) && before.get(backend) !== key)
@@ -194,9 +194,9 @@ function cookieKeyChanges(loaded: Structure, wanted: Structure): RuntimeCommand[
  * @returns Server keys such as `web/slot1`, in the order of the file.
  */
 export function serversToDisableInFile(running: Running, wanted: Wanted): string[] {
-  const down = downServers(running, wanted)
+  const down = findDownServers(running, wanted)
   if (down.size === 0) return []
-  const upEndpoints = endpointsOf(running, ({ isUp }) => isUp !== false)
+  const upEndpoints = listReadyEndpoints(running, ({ isUp }) => isUp !== false)
   const servingBackends = new Set<string>()
   for (const [server, line] of serverLines(wanted.config)) {
     const shouldServe = !line.disabled && (wanted.servers.get(server)?.admin ?? 'ready') === 'ready'
@@ -211,9 +211,9 @@ export function serversToDisableInFile(running: Running, wanted: Wanted): string
 }
 
 /** Finds the servers that should be in rotation, but must pass a health check first. */
-function downServers(running: Running, wanted: Wanted): Set<string> {
+function findDownServers(running: Running, wanted: Wanted): Set<string> {
   const down = new Set<string>()
-  const downEndpoints = endpointsOf(running, ({ isUp }) => isUp === false)
+  const downEndpoints = listReadyEndpoints(running, ({ isUp }) => isUp === false)
   for (const [server, target] of wanted.servers) {
     if (target.startsDown !== true && downEndpoints.size === 0) continue
     const line = serverLines(wanted.config).get(server)
@@ -228,10 +228,10 @@ function downServers(running: Running, wanted: Wanted): Set<string> {
  * Returns the commands to send to a new HAProxy worker right after it has loaded the configuration
  * file.
  */
-function afterReload(running: Running, wanted: Wanted): RuntimeCommand[] {
+function planCommandsAfterReload(running: Running, wanted: Wanted): RuntimeCommand[] {
   const phases: Phases = { out: [], settings: [], states: [] }
   const healthCommands: RuntimeCommand[] = []
-  const down = downServers(running, wanted)
+  const down = findDownServers(running, wanted)
   // These servers are disabled because they are down.
   const disabledByMuster = new Set(serversToDisableInFile(running, wanted))
   for (const [server, line] of serverLines(wanted.config)) {
@@ -252,7 +252,10 @@ function afterReload(running: Running, wanted: Wanted): RuntimeCommand[] {
  * `web 10.0.0.2:3000`. Endpoints are used instead of server names, because a new template may change
  * the names.
  */
-function endpointsOf({ servers }: Running, matches: (server: LiveServer) => boolean): Set<string> {
+function listReadyEndpoints(
+  { servers }: Running,
+  matches: (server: LiveServer) => boolean,
+): Set<string> {
   const endpoints = new Set<string>()
   for (const [server, live] of servers)
     if (live.admin === 'ready' && matches(live)) endpoints.add(endpointKey(server, live))

@@ -1,7 +1,7 @@
 import type { TemplateServer } from '../../pool/index.ts'
 import type { BalancerConfig } from '../config/config.ts'
-import { nameIn, parseStructure, type Section, type ServerLine } from '../file/config-structure.ts'
-import { templateData } from '../file/data.ts'
+import { sectionName, parseStructure, type Section, type ServerLine } from '../file/config-structure.ts'
+import { buildTemplateData } from '../file/data.ts'
 import type { Render } from '../file/template.ts'
 
 type Member = Pick<TemplateServer, 'pool' | 'host' | 'ip' | 'port'>
@@ -55,7 +55,7 @@ export class StaticServers {
       }
       const pools = [...new Set(all.flatMap(line => poolOn(line) ?? []))]
       for (const pool of pools) this.#byPool.set(pool, [...(this.#byPool.get(pool) ?? []), backend])
-      if (pools.length > 0) this.#poolsByBackend.set(nameIn(title), pools)
+      if (pools.length > 0) this.#poolsByBackend.set(sectionName(title), pools)
     }
   }
 
@@ -79,7 +79,7 @@ export class StaticServers {
   }
 
   /** Returns the static servers in the first backend that lists the members of this pool. */
-  of(pool: string): readonly Pick<ServerLine, 'key' | 'name'>[] {
+  listForPool(pool: string): readonly Pick<ServerLine, 'key' | 'name'>[] {
     const [backend] = this.#byPool.get(pool) ?? []
     return backend === undefined ? [] : [...backend.lines, ...backend.numbered]
   }
@@ -96,20 +96,20 @@ export class StaticServers {
   /** Returns true if `server` has a static line in every backend that contains its pool's members. */
   includes(server: Member): boolean {
     const backends = this.#byPool.get(server.pool) ?? []
-    return backends.length > 0 && backends.every(({ lines }) => lines.some(isLineOf(server)))
+    return backends.length > 0 && backends.every(({ lines }) => lines.some(createLineMatcher(server)))
   }
 
   /**
    * Returns the location at which the template disables a server, such as `haproxy.cfg.hbs:12`. The
    * result is undefined unless the server has static lines and all of them are `disabled`.
    */
-  disabledAt(server: Member): string | undefined {
+  findDisablingLine(server: Member): string | undefined {
     const backends = this.#byPool.get(server.pool) ?? []
-    const own = backends.flatMap(({ lines, conditional }) =>
-      [...lines, ...conditional].filter(isLineOf(server)),
+    const serverLines = backends.flatMap(({ lines, conditional }) =>
+      [...lines, ...conditional].filter(createLineMatcher(server)),
     )
-    const [first] = own
-    if (first === undefined || !own.every(({ disabled }) => disabled)) return undefined
+    const [first] = serverLines
+    if (first === undefined || !serverLines.every(({ disabled }) => disabled)) return undefined
     return this.#render.placeOf?.(first.key) ?? first.key
   }
 
@@ -130,7 +130,7 @@ export class StaticServers {
       const [, first = '1', last = '0'] = /^(?:(\d+)-)?(\d+)$/.exec(range) ?? []
       const length = Math.min(Number(last) - Number(first) + 1, NUMBERED_MAX)
       const names = Array.from({ length }, (_, index) => `${prefix}${Number(first) + index}`)
-      const servers = names.map(name => ({ name, key: `${nameIn(title)}/${name}` }))
+      const servers = names.map(name => ({ name, key: `${sectionName(title)}/${name}` }))
       for (const { key } of servers) this.keys.add(key)
       return servers
     })
@@ -142,7 +142,7 @@ export class StaticServers {
  * compared by IP address. If a line has a host name instead of an IP address, its server name is
  * compared with the member's name.
  */
-function isLineOf({ host, ip, port }: Member): (line: ServerLine) => boolean {
+function createLineMatcher({ host, ip, port }: Member): (line: ServerLine) => boolean {
   return line => {
     if (line.ipWithoutPort !== undefined) return line.ipWithoutPort === ip
     return line.ip === undefined ? line.name === host : line.ip === ip && line.port === port
@@ -154,15 +154,15 @@ function isLineOf({ host, ip, port }: Member): (line: ServerLine) => boolean {
  * @throws TemplateError
  */
 export function renderSample(render: Render, config: BalancerConfig) {
-  const samples = Object.keys(config.pools).map(sampleServer)
-  return { samples, text: render(templateData(config, samples, new Map(), 1)) }
+  const samples = Object.keys(config.pools).map(createSampleServer)
+  return { samples, text: render(buildTemplateData(config, samples, new Map(), 1)) }
 }
 
 /**
  * Creates a fictitious server for a pool, which shows where a template puts the members' servers.
  * @param index Gives each sample a distinct address in the range reserved for benchmarks (RFC 2544).
  */
-function sampleServer(pool: string, index: number): TemplateServer {
+function createSampleServer(pool: string, index: number): TemplateServer {
   const name = `muster-sample-${index}`
   const ip = `198.18.${(index >> 8) % 256}.${index % 256}`
   return { pool, name, host: name, ip, port: 1, weight: 1, state: 'ready', targetState: 'ready' }

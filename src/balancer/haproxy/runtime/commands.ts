@@ -1,13 +1,13 @@
 import { quote } from '../../../base/tools/index.ts'
 import { UnknownReplyError } from '../config/errors.ts'
 import type { AttachmentCommand } from '../file/attachments.ts'
-import type { Admin, ObservedServer } from '../../pool/index.ts'
+import type { AdminState, ObservedServer } from '../../pool/index.ts'
 
 /** A change that can be made through HAProxy's runtime socket, without a reload. */
 export type RuntimeCommand =
   | AttachmentCommand
   | { readonly kind: 'cookie-key'; readonly backend: string; readonly key: string }
-  | { readonly kind: 'state'; readonly server: string; readonly to: Admin }
+  | { readonly kind: 'state'; readonly server: string; readonly to: AdminState }
   | { readonly kind: 'health-down' | 'health-up'; readonly server: string }
   | { readonly kind: 'addr'; readonly server: string; readonly ip: string; readonly port: number }
   | { readonly kind: 'weight'; readonly server: string; readonly to: number }
@@ -17,7 +17,7 @@ export type RuntimeCommand =
  * Formats a command as a line for HAProxy's runtime socket. The command's fields aren't checked here,
  * so they must already be valid.
  */
-export function commandLine(command: RuntimeCommand): string {
+export function formatCommand(command: RuntimeCommand): string {
   switch (command.kind) {
     case 'state':
       return `set server ${command.server} state ${command.to}`
@@ -63,8 +63,8 @@ export function payloadOf(command: RuntimeCommand): string | undefined {
  */
 export function assertSuccess(command: RuntimeCommand, reply: string): void {
   const text = reply.replace(/^\[\d\]:\s*/, '').trim() // Strip the severity prefix.
-  if (text === '' || SUCCESS[command.kind]?.test(text) === true) return
-  const line = commandLine(command).slice(0, 200)
+  if (text === '' || SUCCESS_REPLIES[command.kind]?.test(text) === true) return
+  const line = formatCommand(command).slice(0, 200)
   throw new UnknownReplyError(`HAProxy answered ${quote(text.slice(0, 200))} to ${quote(line)}`)
 }
 
@@ -72,7 +72,7 @@ export function assertSuccess(command: RuntimeCommand, reply: string): void {
  * The non-empty replies with which HAProxy 2.6 and 3.x report success. An empty reply always means
  * success.
  */
-const SUCCESS: Partial<Record<RuntimeCommand['kind'], RegExp>> = {
+const SUCCESS_REPLIES: Partial<Record<RuntimeCommand['kind'], RegExp>> = {
   addr: /^(nothing changed|(IP changed from|no need to change the (addr|port)|port changed from))/,
   'set ssl cert': /^Transaction (created|updated) for certificate /,
   'commit ssl cert': /Success!$/,
@@ -87,7 +87,7 @@ const SUCCESS: Partial<Record<RuntimeCommand['kind'], RegExp>> = {
  * Returns the numeric field `name` from the response to `show info`, or undefined if there is no such
  * field.
  */
-export function numberIn(info: string, name: string): number | undefined {
+export function parseInfoNumber(info: string, name: string): number | undefined {
   const found = new RegExp(`^${name}: (\\d+)`, 'm').exec(info)
   return found === null ? undefined : Number(found[1])
 }
@@ -141,13 +141,13 @@ export function parseServersState(
       ip,
       port: Number(port),
       weight: Number(weight),
-      admin: adminOf(Number(admin)),
+      admin: toAdminState(Number(admin)),
       isUp: state !== '0',
       isChecked: ((Number(check) | Number(agentCheck)) & HAS_CHECK_BIT) !== 0,
       isChecking: (Number(check) & IS_CHECKING_BIT) !== 0,
     }
     const last = earlier?.next().value
-    if (last?.[0] === key && isSame(last[1], server)) states.set(last[0], last[1])
+    if (last?.[0] === key && isSameServerState(last[1], server)) states.set(last[0], last[1])
     // Copy `ip`, because a substring would keep the whole response in memory.
     else states.set(key, { ...server, ip: Buffer.from(ip).toString() })
   }
@@ -162,7 +162,7 @@ export function withoutAges(text: string): string {
   return text.replace(/(\n(?:[^ \n]+ ){9})\d+/g, '$1')
 }
 
-function isSame(a: ObservedServer, b: ObservedServer): boolean {
+function isSameServerState(a: ObservedServer, b: ObservedServer): boolean {
   return (
     a.ip === b.ip &&
     a.port === b.port &&
@@ -175,7 +175,7 @@ function isSame(a: ObservedServer, b: ObservedServer): boolean {
   )
 }
 
-function adminOf(bits: number): Admin {
+function toAdminState(bits: number): AdminState {
   if ((bits & MAINT_BITS) !== 0) return 'maint'
   return (bits & DRAIN_BITS) !== 0 ? 'drain' : 'ready'
 }

@@ -1,5 +1,10 @@
 import { expect, test } from 'vitest'
-import { remainingRequests, NO_REQUESTS, parseAges, sumOf } from './remaining-requests.ts'
+import {
+  countRemainingRequests,
+  NO_REQUESTS,
+  parseAges,
+  sumRemainingRequests,
+} from './remaining-requests.ts'
 
 const STATES = `1
 # be_id be_name srv_id srv_name srv_addr srv_op_state srv_admin_state srv_uweight srv_iweight srv_time_since_last_change srv_check_status srv_check_result srv_check_health srv_check_state srv_agent_state bk_f_forced_id srv_f_forced_id srv_fqdn srv_port srvrecord
@@ -19,7 +24,7 @@ garbage be=web srv=slot1 age=99d
 `
 
 test("an address's requests are counted across all servers with that address, including those in maintenance", () => {
-  const found = remainingRequests({ states: STATES, stat: STAT, sess: SESS }, [
+  const found = countRemainingRequests({ states: STATES, stat: STAT, sess: SESS }, [
     '10.0.0.7:3000',
     '10.0.0.9:3000',
   ])
@@ -40,7 +45,7 @@ test("an address's requests are counted across all servers with that address, in
 })
 
 test('a server that never received a request has no last request time', () => {
-  const found = remainingRequests({ states: STATES, stat: STAT }, ['10.0.0.8:3000']).get(
+  const found = countRemainingRequests({ states: STATES, stat: STAT }, ['10.0.0.8:3000']).get(
     '10.0.0.8:3000',
   )
   const servers = new Map([['web/slot2', 0]])
@@ -76,12 +81,17 @@ test('the requests of two workers are summed, keeping the oldest and the most re
     isReachable: true,
     servers: y,
   }
-  expect(sumOf(a, b)).toEqual({ ...b, sessions: 3, agesMs: [5_000], servers: new Map([...x, ...y]) })
+  expect(sumRemainingRequests(a, b)).toEqual({
+    ...b,
+    sessions: 3,
+    agesMs: [5_000],
+    servers: new Map([...x, ...y]),
+  })
 })
 
 test('requests still count for an address shortly after it has lost its slot', () => {
   const formerly = new Map([['10.0.0.9:3000', ['web/slot3', 'web/slot99']]])
-  const found = remainingRequests(
+  const found = countRemainingRequests(
     { states: STATES, stat: STAT, sess: SESS },
     ['10.0.0.9:3000'],
     formerly,

@@ -1,7 +1,7 @@
 import { formatAddress, groupBy } from '../../../base/tools/index.ts'
 import type { ObservedServer } from '../../pool/index.ts'
 import { parseServersState } from './commands.ts'
-import { parseSessions, statisticsByServer, sessionsOn } from './statistics.ts'
+import { parseSessions, parseStatisticsByServer, countOpenSessions } from './statistics.ts'
 
 /** HAProxy's unfinished requests to one address. */
 export interface RemainingRequests {
@@ -46,7 +46,7 @@ export type FormerServers = ReadonlyMap<string, readonly string[]>
  * Looks up the `ip:port` endpoints that a member really announces, for a `backend/server` to which the
  * user's template gives a different port or no port. Returns undefined for all other servers.
  */
-export type EndpointsOf = (server: string) => readonly string[] | undefined
+export type EndpointResolver = (server: string) => readonly string[] | undefined
 
 export const NO_REQUESTS: RemainingRequests = {
   sessions: 0,
@@ -67,20 +67,20 @@ export const NO_REQUESTS: RemainingRequests = {
  *   they may have a different address by now.
  * @returns The requests to each endpoint, keyed by `ip:port`.
  */
-export function remainingRequests(
+export function countRemainingRequests(
   texts: { readonly states: string; readonly stat: string; readonly sess?: string },
   endpoints: readonly string[],
   former: FormerServers = new Map(),
-  endpointsOf?: EndpointsOf,
+  endpointsOf?: EndpointResolver,
 ): Map<string, RemainingRequests> {
   const servers = [...parseServersState(texts.states)].flatMap(([server, state]) =>
     (endpointsOf?.(server) ?? [formatAddress(state)]).map(endpoint => ({ server, state, endpoint })),
   )
   const byEndpoint = groupBy(servers, ({ endpoint }) => endpoint)
-  const statistics = statisticsByServer(texts.stat)
+  const statistics = parseStatisticsByServer(texts.stat)
   const ages = parseAges(texts.sess ?? '')
   const requestsOn = (server: string, state?: ObservedServer): RemainingRequests => {
-    const sessions = sessionsOn(statistics.get(server))
+    const sessions = countOpenSessions(statistics.get(server))
     return {
       sessions,
       servers: new Map([[server, sessions]]),
@@ -95,27 +95,29 @@ export function remainingRequests(
     const current = (byEndpoint.get(endpoint) ?? []).map(({ server, state }) =>
       requestsOn(server, state),
     )
-    const sum = current.reduce(sumOf, NO_REQUESTS)
+    const sum = current.reduce(sumRemainingRequests, NO_REQUESTS)
     if (sum.isReachable) return [endpoint, sum]
     const formerServers = (former.get(endpoint) ?? []).filter(server => !sum.servers.has(server))
-    return [endpoint, formerServers.map(server => requestsOn(server)).reduce(sumOf, sum)]
+    return [endpoint, formerServers.map(server => requestsOn(server)).reduce(sumRemainingRequests, sum)]
   })
   return new Map(counts)
 }
 
-/** Returns the lines of `show servers state` that `remainingRequests` needs for these endpoints. */
-export function statesAbout(
+/** Returns the lines of `show servers state` that `countRemainingRequests` needs for these endpoints. */
+export function filterStatesByEndpoints(
   states: string,
   endpoints: readonly string[],
   former: FormerServers = new Map(),
-  endpointsOf?: EndpointsOf,
+  endpointsOf?: EndpointResolver,
 ): string {
   const wanted = new Set(endpoints.flatMap(endpoint => [endpoint, ...(former.get(endpoint) ?? [])]))
   const lines: string[] = []
-  for (const { 0: line, 1: backend, 2: name, 3: ip = '', 4: port } of states.matchAll(ADDRESS)) {
+  for (const { 0: line, 1: backend, 2: name, 3: ip = '', 4: port } of states.matchAll(
+    SERVER_ADDRESS_LINE,
+  )) {
     const server = `${backend}/${name}`
-    const own = endpointsOf?.(server) ?? [formatAddress({ ip, port: Number(port) })]
-    if (wanted.has(server) || own.some(endpoint => wanted.has(endpoint))) lines.push(line)
+    const serverEndpoints = endpointsOf?.(server) ?? [formatAddress({ ip, port: Number(port) })]
+    if (wanted.has(server) || serverEndpoints.some(endpoint => wanted.has(endpoint))) lines.push(line)
   }
   return lines.join('\n')
 }
@@ -124,9 +126,9 @@ export function statesAbout(
  * Matches a server's line in `show servers state`, and captures be_name, srv_name, srv_addr and
  * srv_port.
  */
-const ADDRESS = /^\d+ (\S+) \S+ (\S+) (\S+)(?: \S+){13} (\S+)/gm
+const SERVER_ADDRESS_LINE = /^\d+ (\S+) \S+ (\S+) (\S+)(?: \S+){13} (\S+)/gm
 
-export function sumOf(a: RemainingRequests, b: RemainingRequests): RemainingRequests {
+export function sumRemainingRequests(a: RemainingRequests, b: RemainingRequests): RemainingRequests {
   const servers = new Map(a.servers)
   for (const [server, sessions] of b.servers) servers.set(server, sessions + (servers.get(server) ?? 0))
   const quietTimes = [a.quietMs, b.quietMs].filter(ms => ms !== undefined)

@@ -12,22 +12,22 @@ export const SHOW_STATISTICS = 'show stat -1 4 -1'
  * - more than this many servers are needed
  * - HAProxy has at most this many servers in total
  */
-const SINGLE_QUESTIONS_MAX = 200
+const SINGLE_SERVER_QUERIES_MAX = 200
 
 /**
  * Returns the `show stat` commands that cover the servers with the given IP addresses. Querying all
  * servers can be expensive, because the 14,000 lines of a large pool amount to 4 MB.
  * @param states The response to `show servers state`.
  */
-export function showStatisticsOf(ips: ReadonlySet<string>, states: string): string[] {
+export function buildStatCommandsForIps(ips: ReadonlySet<string>, states: string): string[] {
   const commands: string[] = []
   let count = 0
   for (const [, backendId = '', serverId, ip = ''] of states.matchAll(/^(\d+) \S+ (\d+) \S+ (\S+)/gm)) {
     count++
-    if (ips.has(ip)) commands.push(showServer(backendId, serverId))
+    if (ips.has(ip)) commands.push(buildStatCommand(backendId, serverId))
   }
-  return count <= SINGLE_QUESTIONS_MAX || commands.length > SINGLE_QUESTIONS_MAX
-    ? showBackendsOf(states)
+  return count <= SINGLE_SERVER_QUERIES_MAX || commands.length > SINGLE_SERVER_QUERIES_MAX
+    ? buildStatCommandsForBackends(states)
     : commands
 }
 
@@ -35,15 +35,18 @@ export function showStatisticsOf(ips: ReadonlySet<string>, states: string): stri
  * The maximum number of backends that are queried one by one. With more backends, a single query for
  * all of them is faster.
  */
-const SINGLE_BACKENDS_MAX = 16
+const SINGLE_BACKEND_QUERIES_MAX = 16
 
 /**
  * Returns the `show stat` commands that cover the backends in `states`, which contains lines from
  * `show servers state`.
  */
-export function showBackendsOf(states: string, commandsMax = SINGLE_BACKENDS_MAX): string[] {
+export function buildStatCommandsForBackends(
+  states: string,
+  commandsMax = SINGLE_BACKEND_QUERIES_MAX,
+): string[] {
   const ids = [...new Set(states.match(/^\d+(?= )/gm))]
-  return ids.length > commandsMax ? [SHOW_STATISTICS] : ids.map(id => showServer(id))
+  return ids.length > commandsMax ? [SHOW_STATISTICS] : ids.map(id => buildStatCommand(id))
 }
 
 /**
@@ -51,12 +54,12 @@ export function showBackendsOf(states: string, commandsMax = SINGLE_BACKENDS_MAX
  * omitted. The backend is addressed by ID, because a frontend can have the same name. The `#` prevents
  * HAProxy from choosing a pool whose name is that number.
  */
-function showServer(backendId: string, serverId = '-1'): string {
+function buildStatCommand(backendId: string, serverId = '-1'): string {
   return `show stat #${backendId} 4 ${serverId}`
 }
 
 /** A server in the response to `show stat`. Counters restart at 0 with each reload. */
-export type ServerStatistics = Readonly<ReturnType<typeof statisticsOf>>
+export type ServerStatistics = Readonly<ReturnType<typeof toServerStatistics>>
 
 /**
  * A row of `show stat`, as a function that returns the value in the named column. It returns an empty
@@ -69,40 +72,40 @@ type StatRow = (column: string) => string
  * because newer HAProxy versions have more columns. Rows are split one at a time, so that their hundred
  * cells each aren't all in memory at once.
  */
-export function statRows<T>(csv: string, read: (row: StatRow) => T): T[] {
+export function mapStatRows<T>(csv: string, read: (row: StatRow) => T): T[] {
   const [head = '', ...rows] = csv.split('\n').filter(row => row !== '')
-  const names = cellsOf(head.replace(/^# /, ''))
+  const names = splitCsvRow(head.replace(/^# /, ''))
   const columns = new Map(names.map((name, index) => [name, index]))
   // The half of each row after the `-` column is skipped. It holds the HTTP/2 and TLS counters.
-  const used = columns.get('-')
+  const usedColumnCount = columns.get('-')
   return rows.map(row => {
-    const cells = cellsOf(row, used)
+    const cells = splitCsvRow(row, usedColumnCount)
     return read(column => cells[columns.get(column) ?? -1] ?? '')
   })
 }
 
 export function parseStatistics(csv: string): ServerStatistics[] {
-  return statRows(csv, row => (row('type') === '2' ? [statisticsOf(row)] : [])).flat() // Type 2 is a server.
+  return mapStatRows(csv, row => (row('type') === '2' ? [toServerStatistics(row)] : [])).flat() // Type 2 is a server.
 }
 
 /** Parses the response to `show stat` into a map keyed by `backend/server`. */
-export function statisticsByServer(csv: string): Map<string, ServerStatistics> {
+export function parseStatisticsByServer(csv: string): Map<string, ServerStatistics> {
   return new Map(parseStatistics(csv).map(server => [`${server.backend}/${server.server}`, server]))
 }
 
 /** The counters of a backend in `show stat`. They restart at 0 with each reload. */
-export type BackendCounters = Readonly<ReturnType<typeof countersOf>>
+export type BackendCounters = Readonly<ReturnType<typeof toBackendCounters>>
 
 /** The command that shows the statistics of all backends, without their servers. */
 export const SHOW_BACKENDS = 'show stat -1 2 -1'
 
 /** Parses the backend counters from the response to `SHOW_BACKENDS`. */
 export function parseBackends(csv: string): BackendCounters[] {
-  return statRows(csv, countersOf)
+  return mapStatRows(csv, toBackendCounters)
 }
 
-function countersOf(row: StatRow) {
-  const count = (column: string) => numberIn(row(column))
+function toBackendCounters(row: StatRow) {
+  const count = (column: string) => parseCount(row(column))
   const isHttp = row('mode') === 'http'
   const ended = count('stot') - count('scur')
   return {
@@ -131,12 +134,12 @@ function countersOf(row: StatRow) {
      * The number of requests whose connection HAProxy closed without a response. It has to be
      * calculated, because `show stat` has no column for it.
      */
-    unanswered: isHttp ? ended - responsesIn(row) : 0,
+    unanswered: isHttp ? ended - countResponses(row) : 0,
     /**
      * The number of responses, whether from a server or from HAProxy. This includes the 400 that
      * HAProxy may count when a client has already disconnected.
      */
-    responses: isHttp ? responsesIn(row) : ended,
+    responses: isHttp ? countResponses(row) : ended,
     /** The number of requests whose client disconnected before the response was complete. */
     clientAborts: isHttp ? count('cli_abrt') : 0,
     /**
@@ -156,13 +159,13 @@ function countersOf(row: StatRow) {
  * The counters of a server in `show stat`. They restart at 0 with each reload, but not when a slot gets
  * a new address.
  */
-export type ServerCounters = Readonly<ReturnType<typeof serverCountersOf>>
+export type ServerCounters = Readonly<ReturnType<typeof toServerCounters>>
 
 /**
  * Matches the `show stat` row of a server that is in maintenance and has no sessions. Captures the
  * backend, the server's name and its total number of requests.
  */
-const RESTING_SERVER = /^([^,\n]+),([^,]+),0,\d*,0,\d*,\d*,(\d+),(?:\d*,){9}MAINT.*/gm
+const IDLE_MAINTENANCE_ROW = /^([^,\n]+),([^,]+),0,\d*,0,\d*,\d*,(\d+),(?:\d*,){9}MAINT.*/gm
 
 /**
  * Parses the server counters from the response to `SHOW_STATISTICS`.
@@ -175,15 +178,15 @@ export function parseServers(
   before?: ReadonlyMap<string, ServerCounters>,
 ): ServerCounters[] {
   const changed = csv.replace(
-    RESTING_SERVER,
+    IDLE_MAINTENANCE_ROW,
     (line, backend: string, server: string, requests: string) => {
       const last = before?.get(`${backend}/${server}`)
-      const hasRested =
+      const stayedIdle =
         last?.open === 0 && last.requests === Number(requests) && last.status.startsWith('MAINT')
-      return hasRested && !last.isBackup ? '' : line
+      return stayedIdle && !last.isBackup ? '' : line
     },
   )
-  return statRows(changed, serverCountersOf)
+  return mapStatRows(changed, toServerCounters)
 }
 
 /**
@@ -191,13 +194,13 @@ export function parseServers(
  * @param isFree Returns true if the given `backend/server` is a free slot.
  */
 export function withoutFreeSlots(csv: string, isFree: (server: string) => boolean): string {
-  return csv.replace(RESTING_SERVER, (line, backend, server) =>
+  return csv.replace(IDLE_MAINTENANCE_ROW, (line, backend, server) =>
     isFree(`${backend}/${server}`) ? '' : line,
   )
 }
 
-function serverCountersOf(row: StatRow) {
-  const count = (column: string) => numberIn(row(column))
+function toServerCounters(row: StatRow) {
+  const count = (column: string) => parseCount(row(column))
   const isHttp = row('mode') === 'http'
   return {
     backend: row('pxname'),
@@ -217,7 +220,7 @@ function serverCountersOf(row: StatRow) {
     maxconn: count('slim') || undefined,
     requests: count('stot'),
     /** The number of responses that have started. In TCP mode, the number of connections. */
-    responses: isHttp ? responsesIn(row) : count('stot'),
+    responses: isHttp ? countResponses(row) : count('stot'),
     errors: count('hrsp_5xx'),
     broken: count('eresp'),
     serverAborts: count('srv_abrt'),
@@ -233,8 +236,8 @@ function serverCountersOf(row: StatRow) {
 
 const RESPONSE_COLUMNS = ['1xx', '2xx', '3xx', '4xx', '5xx', 'other'].map(kind => `hrsp_${kind}`)
 
-function responsesIn(row: StatRow): number {
-  return RESPONSE_COLUMNS.reduce((sum, column) => sum + numberIn(row(column)), 0)
+function countResponses(row: StatRow): number {
+  return RESPONSE_COLUMNS.reduce((sum, column) => sum + parseCount(row(column)), 0)
 }
 
 /**
@@ -313,16 +316,16 @@ export function parseSessions(sessions: string): Session[] {
 
 /** Counts the long sessions of each `backend/server` in the response to `show sess`. */
 export function parseLongSessions(sessions: string): Map<string, LongSessions> {
-  const found = new Map<string, LongSessions>()
+  const countsByServer = new Map<string, LongSessions>()
   for (const { server, kind } of parseSessions(sessions)) {
-    const counts = found.get(server) ?? { tunnels: 0, streams: 0, uploads: 0 }
-    found.set(server, kind === undefined ? counts : { ...counts, [kind]: counts[kind] + 1 })
+    const counts = countsByServer.get(server) ?? { tunnels: 0, streams: 0, uploads: 0 }
+    countsByServer.set(server, kind === undefined ? counts : { ...counts, [kind]: counts[kind] + 1 })
   }
-  return found
+  return countsByServer
 }
 
 /** Counts a server's requests and tunnels that are in progress or queued. */
-export function sessionsOn(server: ServerStatistics | undefined): number {
+export function countOpenSessions(server: ServerStatistics | undefined): number {
   return server === undefined ? 0 : server.traffic.sessions + server.traffic.queued
 }
 
@@ -330,16 +333,16 @@ export function sessionsOn(server: ServerStatistics | undefined): number {
  * Adds the session counts from the response to `show stat` to the entries of `servers`, which are keyed
  * by `backend/server`.
  */
-export function addStatistics(servers: Map<string, ObservedServer>, stat: string): void {
-  for (const [key, found] of statisticsByServer(stat)) {
+export function addSessionCounts(servers: Map<string, ObservedServer>, stat: string): void {
+  for (const [key, statistics] of parseStatisticsByServer(stat)) {
     const server = servers.get(key)
     // The spread comes last, because V8 would create a separate hidden class for each object literal
     // that starts with a spread.
-    if (server !== undefined) servers.set(key, { sessions: sessionsOn(found), ...server })
+    if (server !== undefined) servers.set(key, { sessions: countOpenSessions(statistics), ...server })
   }
 }
 
-function statisticsOf(row: StatRow) {
+function toServerStatistics(row: StatRow) {
   return {
     /** For example `web`, or `web.unsafe` for requests that may be unsafe to retry. */
     backend: row('pxname'),
@@ -349,14 +352,14 @@ function statisticsOf(row: StatRow) {
     address: row('addr') === '' ? undefined : row('addr'),
     /** For example `UP`, `DOWN 1/2`, `MAINT`, `DRAIN` or `no check`. */
     status: row('status'),
-    weight: numberIn(row('weight')),
+    weight: parseCount(row('weight')),
     /**
      * The time since the server last changed between UP and DOWN, in milliseconds. Undefined if it
      * never changed.
      */
-    statusAgeMs: millisecondsIn(row('lastchg')),
-    check: checkOf(row),
-    traffic: trafficOf(row),
+    statusAgeMs: parseSecondsToMs(row('lastchg')),
+    check: toCheckResult(row),
+    traffic: toTrafficStatistics(row),
   }
 }
 
@@ -366,46 +369,46 @@ function statisticsOf(row: StatRow) {
  */
 const NO_DURATION = '18446744073709551615'
 
-function checkOf(row: StatRow) {
+function toCheckResult(row: StatRow) {
   const [code, tookMs] = [row('check_code'), row('check_duration')]
   return {
     /** HAProxy's name for the result, such as `L7OK`. Empty before the first check. */
     status: row('check_status').replace(/^\* /, ''), // The prefix `* ` means that a check is in progress.
     /** The HTTP status of the check's response, or undefined if there was no HTTP response. */
-    code: code === '' ? undefined : numberIn(code),
-    tookMs: tookMs === '' || tookMs === NO_DURATION ? undefined : numberIn(tookMs),
+    code: code === '' ? undefined : parseCount(code),
+    tookMs: tookMs === '' || tookMs === NO_DURATION ? undefined : parseCount(tookMs),
     /** HAProxy's message, for example `Connection refused`. */
     words: (row('last_chk') || row('check_desc')).slice(0, MESSAGE_LENGTH_MAX),
-    failed: numberIn(row('chkfail')),
+    failed: parseCount(row('chkfail')),
   }
 }
 
-function trafficOf(row: StatRow) {
+function toTrafficStatistics(row: StatRow) {
   return {
     /** The number of requests in progress. */
-    sessions: numberIn(row('scur')),
+    sessions: parseCount(row('scur')),
     /** The number of queued requests that only this server can handle. */
-    queued: numberIn(row('qcur')),
+    queued: parseCount(row('qcur')),
     /** New sessions in the last second. */
-    perSecond: numberIn(row('rate')),
-    requests: numberIn(row('req_tot') || row('stot')),
-    errors5xx: numberIn(row('hrsp_5xx')),
-    connectErrors: numberIn(row('econ')),
-    responseErrors: numberIn(row('eresp')),
-    retries: numberIn(row('wretr')),
-    redispatches: numberIn(row('wredis')),
+    perSecond: parseCount(row('rate')),
+    requests: parseCount(row('req_tot') || row('stot')),
+    errors5xx: parseCount(row('hrsp_5xx')),
+    connectErrors: parseCount(row('econ')),
+    responseErrors: parseCount(row('eresp')),
+    retries: parseCount(row('wretr')),
+    redispatches: parseCount(row('wredis')),
     /** The time since the last request, in milliseconds. Undefined if there was no request. */
-    quietMs: millisecondsIn(row('lastsess')),
+    quietMs: parseSecondsToMs(row('lastsess')),
     /** The average time until a response starts, in milliseconds, over the last 1024 requests. */
-    responseMs: numberIn(row('rtime')),
+    responseMs: parseCount(row('rtime')),
     /** The average duration of a whole session, in milliseconds, over the last 1024 requests. */
-    totalMs: numberIn(row('ttime')),
+    totalMs: parseCount(row('ttime')),
   }
 }
 
 const MESSAGE_LENGTH_MAX = 256
 
-function cellsOf(row: string, countMax?: number): string[] {
+function splitCsvRow(row: string, countMax?: number): string[] {
   if (!row.includes('"')) return row.split(',', countMax)
   return [...row.matchAll(/(?:^|,)(?:"((?:[^"]|"")*)"|([^,]*))/g)].map(([, quoted, plain]) =>
     quoted === undefined ? (plain ?? '') : quoted.replaceAll('""', '"'),
@@ -413,7 +416,7 @@ function cellsOf(row: string, countMax?: number): string[] {
 }
 
 /** Parses a numeric cell. Returns 0 if the cell is empty, negative or not a number. */
-function numberIn(text: string): number {
+function parseCount(text: string): number {
   const value = Number(text)
   return Number.isFinite(value) && value >= 0 ? value : 0
 }
@@ -422,7 +425,7 @@ function numberIn(text: string): number {
  * Converts a cell in seconds to milliseconds. Returns undefined for -1, which HAProxy reports if the
  * event hasn't happened yet.
  */
-function millisecondsIn(text: string): number | undefined {
+function parseSecondsToMs(text: string): number | undefined {
   return /^\d{1,12}$/.test(text) ? Number(text) * 1000 : undefined
 }
 
@@ -430,7 +433,7 @@ function millisecondsIn(text: string): number | undefined {
  * An entry in the response to `show table`, which describes one client: an IPv4 address or an IPv6
  * network.
  */
-export interface Visitor {
+export interface ClientTableEntry {
   readonly address: string
   readonly connections: number
   /**
@@ -444,15 +447,15 @@ export interface Visitor {
  * Parses the response to `show table`. Each row's `counterOf` returns the value of a counter such as
  * `gpc0`, or 0 if the row has no such counter.
  */
-export function tableRows(table: string): { key: string; counterOf: (name: string) => number }[] {
+export function parseTableRows(table: string): { key: string; counterOf: (name: string) => number }[] {
   return [...table.matchAll(/ key=(?:::ffff:)?(\S+)( .*)/g)].map(([, key = '', data = '']) => ({
     key,
-    counterOf: name => numberIn(new RegExp(` ${name}(?:\\(\\d+\\))?=(\\d+)`).exec(data)?.[1] ?? ''),
+    counterOf: name => parseCount(new RegExp(` ${name}(?:\\(\\d+\\))?=(\\d+)`).exec(data)?.[1] ?? ''),
   }))
 }
 
-export function parseVisitors(table: string): Visitor[] {
-  return tableRows(table).map(({ key, counterOf }) => ({
+export function parseClientTable(table: string): ClientTableEntry[] {
+  return parseTableRows(table).map(({ key, counterOf }) => ({
     address: key,
     connections: counterOf('conn_cur'),
     forwarded: counterOf('gpc0_rate'),

@@ -35,11 +35,12 @@ const ADDRESSES_MAX = 8
  * Matches the TLS errors that don't prove that a site is broken. The site may use a private certificate
  * authority that only its users' browsers trust, or may require a client certificate.
  */
-const UNTRUSTED = /UNABLE_TO_(GET_ISSUER|VERIFY_LEAF)|SELF_SIGNED_CERT_IN_CHAIN|CERTIFICATE_REQUIRED/
+const INCONCLUSIVE_TLS_ERROR =
+  /UNABLE_TO_(GET_ISSUER|VERIFY_LEAF)|SELF_SIGNED_CERT_IN_CHAIN|CERTIFICATE_REQUIRED/
 
-type End = Pick<Probe, 'outcome' | 'result' | 'status'>
+type ProbeResult = Pick<Probe, 'outcome' | 'result' | 'status'>
 
-const REFUSES_ALL: End = {
+const ALL_PAGES_REFUSED: ProbeResult = {
   status: 400,
   outcome: 'bad',
   result:
@@ -62,8 +63,8 @@ class NoResponseError extends Error {
 export async function probeSite(url: string, options: ProbeOptions = {}): Promise<Probe[]> {
   let ips: string[]
   try {
-    const found = await lookup(hostnameOf(new URL(url)), { all: true })
-    ips = [...new Set(found.map(({ address }) => address))].slice(0, ADDRESSES_MAX)
+    const addresses = await lookup(hostnameOf(new URL(url)), { all: true })
+    ips = [...new Set(addresses.map(({ address }) => address))].slice(0, ADDRESSES_MAX)
   } catch (failure) {
     return hasCode(failure, 'ENOTFOUND')
       ? [{ url, outcome: 'blocked', result: 'its domain does not resolve to an address' }]
@@ -78,41 +79,49 @@ export async function probeSite(url: string, options: ProbeOptions = {}): Promis
  * Because a CDN can replace that ID, a second request goes to a random path to which HAProxy responds
  * itself.
  */
-async function probeAt(site: string, ip: string, { mayWake, sites = [], signal: given }: ProbeOptions) {
-  const signal = AbortSignal.any([AbortSignal.timeout(TIMEOUT_MS.all), ...(given ? [given] : [])])
+async function probeAt(
+  site: string,
+  ip: string,
+  { mayWake, sites = [], signal: callerSignal }: ProbeOptions,
+) {
+  const signal = AbortSignal.any([
+    AbortSignal.timeout(TIMEOUT_MS.all),
+    ...(callerSignal ? [callerSignal] : []),
+  ])
   const random = randomUUID()
-  const own = new URL(`${PROBE_PATH}/${random}`, site)
-  const first = mayWake ? own : new URL(`?muster-probe=${random}`, site)
+  const haproxyUrl = new URL(`${PROBE_PATH}/${random}`, site)
+  const firstUrl = mayWake ? haproxyUrl : new URL(`?muster-probe=${random}`, site)
   const ids: unknown[] = []
   const send = async (url: URL, cookie: string) => {
     const response = await request(
       url,
-      url.hostname === first.hostname ? ip : undefined,
+      url.hostname === firstUrl.hostname ? ip : undefined,
       cookie,
       signal,
     )
     ids.push(response.headers['x-request-id'])
     return response
   }
-  const follows = (url: URL) =>
+  const shouldFollow = (url: URL) =>
     !sites.some(other => other.mayWake && url.href.startsWith(other.url)) &&
-    (url.hostname === first.hostname || sites.some(other => url.href.startsWith(`${other.url}/`)))
+    (url.hostname === firstUrl.hostname || sites.some(other => url.href.startsWith(`${other.url}/`)))
   const [end] = await Promise.all([
-    followRedirects(first, send, follows).then(
+    followRedirects(firstUrl, send, shouldFollow).then(
       async last => {
         // A 400 doesn't prove that the site is broken. A WebSocket server responds with 400 and this
         // header (RFC 6455, 4.2.2), and an API may respond with 400 only for `/`, so a second path is
         // tried.
-        if (last.status !== 400 || last.headers['sec-websocket-version']) return describe(last, first)
-        const other = await send(new URL(random, first), '').catch(() => undefined)
-        return other?.status === 400 ? REFUSES_ALL : describe(last, first)
+        if (last.status !== 400 || last.headers['sec-websocket-version'])
+          return classifyResponse(last, firstUrl)
+        const other = await send(new URL(random, firstUrl), '').catch(() => undefined)
+        return other?.status === 400 ? ALL_PAGES_REFUSED : classifyResponse(last, firstUrl)
       },
-      (failure: unknown): End =>
+      (failure: unknown): ProbeResult =>
         failure instanceof NoResponseError
           ? { outcome: failure.outcome, result: failure.message }
           : { outcome: 'bad', result: 'it sent a redirect with an invalid URL or cookie' },
     ),
-    mayWake || request(own, ip, '', signal).catch(() => undefined),
+    mayWake || request(haproxyUrl, ip, '', signal).catch(() => undefined),
   ])
   const [id] = ids
   const marks = typeof id === 'string' && MARK.test(id) ? [random, id] : [random]
@@ -135,10 +144,10 @@ function request(url: URL, ip: string | undefined, cookie: string, signal: Abort
       ...(cookie && { cookie }),
     }
     const get = url.protocol === 'https:' ? getHttps : getHttp
-    const sent = get(url, { hostname: ip ?? hostnameOf(url), headers, agent: false, signal })
+    const outgoing = get(url, { hostname: ip ?? hostnameOf(url), headers, agent: false, signal })
     const fail = (outcome: Probe['outcome'], result: string) => {
       reject(new NoResponseError(outcome, result))
-      sent.destroy()
+      outgoing.destroy()
     }
     const { connect, response, body } = TIMEOUT_MS
     const timers = [
@@ -148,30 +157,30 @@ function request(url: URL, ip: string | undefined, cookie: string, signal: Abort
       ),
       setTimeout(() => fail('bad', `no response in ${response / 1_000} s`), response),
     ]
-    sent.on('close', () => timers.forEach(clearTimeout))
-    sent.on('socket', socket => socket.on('connect', () => (isConnected = true)))
-    sent.on('response', got => {
+    outgoing.on('close', () => timers.forEach(clearTimeout))
+    outgoing.on('socket', socket => socket.on('connect', () => (isConnected = true)))
+    outgoing.on('response', incoming => {
       let bytes = 0
       const end = () => {
-        resolve({ status: got.statusCode ?? 0, headers: got.headers })
-        sent.destroy()
+        resolve({ status: incoming.statusCode ?? 0, headers: incoming.headers })
+        outgoing.destroy()
       }
       timers.splice(0).forEach(clearTimeout)
       timers.push(setTimeout(end, body))
-      sent.prependListener('error', end)
-      got.on('data', (chunk: Buffer) => (bytes += chunk.length) > BODY_BYTES_MAX && end())
-      got.on('error', end).on('close', end)
+      outgoing.prependListener('error', end)
+      incoming.on('data', (chunk: Buffer) => (bytes += chunk.length) > BODY_BYTES_MAX && end())
+      incoming.on('error', end).on('close', end)
     })
-    sent.on('error', ({ code = '', message }: NodeJS.ErrnoException) => {
+    outgoing.on('error', ({ code = '', message }: NodeJS.ErrnoException) => {
       if (['ENETUNREACH', 'EADDRNOTAVAIL'].includes(code)) fail('unclear', 'there is no route to it')
       else if (code === 'ABORT_ERR') fail('unclear', 'the probe was aborted')
       else if (!isConnected) fail('blocked', `no connection (${code})`)
-      else fail(UNTRUSTED.test(code) ? 'unclear' : 'bad', message)
+      else fail(INCONCLUSIVE_TLS_ERROR.test(code) ? 'unclear' : 'bad', message)
     })
   })
 }
 
-function describe(last: Awaited<ReturnType<typeof followRedirects>>, first: URL): End {
+function classifyResponse(last: Awaited<ReturnType<typeof followRedirects>>, first: URL): ProbeResult {
   const { status, headers, url, isLoop } = last
   if (headers['muster-maintenance']) return { outcome: 'good', result: 'the maintenance page' }
   if (headers['muster-probe'])

@@ -1,10 +1,10 @@
 import { type Scope, sleep } from '../../../base/tools/index.ts'
 import type { From } from '../../pool/schema.ts'
-import { readTargets } from '../file/targets.ts'
+import { parseTargets } from '../file/targets.ts'
 import type { PoolContext, Provider } from '../provider.ts'
 import type { Entries } from '../registry.ts'
 import { followRegistry } from '../registry-provider.ts'
-import { readOutput } from './drivers/read-output.ts'
+import { readCommandOutput } from './drivers/read-output.ts'
 
 /**
  * Starts a provider that periodically runs a command, and reads the servers from its output. The format
@@ -22,12 +22,12 @@ export function startCommandProvider(
     for (;;) {
       // Wait for the interval after a failure too, because cloud APIs limit the number of calls.
       await sleep(clock, dueMs - clock.nowMs(), signal)
-      const output = await readOutput(call, clock, signal).finally(() => {
+      const output = await readCommandOutput(call, clock, signal).finally(() => {
         dueMs = clock.nowMs() + interval
       })
-      const found = readTargets(output, port, usesTls)
-      if (typeof found === 'string') throw new Error(found)
-      const { targets, refused, ignored } = found
+      const parsed = parseTargets(output, port, usesTls)
+      if (typeof parsed === 'string') throw new Error(parsed)
+      const { targets, refused, ignored } = parsed
       yield { entries: targets.map(target => ({ ...target, state: 'ready' })), refused, ignored }
     }
   }

@@ -5,26 +5,32 @@
 import { HttpClient, StatusError } from '../../../base/outbound/index.ts'
 import type { From } from '../../pool/schema.ts'
 import { AnyList, blockingQuery, type ListResponse } from '../drivers/blocking-query.ts'
-import { asDraining, hasTags, readInstances, stepsTo, without } from '../instances.ts'
+import {
+  asDraining,
+  hasTags,
+  parseInstances,
+  planRemovalSteps,
+  findRemovedInstances,
+} from '../instances.ts'
 import { NomadApi } from '../nomad/nomad-api.ts'
 import { NomadWorkload } from '../nomad/nomad-workload.ts'
 import type { PoolContext, StartProvider } from '../provider.ts'
 import type { Entries, Entry, Registry } from '../registry.ts'
 import { followRegistry } from '../registry-provider.ts'
-import { connectToConsul } from './connection.ts'
+import { readConsulConnection } from './connection.ts'
 import { ConsulInstance } from './health.ts'
 
-type Wish = NonNullable<From['consul']>
+type ConsulSelection = NonNullable<From['consul']>
 
 /**
  * The timeout for asking Consul why instances disappeared. The new server list can be delayed by this
  * long, so the timeout is shorter than a typical `shutdown_delay` in Nomad.
  */
-const LOOKUP_MS_MAX = 1_500
+const LOOKUP_TIMEOUT_MS = 1_500
 const NODES_MAX = 64
 
-export const startConsulProvider: StartProvider<Wish> = (wish, context, scope) =>
-  followRegistry(new ConsulRegistry(wish, context), context, scope)
+export const startConsulProvider: StartProvider<ConsulSelection> = (selection, context, scope) =>
+  followRegistry(new ConsulRegistry(selection, context), context, scope)
 
 /**
  * Lists the instances of a Consul service. It never uses Consul's `stale` mode, because a Consul server
@@ -34,7 +40,7 @@ class ConsulRegistry implements Registry {
   readonly provider = 'consul'
   readonly list: string
   readonly workload?: NomadWorkload
-  readonly #wish: Wish
+  readonly #selection: ConsulSelection
   readonly #client: HttpClient
   readonly #port: number
   /** The instances in the previous list. */
@@ -42,14 +48,14 @@ class ConsulRegistry implements Registry {
   /** The `host:port` of the servers that were most recently in rotation. */
   #served: ReadonlySet<string>
 
-  constructor(wish: Wish, context: PoolContext) {
-    const { service, tags, datacenter, nomad_job: job, nomad_group: group } = wish
+  constructor(selection: ConsulSelection, context: PoolContext) {
+    const { service, tags, datacenter, nomad_job: job, nomad_group: group } = selection
     this.list = `Consul's service ${service}${datacenter === undefined ? '' : ` in ${datacenter}`}`
-    this.#wish = wish
-    this.#client = new HttpClient(context.clock, () => connectToConsul(context))
+    this.#selection = selection
+    this.#client = new HttpClient(context.clock, () => readConsulConnection(context))
     this.#port = context.port
     const serving = context.lastServers.filter(({ state }) => state === 'ready')
-    this.#served = new Set(serving.map(server => this.#addressOf(server)))
+    this.#served = new Set(serving.map(server => this.#toAddress(server)))
     if (job === undefined) return
     const keys = { job: 'from.consul.nomad_job', group: 'from.consul.nomad_group' }
     const api = new NomadApi(context, undefined)
@@ -57,40 +63,46 @@ class ConsulRegistry implements Registry {
   }
 
   async *watch(signal: AbortSignal): AsyncGenerator<Entries> {
-    const { service, datacenter: dc } = this.#wish
+    const { service, datacenter: dc } = this.#selection
     // Don't use Consul's `passing` filter, because a draining instance would then look as if it had
     // been removed.
     const request = { path: `/v1/health/service/${encodeURIComponent(service)}`, query: { dc }, signal }
     try {
       for await (const response of blockingQuery(this.#client, request, 'x-consul-index'))
-        yield* await this.#listsFor(response, signal)
+        yield* await this.#buildLists(response, signal)
     } catch (failure) {
       if (!(failure instanceof StatusError) || failure.status !== 403) throw failure
-      const advice = `providers.consul.token_file or CONSUL_HTTP_TOKEN needs a valid token with ${this.#rights()}`
+      const advice = `providers.consul.token_file or CONSUL_HTTP_TOKEN needs a valid token with ${this.#describeRequiredPermissions()}`
       throw new Error(`${failure.message}; ${advice}`, { cause: failure })
     }
   }
 
-  async #listsFor({ items, headers, isNewer }: ListResponse, signal: AbortSignal): Promise<Entries[]> {
-    const { all, refused } = readInstances(items, ConsulInstance)
-    const listed = all.filter(instance => hasTags(instance, this.#wish.tags))
-    const gone = without(this.#listed, all)
-    const untagged = without(without(this.#listed, listed), gone)
+  async #buildLists(
+    { items, headers, isNewer }: ListResponse,
+    signal: AbortSignal,
+  ): Promise<Entries[]> {
+    const { all, refused } = parseInstances(items, ConsulInstance)
+    const listed = all.filter(instance => hasTags(instance, this.#selection.tags))
+    const gone = findRemovedInstances(this.#listed, all)
+    const untagged = findRemovedInstances(findRemovedInstances(this.#listed, listed), gone)
     this.#listed = listed
     const isScaledToZero = items.length === 0 && (await this.workload?.isScaledToZero(signal)) === true
     // An empty list isn't trusted, because Consul also returns one if the token has lost its
     // permissions.
     const isTrusted = isScaledToZero || (isNewer && items.length > 0)
-    const stopped = isTrusted ? await this.#stoppedOf(gone, signal) : []
-    const rights = `the token lacks ${this.#rights()}`
+    const stopped = isTrusted ? await this.#findStoppedByNomad(gone, signal) : []
+    const rights = `the token lacks ${this.#describeRequiredPermissions()}`
     // Consul sends this header since version 1.11.
     const isFiltered = headers['x-consul-results-filtered-by-acls'] === 'true'
     const unknown = isFiltered ? rights : `nothing has registered it, or ${rights}`
     const whyEmpty = all.length > 0 ? 'no instance has all the tags in from.consul.tags' : unknown
-    return stepsTo({ entries: this.#withLastResort(listed), refused, whyEmpty, isScaledToZero }, [
-      ...asDraining(stopped, 'says that Nomad is stopping it'),
-      ...asDraining(untagged, 'no longer lists it with the required tag'),
-    ])
+    return planRemovalSteps(
+      { entries: this.#withLastResort(listed), refused, whyEmpty, isScaledToZero },
+      [
+        ...asDraining(stopped, 'says that Nomad is stopping it'),
+        ...asDraining(untagged, 'no longer lists it with the required tag'),
+      ],
+    )
   }
 
   /**
@@ -98,18 +110,22 @@ class ConsulRegistry implements Registry {
    * stopping it, and never drains it. Instances also disappear when their node's Consul agent leaves,
    * so an instance counts as stopped only if its node is still registered in Consul.
    */
-  async #stoppedOf(gone: readonly ConsulInstance[], signal: AbortSignal): Promise<ConsulInstance[]> {
-    const ofNomad = gone.filter(({ isOfNomad }) => isOfNomad)
-    const request = { query: { dc: this.#wish.datacenter }, timeoutMs: LOOKUP_MS_MAX, signal }
-    const present = new Set<string>()
-    const look = async (node: string) => {
+  async #findStoppedByNomad(
+    gone: readonly ConsulInstance[],
+    signal: AbortSignal,
+  ): Promise<ConsulInstance[]> {
+    const nomadInstances = gone.filter(({ isOfNomad }) => isOfNomad)
+    const request = { query: { dc: this.#selection.datacenter }, timeoutMs: LOOKUP_TIMEOUT_MS, signal }
+    const registeredNodes = new Set<string>()
+    const lookUpNode = async (node: string) => {
       const path = `/v1/health/node/${encodeURIComponent(node)}`
-      if ((await this.#client.ask({ ...request, path }, AnyList)).value.length > 0) present.add(node)
+      if ((await this.#client.requestJson({ ...request, path }, AnyList)).value.length > 0)
+        registeredNodes.add(node)
     }
     await Promise.allSettled(
-      [...new Set(ofNomad.map(({ node }) => node))].slice(0, NODES_MAX).map(look),
+      [...new Set(nomadInstances.map(({ node }) => node))].slice(0, NODES_MAX).map(lookUpNode),
     )
-    return ofNomad.filter(({ node }) => present.has(node))
+    return nomadInstances.filter(({ node }) => registeredNodes.has(node))
   }
 
   /**
@@ -121,21 +137,21 @@ class ConsulRegistry implements Registry {
   #withLastResort(listed: readonly ConsulInstance[]): readonly Entry[] {
     const serving = listed.filter(({ state }) => state !== 'draining')
     if (serving.length > 0) {
-      this.#served = new Set(serving.map(instance => this.#addressOf(instance)))
+      this.#served = new Set(serving.map(instance => this.#toAddress(instance)))
       return listed
     }
     return listed.map(instance =>
-      instance.isUnchecked && this.#served.has(this.#addressOf(instance))
+      instance.isUnchecked && this.#served.has(this.#toAddress(instance))
         ? { ...instance, state: 'lost' }
         : instance,
     )
   }
 
-  #addressOf({ host, port = this.#port }: Pick<Entry, 'host' | 'port'>): string {
+  #toAddress({ host, port = this.#port }: Pick<Entry, 'host' | 'port'>): string {
     return `${host}:${port}`
   }
 
-  #rights(): string {
-    return `read on service "${this.#wish.service}" and on node_prefix ""`
+  #describeRequiredPermissions(): string {
+    return `read on service "${this.#selection.service}" and on node_prefix ""`
   }
 }

@@ -8,20 +8,20 @@ import * as z from 'zod'
 import { type RemoteAddress, HttpClient, StatusError } from '../../../base/outbound/index.ts'
 import {
   type CreateRegistrar,
-  isIdOf,
-  type Registered,
+  isInstanceIdOfNode,
+  type RegisteredInstance,
   type Registrar,
   type RegistrarContext,
   RENEW_MS,
   TTL_MS,
 } from '../registrar.ts'
-import { connectToConsul } from './connection.ts'
+import { readConsulConnection } from './connection.ts'
 
 /**
  * The time limit for a response. It can be short because the Consul agent responds from memory, even if
  * Consul has no leader.
  */
-const RESPONSE_MS = 3_000
+const RESPONSE_TIMEOUT_MS = 3_000
 /**
  * Consul deletes an entry that has been critical for this long, such as the entry of a dead host. One
  * minute is Consul's minimum.
@@ -54,7 +54,12 @@ const Checks = z.record(z.string(), z.object({ Status: z.string(), Notes: z.stri
  * Sends a request to one Consul agent.
  * @param path the part of the path after `/v1/agent/`
  */
-type Ask = <T>(method: string, path: string, schema: z.ZodType<T>, more?: object) => Promise<T>
+type ConsulRequester = <T>(
+  method: string,
+  path: string,
+  schema: z.ZodType<T>,
+  more?: object,
+) => Promise<T>
 
 export const createConsulRegistrar: CreateRegistrar = (place, context) =>
   new ConsulRegistrar(place ?? context.service, context)
@@ -77,18 +82,18 @@ class ConsulRegistrar implements Registrar {
     this.#context = context
   }
 
-  async set(instances: readonly Registered[], signal: AbortSignal): Promise<void> {
-    const { endpoints } = await connectToConsul(this.#context)
+  async set(instances: readonly RegisteredInstance[], signal: AbortSignal): Promise<void> {
+    const { endpoints } = await readConsulConnection(this.#context)
     const isCurrent = ({ name }: RemoteAddress) => Number(name === this.#current)
     const failures: unknown[] = []
     for (const endpoint of endpoints.toSorted((a, b) => isCurrent(b) - isCurrent(a))) {
       try {
-        await this.#setAt(endpoint, instances, signal)
-        for (const other of endpoints) if (!isCurrent(other)) void this.#cleanUp(other)
+        await this.#syncEntriesAt(endpoint, instances, signal)
+        for (const other of endpoints) if (!isCurrent(other)) void this.#deleteOldEntriesAt(other)
         return
       } catch (failure) {
         signal.throwIfAborted()
-        failures.push(this.#explained(failure))
+        failures.push(this.#addTokenAdvice(failure))
       }
     }
     throw failures[0]
@@ -102,18 +107,22 @@ class ConsulRegistrar implements Registrar {
    * Makes the entries at one Consul address match `instances`, and then renews their TTL checks. The
    * changes come first, because a stopping service waits for them.
    */
-  async #setAt(endpoint: RemoteAddress, instances: readonly Registered[], signal: AbortSignal) {
+  async #syncEntriesAt(
+    endpoint: RemoteAddress,
+    instances: readonly RegisteredInstance[],
+    signal: AbortSignal,
+  ) {
     this.#cleaning.get(endpoint.name)?.abort()
     this.#clean.delete(endpoint.name)
-    const ask = this.#askerOf(endpoint, signal)
+    const ask = this.#createRequester(endpoint, signal)
     const put = (path: string, id: string, more?: object) =>
       ask('PUT', `${path}/${encodeURIComponent(id)}`, z.unknown(), more)
-    const found = await this.#ownEntries(ask)
+    const found = await this.#readOwnEntries(ask)
     const checks = await ask('GET', 'checks', Checks)
     for (const instance of instances) {
       const { id, isDraining } = instance
-      const body = this.#entryOf(instance, endpoint)
-      if (!isSame(found.get(id), body) || checks[`service:${id}`] === undefined)
+      const body = this.#toConsulEntry(instance, endpoint)
+      if (!isEntryUpToDate(found.get(id), body) || checks[`service:${id}`] === undefined)
         await ask('PUT', 'service/register', z.unknown(), { body })
       const maintenance = checks[`_service_maintenance:${id}`]
       if (isDraining ? maintenance === undefined : maintenance?.Notes === DRAIN_REASON)
@@ -136,14 +145,14 @@ class ConsulRegistrar implements Registrar {
    * Deletes this host's entries at a Consul address that is no longer used. Runs in the background,
    * because the address may be dead. After a failure, the next `set` tries again.
    */
-  async #cleanUp(endpoint: RemoteAddress): Promise<void> {
+  async #deleteOldEntriesAt(endpoint: RemoteAddress): Promise<void> {
     const { name } = endpoint
     if (this.#clean.has(name) || this.#cleaning.has(name)) return
     const cleaning = new AbortController()
     this.#cleaning.set(name, cleaning)
-    const ask = this.#askerOf(endpoint, cleaning.signal)
+    const ask = this.#createRequester(endpoint, cleaning.signal)
     try {
-      for (const [id, { Meta }] of await this.#ownEntries(ask))
+      for (const [id, { Meta }] of await this.#readOwnEntries(ask))
         if (Meta?.[VIA] !== this.#current)
           await ask('PUT', `service/deregister/${encodeURIComponent(id)}`, z.unknown())
       if (!cleaning.signal.aborted) this.#clean.add(name)
@@ -153,14 +162,19 @@ class ConsulRegistrar implements Registrar {
     this.#cleaning.delete(name)
   }
 
-  async #ownEntries(ask: Ask): Promise<Map<string, z.output<typeof Service>>> {
+  async #readOwnEntries(ask: ConsulRequester): Promise<Map<string, z.output<typeof Service>>> {
     const own = Object.entries(await ask('GET', 'services', Services)).flatMap(([id, entry]) =>
-      entry?.Service === this.#service && isIdOf(this.#context.node, id) ? [[id, entry] as const] : [],
+      entry?.Service === this.#service && isInstanceIdOfNode(this.#context.node, id)
+        ? [[id, entry] as const]
+        : [],
     )
     return new Map(own)
   }
 
-  #entryOf({ id, ip, port, weight, tags, isDraining }: Registered, { name }: RemoteAddress) {
+  #toConsulEntry(
+    { id, ip, port, weight, tags, isDraining }: RegisteredInstance,
+    { name }: RemoteAddress,
+  ) {
     return {
       ID: id,
       Name: this.#service,
@@ -178,16 +192,25 @@ class ConsulRegistrar implements Registrar {
     }
   }
 
-  #askerOf(endpoint: RemoteAddress, signal: AbortSignal): Ask {
-    const connect = async () => ({ ...(await connectToConsul(this.#context)), endpoints: [endpoint] })
+  #createRequester(endpoint: RemoteAddress, signal: AbortSignal): ConsulRequester {
+    const connect = async () => ({
+      ...(await readConsulConnection(this.#context)),
+      endpoints: [endpoint],
+    })
     const client = new HttpClient(this.#context.clock, connect)
     return async (method, path, schema, more) => {
-      const request = { method, path: `/v1/agent/${path}`, timeoutMs: RESPONSE_MS, signal, ...more }
-      return (await client.ask(request, schema)).value
+      const request = {
+        method,
+        path: `/v1/agent/${path}`,
+        timeoutMs: RESPONSE_TIMEOUT_MS,
+        signal,
+        ...more,
+      }
+      return (await client.requestJson(request, schema)).value
     }
   }
 
-  #explained(failure: unknown): unknown {
+  #addTokenAdvice(failure: unknown): unknown {
     if (!(failure instanceof StatusError) || failure.status !== 403) return failure
     const right = `service "${this.#service}" { policy = "write" }`
     const advice = `it needs a token with ${right} (see providers.consul.token_file)`
@@ -195,7 +218,7 @@ class ConsulRegistrar implements Registrar {
   }
 }
 
-function isSame(
+function isEntryUpToDate(
   found: z.output<typeof Service> | undefined,
   wanted: Omit<z.output<typeof Service>, 'Service' | 'Tags'> & { readonly Tags: readonly string[] },
 ): boolean {

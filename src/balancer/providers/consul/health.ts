@@ -41,7 +41,7 @@ export const ConsulInstance = z
       host,
       port,
       weight: Service.Weights?.[hasWarning ? 'Warning' : 'Passing'],
-      ...stateOf(failing),
+      ...deriveState(failing),
       tags: Service.Tags ?? [],
       node: Node.Node,
       isOfNomad: Service.ID.startsWith('_nomad-task-'),
@@ -49,12 +49,12 @@ export const ConsulInstance = z
        * True if some checks are failing, but only because they haven't passed for the first time yet.
        * Every check starts out as critical, including after a restart of Consul.
        */
-      isUnchecked: failing.length > 0 && failing.every(isNew),
+      isUnchecked: failing.length > 0 && failing.every(isUnchangedSinceCreation),
     }
   })
 export type ConsulInstance = z.output<typeof ConsulInstance>
 
-function stateOf(failing: readonly Check[]): Pick<Entry, 'state' | 'why'> {
+function deriveState(failing: readonly Check[]): Pick<Entry, 'state' | 'why'> {
   if (failing.some(({ CheckID }) => MAINTENANCE.test(CheckID)))
     return { state: 'draining', why: 'says that it is in maintenance mode' }
   const check = failing.find(({ CheckID }) => CheckID !== NODE_CHECK)
@@ -65,6 +65,6 @@ function stateOf(failing: readonly Check[]): Pick<Entry, 'state' | 'why'> {
   }
 }
 
-function isNew({ CheckID, CreateIndex, ModifyIndex }: Check): boolean {
+function isUnchangedSinceCreation({ CheckID, CreateIndex, ModifyIndex }: Check): boolean {
   return !MAINTENANCE.test(CheckID) && CreateIndex !== undefined && CreateIndex === ModifyIndex
 }

@@ -12,7 +12,7 @@ import type { PoolContext, Provider } from '../provider.ts'
 import type { Entries, Entry, Registry } from '../registry.ts'
 import { followRegistry } from '../registry-provider.ts'
 import { NameServers, readResolvConf, type SrvRecord } from './drivers/resolver.ts'
-import { searchNames } from './search.ts'
+import { expandSearchDomains } from './search.ts'
 
 type DnsFrom = NonNullable<From['dns']>
 
@@ -52,21 +52,21 @@ class DnsRegistry implements Registry {
 
   async *watch(signal: AbortSignal): AsyncGenerator<Entries> {
     for (;;) {
-      const found = await this.#look(signal)
-      yield { ...found, entries: this.#withHeld(found.entries) }
+      const found = await this.#queryEntries(signal)
+      yield { ...found, entries: this.#includeRecentlySeen(found.entries) }
       await sleep(this.#context.clock, this.#from.interval, signal)
     }
   }
 
-  async #look(signal: AbortSignal): Promise<Entries> {
+  async #queryEntries(signal: AbortSignal): Promise<Entries> {
     const { address } = this.#context.settings.dns ?? {}
     using servers = new NameServers(address, signal)
     const names =
       this.#fullName === undefined
-        ? searchNames(this.#from.name, address === undefined ? await readResolvConf() : '')
+        ? expandSearchDomains(this.#from.name, address === undefined ? await readResolvConf() : '')
         : [this.#fullName]
     for (const name of names) {
-      const found = await this.#ask(name, servers)
+      const found = await this.#queryName(name, servers)
       if (found === undefined) continue
       this.#fullName = name
       return found
@@ -78,24 +78,24 @@ class DnsRegistry implements Registry {
    * Queries the records of `name` and converts them to entries.
    * @returns undefined if the name has no records of the configured type
    */
-  async #ask(name: string, servers: NameServers): Promise<Entries | undefined> {
+  async #queryName(name: string, servers: NameServers): Promise<Entries | undefined> {
     const { type, port } = this.#from
     if (type === 'SRV') {
-      const records = await servers.services(name)
-      return records.length === 0 ? undefined : await this.#entriesOf(records, servers)
+      const records = await servers.resolveSrv(name)
+      return records.length === 0 ? undefined : await this.#resolveSrvRecords(records, servers)
     }
     const ips = (await servers.addresses(name, type)).map(({ address }) => address).sort()
     if (ips.length === 0) return undefined
     return { entries: ips.map(host => ({ host, port, state: 'ready' })) }
   }
 
-  async #entriesOf(all: readonly SrvRecord[], servers: NameServers): Promise<Entries> {
+  async #resolveSrvRecords(all: readonly SrvRecord[], servers: NameServers): Promise<Entries> {
     const records = all
       .filter(({ name }) => name !== '')
       .map(record => ({ ...record, name: record.name.toLowerCase() }))
       .sort((a, b) => a.name.localeCompare(b.name) || a.port - b.port)
-    const problems = await this.#lookUp(records, servers)
-    const first = Math.min(...records.map(({ priority }) => priority))
+    const problems = await this.#resolveTargets(records, servers)
+    const lowestPriority = Math.min(...records.map(({ priority }) => priority))
     const entries = records.flatMap(({ name, port, priority, weight }) =>
       (this.#targets.get(name)?.ips ?? []).map(
         (host): Entry => ({
@@ -106,7 +106,7 @@ class DnsRegistry implements Registry {
           // isn't drained.
           weight: Math.max(1, weight),
           state: 'ready',
-          isBackup: priority > first,
+          isBackup: priority > lowestPriority,
         }),
       ),
     )
@@ -119,15 +119,15 @@ class DnsRegistry implements Registry {
    * @throws if there would be too many entries. Each SRV record yields one entry per address of its
    *   target, so two DNS responses can expand to millions of entries.
    */
-  async #lookUp(records: readonly SrvRecord[], servers: NameServers): Promise<string[]> {
+  async #resolveTargets(records: readonly SrvRecord[], servers: NameServers): Promise<string[]> {
     const { clock } = this.#context
     const queue = new JobQueue(LOOKUPS_MAX)
     const before = this.#targets
     const targets: typeof before = new Map()
     const lookUp = async (name: string): Promise<string | undefined> => {
-      const known = before.get(name)
-      if (known !== undefined) targets.set(name, known)
-      if (known !== undefined && clock.nowMs() < known.dueMs) return undefined
+      const cached = before.get(name)
+      if (cached !== undefined) targets.set(name, cached)
+      if (cached !== undefined && clock.nowMs() < cached.dueMs) return undefined
       try {
         const found = await servers.addresses(name)
         const ttlMs = Math.min(TARGET_MS_MAX, ...found.map(({ ttl }) => ttl * 1_000))
@@ -143,7 +143,7 @@ class DnsRegistry implements Registry {
         // include this target. Fail the whole lookup, because a list without the target would drain its
         // servers.
         if (before.size === 0 && this.#context.lastServers.length > 0) throw failure
-        return known === undefined ? messageOf(failure) : undefined
+        return cached === undefined ? messageOf(failure) : undefined
       }
     }
     let entryCount = 0
@@ -159,7 +159,7 @@ class DnsRegistry implements Registry {
     return problems.filter(problem => problem !== undefined)
   }
 
-  #withHeld(entries: readonly Entry[]): readonly Entry[] {
+  #includeRecentlySeen(entries: readonly Entry[]): readonly Entry[] {
     if (this.#from.hold === 0) return entries
     const nowMs = this.#context.clock.nowMs()
     for (const entry of entries)

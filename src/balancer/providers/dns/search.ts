@@ -2,7 +2,7 @@
  * Expands a name with the search domains, and returns the candidates in the order of resolv.conf(5).
  * Node's resolver ignores `search` and `ndots`, so this function applies them.
  */
-export function searchNames(name: string, resolvConf: string): string[] {
+export function expandSearchDomains(name: string, resolvConf: string): string[] {
   if (name.endsWith('.')) return [name.slice(0, -1)]
   const lines = resolvConf.split('\n').map(line =>
     line

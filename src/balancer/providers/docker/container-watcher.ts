@@ -13,46 +13,46 @@ import {
 } from '../../../base/tools/index.ts'
 import {
   DockerClient,
-  EngineError,
-  EngineEvent,
+  DockerError,
+  DockerEvent,
   InspectedContainer,
   InspectedImage,
   ListedContainer,
   ListedService,
   runHealthCheck,
 } from '../../../base/docker/index.ts'
-import { advertisedAddress } from '../../../gossip/memberlist/index.ts'
+import { chooseAdvertisedAddress } from '../../../gossip/memberlist/index.ts'
 import type { WantedServer } from '../../pool/index.ts'
 import {
   CONTAINERS_MAX,
   type HostContainers,
   type LabeledContainer,
   type RouteGroup,
-  routeGroupsOf,
-  withPriorities,
+  buildRouteGroups,
+  applyTraefikPriorities,
 } from '../../routes/index.ts'
 import type { ServiceEndpoint } from '../../../host/supervisor/index.ts'
 import type { NodeSettings } from '../../../cluster/node/schema.ts'
 import type { ProviderAlert } from '../sentences.ts'
 import {
   type ContainerServer,
-  describe,
+  describeLabeledContainer,
   type FoundContainer,
-  foundOf,
-  type Known,
-  knownOf,
+  buildFoundContainer,
+  type ContainerFacts,
+  buildContainerFacts,
   type LabelHost,
-  reasonOf,
-  type Run,
-  seenFromOutside,
-  swarmServiceOf,
+  findUnreadyReason,
+  type ContainerReadiness,
+  withoutUnreachablePools,
+  toSwarmPlaceholder,
 } from './found-container.ts'
 
 /**
  * The longest interval between two listings of the containers. Listing them periodically catches
  * changes for which no Docker event arrived.
  */
-const LOOK_AT_LEAST_EVERY_MS = 60_000
+const LIST_INTERVAL_MS_MAX = 60_000
 /**
  * The delay before the containers are listed again, after an event or after a failed request to Docker.
  */
@@ -67,11 +67,11 @@ const UNREADY_MS_MAX = 3_000
  * How long a new container may take to open its port before the closed port is reported as a problem.
  * Most applications start listening within this time.
  */
-const START_MS = 10_000
+const STARTUP_GRACE_MS = 10_000
 const LIST_MS_MAX = 10_000
-const MISSED_SECONDS = 10
+const EVENT_REPLAY_SECONDS = 10
 const PROBE_MS_MAX = 1_000
-const FIRST_LOOK_MS_MAX = 1_000
+const FIRST_LISTING_MS_MAX = 1_000
 const EVENTS = [
   'create',
   'update',
@@ -101,7 +101,7 @@ export async function watchContainers(
   deps: Deps,
   scope: Scope,
 ): Promise<ContainerWatcher> {
-  const { addr } = advertisedAddress(cluster.bind, cluster.advertise, 0)
+  const { addr } = chooseAdvertisedAddress(cluster.bind, cluster.advertise, 0)
   const ip = ipFromBytes(addr) ?? cluster.bind.ip
   const log = componentLog(deps.log, 'containers')
   const host = { ip, isExposedByDefault: docker.exposed_by_default }
@@ -116,7 +116,7 @@ export async function watchContainers(
  * watcher keeps the last known list of containers.
  */
 export class ContainerWatcher {
-  readonly #engine: DockerClient
+  readonly #docker: DockerClient
   readonly #host: LabelHost
   readonly #deps: Deps
   readonly #changes: Listeners
@@ -124,12 +124,12 @@ export class ContainerWatcher {
    * Caches the inspected data of each container, by ID and name. Without the cache, each listing would
    * cost one more request for each container.
    */
-  #known = new Map<string, Known>()
+  #inspectionCache = new Map<string, ContainerFacts>()
   /** The containers with labels from the last listing, oldest first. */
-  #found: readonly FoundContainer[] = []
-  #hasLooked = false
+  #containers: readonly FoundContainer[] = []
+  #hasListed = false
   /** The readiness state of each running container, by container ID. */
-  readonly #runs = new Map<string, Run>()
+  readonly #runs = new Map<string, ContainerReadiness>()
   /**
    * The IDs of containers that have exited. Docker may still list them as running for another second.
    */
@@ -137,10 +137,10 @@ export class ContainerWatcher {
   #lastState = ''
   #problem: string | undefined
   #wake = new AbortController()
-  readonly #firstLook = deferred()
+  readonly #firstListing = deferred()
 
-  constructor(engine: DockerClient, host: LabelHost, deps: Deps) {
-    this.#engine = engine
+  constructor(docker: DockerClient, host: LabelHost, deps: Deps) {
+    this.#docker = docker
     this.#host = host
     this.#deps = deps
     this.#changes = new Listeners('containers', deps.log)
@@ -155,17 +155,19 @@ export class ContainerWatcher {
   }
 
   /** Returns the servers that are ready. */
-  #servers(): (ContainerServer & { readonly container: string })[] {
-    return this.#found.flatMap(container =>
+  #listReadyServers(): (ContainerServer & { readonly container: string })[] {
+    return this.#containers.flatMap(container =>
       container.servers
-        .filter(({ pool }) => reasonOf(container, pool, this.#runs.get(container.id)) === undefined)
+        .filter(
+          ({ pool }) => findUnreadyReason(container, pool, this.#runs.get(container.id)) === undefined,
+        )
         .map(server => ({ container: container.name, ...server })),
     )
   }
 
   /** Returns the servers of all running containers, as services for `GET /v1/host`. */
-  running() {
-    return this.#found.flatMap(({ id: containerId, name, image: version, servers }) =>
+  listRunningServers() {
+    return this.#containers.flatMap(({ id: containerId, name, image: version, servers }) =>
       servers.map(({ pool, hostPort: port }) => ({
         name,
         pool,
@@ -179,7 +181,7 @@ export class ContainerWatcher {
 
   /** Returns the ready servers that other hosts can reach. This node announces them in its record. */
   publishedServers(): ServiceEndpoint[] {
-    const published = this.#servers().filter(({ isPublished }) => isPublished)
+    const published = this.#listReadyServers().filter(({ isPublished }) => isPublished)
     return published.map(({ pool, hostPort, weight = 1 }) => ({ pool, port: hostPort, weight }))
   }
 
@@ -189,8 +191,8 @@ export class ContainerWatcher {
    * @param host the name of this node
    */
   localServers(host: string): WantedServer[] | undefined {
-    if (!this.#hasLooked) return undefined
-    return this.#servers()
+    if (!this.#hasListed) return undefined
+    return this.#listReadyServers()
       .filter(({ isPublished }) => !isPublished)
       .map(({ pool, container, ip, hostPort: port, weight = 1 }) => ({
         pool,
@@ -210,7 +212,7 @@ export class ContainerWatcher {
    * stopped containers are included, so that requests wait for the container to start again.
    */
   routes(): RouteGroup[] | undefined {
-    return this.#hasLooked ? routeGroupsOf(this.#found) : undefined
+    return this.#hasListed ? buildRouteGroups(this.#containers) : undefined
   }
 
   /**
@@ -219,9 +221,9 @@ export class ContainerWatcher {
    * @param isForOthers true to describe the containers as load balancers on other hosts see them
    */
   containers(isForOthers = false): LabeledContainer[] {
-    return this.#found
+    return this.#containers
       .slice(0, CONTAINERS_MAX)
-      .map(container => describe(container, this.#runs.get(container.id), isForOthers))
+      .map(container => describeLabeledContainer(container, this.#runs.get(container.id), isForOthers))
   }
 
   /**
@@ -229,9 +231,9 @@ export class ContainerWatcher {
    * hosts, with a hash of its contents as the version. Returns undefined if Docker hasn't responded
    * yet.
    */
-  forOtherHosts(): { readonly version: string; readonly document: HostContainers } | undefined {
-    if (!this.#hasLooked) return undefined
-    const routes = routeGroupsOf(this.#found.map(seenFromOutside))
+  describeForOtherHosts(): { readonly version: string; readonly document: HostContainers } | undefined {
+    if (!this.#hasListed) return undefined
+    const routes = buildRouteGroups(this.#containers.map(withoutUnreachablePools))
     const document = { routes, containers: this.containers(true) }
     // Leave the output of health checks out of the hash, because it can differ on every run and would
     // keep changing the version.
@@ -253,14 +255,14 @@ export class ContainerWatcher {
   }
 
   /**
-   * Starts watching the containers. Resolves after the first listing, or after `FIRST_LOOK_MS_MAX` if
+   * Starts watching the containers. Resolves after the first listing, or after `FIRST_LISTING_MS_MAX` if
    * that comes first.
    */
   async start(scope: Scope): Promise<void> {
     // Don't let a hung Docker daemon delay the agent's shutdown.
-    scope.run(signal => Promise.race([this.#run(signal), aborted(signal)]))
-    const timer = this.#deps.clock.after(FIRST_LOOK_MS_MAX, this.#firstLook.resolve)
-    await this.#firstLook.promise
+    scope.run(signal => Promise.race([this.#run(signal), waitForAbort(signal)]))
+    const timer = this.#deps.clock.after(FIRST_LISTING_MS_MAX, this.#firstListing.resolve)
+    await this.#firstListing.promise
     timer.cancel()
   }
 
@@ -271,12 +273,14 @@ export class ContainerWatcher {
       // Docker sends some events, such as `unpause`, before the container list reflects them. After an
       // event, we therefore list the containers once more a little later.
       const isAfterEvent = this.#wake.signal.aborted
-      this.#wake = new AbortController() // an event during `#look` triggers another pass
+      this.#wake = new AbortController() // an event during `#refreshContainers` triggers another pass
       const woken = AbortSignal.any([signal, this.#wake.signal])
-      if (await this.#look(signal)) await this.#probeAll(signal)
-      this.#firstLook.resolve()
-      const isWaiting = this.#found.some(container => this.#waitsFor(container) !== undefined)
-      const quietMs = isAfterEvent ? RETRY_MS : LOOK_AT_LEAST_EVERY_MS
+      if (await this.#refreshContainers(signal)) await this.#probeAll(signal)
+      this.#firstListing.resolve()
+      const isWaiting = this.#containers.some(
+        container => this.#findPendingCondition(container) !== undefined,
+      )
+      const quietMs = isAfterEvent ? RETRY_MS : LIST_INTERVAL_MS_MAX
       const pauseMs = this.#problem !== undefined ? RETRY_MS : isWaiting ? unreadyMs : quietMs
       await sleep(this.#deps.clock, pauseMs, woken).catch(() => undefined)
       unreadyMs =
@@ -292,17 +296,22 @@ export class ContainerWatcher {
       try {
         // Also ask for the events of the last few seconds, because some may have been missed, for
         // example while Docker restarted.
-        const options = { query: { filters, since: now - MISSED_SECONDS }, timeoutMs: 0, signal }
-        for await (const event of this.#engine.lines('GET', '/events', EngineEvent, options)) {
+        const options = { query: { filters, since: now - EVENT_REPLAY_SECONDS }, timeoutMs: 0, signal }
+        for await (const event of this.#docker.streamJsonLines(
+          'GET',
+          '/events',
+          DockerEvent,
+          options,
+        )) {
           // Report an exited container to the load balancers right away, because the next listing can
           // be delayed by slow containers.
-          const hasJustEnded = event.Action === 'die' && event.time >= now
-          if (hasJustEnded) this.#markEnded(event.Actor.ID)
+          const hasJustExited = event.Action === 'die' && event.time >= now
+          if (hasJustExited) this.#markExited(event.Actor.ID)
           if (event.Action === 'start') this.#dying.delete(event.Actor.ID)
           this.#wake.abort()
         }
       } catch {
-        // Ignore the failure here, because `#look` reports why Docker isn't responding.
+        // Ignore the failure here, because `#refreshContainers` reports why Docker isn't responding.
       }
       this.#dying.clear() // without events, we wouldn't notice a restart
       this.#wake.abort()
@@ -310,17 +319,17 @@ export class ContainerWatcher {
     }
   }
 
-  #markEnded(id: string): void {
+  #markExited(id: string): void {
     this.#dying.add(id)
-    this.#found = this.#withDeaths(this.#found)
+    this.#containers = this.#applyExits(this.#containers)
     this.#runs.delete(id)
     this.#reportChange()
   }
 
-  #withDeaths(found: readonly FoundContainer[]): FoundContainer[] {
-    const ended = { standstill: { code: 'container-stopped' }, servers: [] } as const
+  #applyExits(found: readonly FoundContainer[]): FoundContainer[] {
+    const exited = { notRunningReason: { code: 'container-stopped' }, servers: [] } as const
     return found.map(container =>
-      this.#dying.has(container.id) ? { ...container, ...ended } : container,
+      this.#dying.has(container.id) ? { ...container, ...exited } : container,
     )
   }
 
@@ -328,26 +337,31 @@ export class ContainerWatcher {
    * Lists all containers from Docker, and updates the watcher's state.
    * @returns false if Docker didn't respond
    */
-  async #look(signal: AbortSignal): Promise<boolean> {
+  async #refreshContainers(signal: AbortSignal): Promise<boolean> {
     try {
-      const listed = await this.#engine.ask('GET', '/containers/json', ListedContainer.array(), {
-        query: { all: 1 },
-        signal,
-        timeoutMs: LIST_MS_MAX,
-      })
-      const found = [...(await this.#read(listed)), ...(await this.#readSwarm(signal))]
+      const listed = await this.#docker.requestJson(
+        'GET',
+        '/containers/json',
+        ListedContainer.array(),
+        {
+          query: { all: 1 },
+          signal,
+          timeoutMs: LIST_MS_MAX,
+        },
+      )
+      const found = [...(await this.#readLabeledContainers(listed)), ...(await this.#readSwarm(signal))]
       const checks = await this.#readFailedChecks(found)
       for (const id of this.#dying)
         if (!listed.some(({ Id, State }) => Id === id && State === 'running')) this.#dying.delete(id)
-      this.#found = this.#withDeaths(found)
-      this.#hasLooked = true
+      this.#containers = this.#applyExits(found)
+      this.#hasListed = true
       this.#problem = undefined
       const running = new Set(
-        this.#found.filter(({ servers }) => servers.length > 0).map(({ id }) => id),
+        this.#containers.filter(({ servers }) => servers.length > 0).map(({ id }) => id),
       )
       for (const id of this.#runs.keys()) if (!running.has(id)) this.#runs.delete(id)
       for (const id of running) {
-        const run: Run = this.#runs.get(id) ?? {
+        const run: ContainerReadiness = this.#runs.get(id) ?? {
           sinceMs: this.#deps.clock.nowMs(),
           answering: new Set(),
           silent: new Map(),
@@ -371,7 +385,7 @@ export class ContainerWatcher {
    * Returns what a running container still needs to become ready: an open port, or a passed health
    * check. This only covers conditions that must be polled, because Docker sends no event for them.
    */
-  #waitsFor({ id, servers, health }: FoundContainer): 'port' | 'check' | undefined {
+  #findPendingCondition({ id, servers, health }: FoundContainer): 'port' | 'check' | undefined {
     const run = this.#runs.get(id)
     if (run === undefined || health === 'unhealthy') return undefined
     if (servers.some(({ pool }) => !run.answering.has(pool))) return 'port'
@@ -381,21 +395,24 @@ export class ContainerWatcher {
   /** Probes the container ports that haven't responded yet. */
   async #probeAll(signal: AbortSignal): Promise<void> {
     const { clock } = this.#deps
-    const probeServer = async (server: ContainerServer, { answering, silent, sinceMs }: Run) => {
+    const probeServer = async (
+      server: ContainerServer,
+      { answering, silent, sinceMs }: ContainerReadiness,
+    ) => {
       if (answering.has(server.pool)) return
-      const { problem } = await probe(targetOf(server), { clock, signal, timeoutMs: PROBE_MS_MAX })
+      const { problem } = await probe(toProbeTarget(server), { clock, signal, timeoutMs: PROBE_MS_MAX })
       if (problem === undefined) answering.add(server.pool)
-      else if (clock.nowMs() - sinceMs >= START_MS) silent.set(server.pool, problem)
+      else if (clock.nowMs() - sinceMs >= STARTUP_GRACE_MS) silent.set(server.pool, problem)
     }
     const probeContainer = async (container: FoundContainer) => {
       const run = this.#runs.get(container.id)
       if (run === undefined) return
-      if (this.#waitsFor(container) === 'port')
+      if (this.#findPendingCondition(container) === 'port')
         await Promise.all(container.servers.map(server => probeServer(server, run)))
       if (container.health === 'starting' && run.answering.size > 0)
-        void this.#check(container, run, signal)
+        void this.#runEarlyHealthCheck(container, run, signal)
     }
-    await Promise.all(this.#found.map(probeContainer))
+    await Promise.all(this.#containers.map(probeContainer))
     this.#reportChange()
   }
 
@@ -403,36 +420,41 @@ export class ContainerWatcher {
    * Runs the health check of a starting container right away, because Docker would wait a whole
    * interval before its first check.
    */
-  async #check({ id, check }: FoundContainer, run: Run, signal: AbortSignal): Promise<void> {
+  async #runEarlyHealthCheck(
+    { id, check }: FoundContainer,
+    run: ContainerReadiness,
+    signal: AbortSignal,
+  ): Promise<void> {
     if (check === undefined || run.isChecking || (run.lastCheck?.ExitCode ?? 1) <= 0) return
     run.isChecking = true
     // If the check can't be run, keep the previous result. Docker's periodic health check still
     // applies.
     run.lastCheck =
-      (await runHealthCheck(this.#engine, id, check, signal).catch(() => undefined)) ?? run.lastCheck
+      (await runHealthCheck(this.#docker, id, check, signal).catch(() => undefined)) ?? run.lastCheck
     if (!signal.aborted) this.#reportChange()
     await sleep(this.#deps.clock, RETRY_MS, signal).catch(() => undefined)
     run.isChecking = false
   }
 
-  async #read(listed: readonly ListedContainer[]): Promise<FoundContainer[]> {
-    const all = new Map<string, Known>()
+  async #readLabeledContainers(listed: readonly ListedContainer[]): Promise<FoundContainer[]> {
+    const all = new Map<string, ContainerFacts>()
     const found: FoundContainer[] = []
     // Sort the oldest container first. Docker lists the newest first, so reversing the list also orders
     // containers that were created in the same second.
     for (const container of listed.toReversed().sort((a, b) => (a.Created ?? 0) - (b.Created ?? 0))) {
       const name = (container.Names?.[0] ?? container.Id.slice(0, 12)).replace(/^\//, '')
       const key = `${container.Id} ${name}`
-      const known = this.#known.get(key) ?? (await this.#learn(container.Id, name))
+      const known =
+        this.#inspectionCache.get(key) ?? (await this.#inspectAndParseLabels(container.Id, name))
       if (known === undefined) continue
       all.set(key, known)
       const { servers, routes, problems, isOff } = known.reading
       if (servers.length + routes.length + problems.length === 0 && !isOff) continue
       const network = listed.find(({ Id }) => Id === known.networkId)
-      found.push(foundOf(name, known, container, network, this.#host.ip))
+      found.push(buildFoundContainer(name, known, container, network, this.#host.ip))
     }
-    this.#known = all
-    return withPriorities(found).map(container => ({
+    this.#inspectionCache = all
+    return applyTraefikPriorities(found).map(container => ({
       ...container,
       servers: container.servers.filter(({ pool }) =>
         container.reading.servers.some(server => server.pool === pool),
@@ -442,12 +464,12 @@ export class ContainerWatcher {
 
   /** Finds the Swarm services that have labels. Docker only lists services on a Swarm manager. */
   async #readSwarm(signal: AbortSignal): Promise<FoundContainer[]> {
-    const services = await this.#engine
-      .ask('GET', '/services', ListedService.array(), { signal, timeoutMs: RETRY_MS })
+    const services = await this.#docker
+      .requestJson('GET', '/services', ListedService.array(), { signal, timeoutMs: RETRY_MS })
       .catch(() => [])
     return services.flatMap(
       ({ Spec: { Name, Labels, TaskTemplate } }) =>
-        swarmServiceOf(Name, Labels ?? {}, TaskTemplate?.ContainerSpec?.Labels ?? {}) ?? [],
+        toSwarmPlaceholder(Name, Labels ?? {}, TaskTemplate?.ContainerSpec?.Labels ?? {}) ?? [],
     )
   }
 
@@ -463,17 +485,17 @@ export class ContainerWatcher {
    * Inspects a new container and its image, and parses its labels. Returns undefined if the container
    * has just been removed.
    */
-  async #learn(id: string, name: string): Promise<Known | undefined> {
+  async #inspectAndParseLabels(id: string, name: string): Promise<ContainerFacts | undefined> {
     const container = await this.#inspect(id)
     if (container === undefined) return undefined
     // A container's image is only missing if root removed it. In that case, all labels are treated as
     // set on the container rather than inherited from the image.
-    const image = await this.#engine
-      .ask('GET', `/images/${encodeURIComponent(container.Image)}/json`, InspectedImage)
+    const image = await this.#docker
+      .requestJson('GET', `/images/${encodeURIComponent(container.Image)}/json`, InspectedImage)
       .catch(undefinedIfMissing)
     const sharedWith = /^container:(.+)/.exec(container.HostConfig.NetworkMode)?.[1]
     const network = sharedWith === undefined ? undefined : await this.#inspect(sharedWith)
-    const known = knownOf(name, container, image, network ?? container, this.#host)
+    const known = buildContainerFacts(name, container, image, network ?? container, this.#host)
     for (const { label, problem } of known.reading.problems)
       this.#deps.log.warn(
         { container: name, label, problem },
@@ -484,11 +506,11 @@ export class ContainerWatcher {
 
   #inspect(idOrName: string): Promise<InspectedContainer | undefined> {
     const path = `/containers/${encodeURIComponent(idOrName)}/json`
-    return this.#engine.ask('GET', path, InspectedContainer).catch(undefinedIfMissing)
+    return this.#docker.requestJson('GET', path, InspectedContainer).catch(undefinedIfMissing)
   }
 
   #reportChange(): void {
-    const state = JSON.stringify([this.#hasLooked, this.#found, this.containers()])
+    const state = JSON.stringify([this.#hasListed, this.#containers, this.containers()])
     if (state === this.#lastState) return
     this.#lastState = state
     this.#changes.notify()
@@ -496,17 +518,17 @@ export class ContainerWatcher {
 }
 
 function undefinedIfMissing(failure: unknown): undefined {
-  if (failure instanceof EngineError && failure.status === 404) return undefined
+  if (failure instanceof DockerError && failure.status === 404) return undefined
   throw failure
 }
 
-function aborted(signal: AbortSignal): Promise<void> {
+function waitForAbort(signal: AbortSignal): Promise<void> {
   return new Promise(resolve => {
     signal.addEventListener('abort', () => resolve(), { once: true })
   })
 }
 
-function targetOf({ ip, hostPort: port, settings }: ContainerServer): ProbeTarget {
+function toProbeTarget({ ip, hostPort: port, settings }: ContainerServer): ProbeTarget {
   const { check } = settings as { check?: { http?: string; host?: string } }
   if (check?.http === undefined || 'server_tls' in settings) return { kind: 'tcp', ip, port }
   return {

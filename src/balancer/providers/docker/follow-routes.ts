@@ -5,7 +5,7 @@ import type { Serf, SerfMember } from '../../../gossip/serf/index.ts'
 import type { ProviderAlert } from '../sentences.ts'
 import type { ContainerWatcher } from './container-watcher.ts'
 import type { DockerProvider } from './docker-provider.ts'
-import { otherBalancers, recordOf } from '../../../cluster/tags/index.ts'
+import { listOtherBalancers, recordOf } from '../../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../../cluster/peers/index.ts'
 import type { MemberRecords } from '../../../cluster/records/index.ts'
 
@@ -24,7 +24,7 @@ const RETRY_MS = 5_000
  * How long the agent waits after it starts before dropping the saved routes of hosts that aren't in the
  * cluster.
  */
-const UNKNOWN_MS_MAX = 60_000
+const UNKNOWN_MEMBER_GRACE_MS = 60_000
 
 interface FollowDeps {
   readonly clock: Clock
@@ -34,9 +34,9 @@ interface FollowDeps {
    * Returns true while a frontend's default pool responds with 404 because it has never had a server.
    */
   readonly hasUnusedPool: () => boolean
-  readonly configuring: { applyAgain(actor: string, what: string): Promise<void> }
+  readonly configuring: { reapplyBalancer(actor: string, what: string): Promise<void> }
   readonly peers: Pick<PeerRequests, 'canAsk'>
-  readonly records: Pick<MemberRecords, 'want' | 'attachmentOf'>
+  readonly records: Pick<MemberRecords, 'setWantedAttachment' | 'attachmentOf'>
   /**
    * Returns false if container labels have no effect under the load balancer's settings. In that case,
    * the labels of other members aren't fetched.
@@ -53,41 +53,41 @@ export function followRoutes(docker: DockerProvider, deps: FollowDeps, scope: Sc
   const { routes, others, watcher: containers } = docker
   const { serf, configuring, clock } = deps
   const self = serf.local().name
-  const apply = repeated(
-    () => configuring.applyAgain('labels', 'container labels'),
+  const apply = createRetryingTrigger(
+    () => configuring.reapplyBalancer('labels', 'container labels'),
     "cannot apply the containers' routes yet",
     deps,
     scope,
   )
   scope.defer(routes.onChange(apply))
-  scope.defer(routes.onUsedPools(() => deps.hasUnusedPool() && apply()))
+  scope.defer(routes.onUsedPoolsChange(() => deps.hasUnusedPool() && apply()))
   // Apply the routes once right away, because HAProxy may refuse one of the saved routes, and a pool
   // may have gained its first server since the agent started.
   if (routes.claims.length > 0 || deps.hasUnusedPool()) apply()
 
   const updateOwn = () => {
     const own = containers?.routes()
-    if (own !== undefined) routes.set(self, own)
+    if (own !== undefined) routes.setMemberRoutes(self, own)
   }
   if (containers !== undefined) scope.defer(containers.onChange(updateOwn))
   updateOwn()
 
-  const knownAtMs = clock.nowMs() + UNKNOWN_MS_MAX
+  const knownAtMs = clock.nowMs() + UNKNOWN_MEMBER_GRACE_MS
   const update = () => {
     const isWanted = deps.usesLabels() && deps.peers.canAsk('GET /internal/record')
-    deps.records.want(isWanted ? LABELS_ATTACHMENT : undefined)
+    deps.records.setWantedAttachment(isWanted ? LABELS_ATTACHMENT : undefined)
     const members = serf.members().filter(({ name }) => name !== self)
     const names = new Set([self, ...members.map(({ name }) => name)])
     // An agent that has just started doesn't know all members yet, so wait before dropping the routes
     // of unknown members.
     const areAllKnown = members.length > 0 && clock.nowMs() >= knownAtMs
     const known = [...routes.claims.map(({ member }) => member), ...others.names()]
-    if (areAllKnown) for (const member of known) if (!names.has(member)) forget(member, docker)
-    for (const member of members) noteMember(member, docker, deps)
+    if (areAllKnown) for (const member of known) if (!names.has(member)) forgetMember(member, docker)
+    for (const member of members) syncMemberLabels(member, docker, deps)
   }
   scope.defer(serf.onChange(update))
   scope.defer(deps.onSettings(update))
-  const timer = clock.after(UNKNOWN_MS_MAX, update)
+  const timer = clock.after(UNKNOWN_MEMBER_GRACE_MS, update)
   scope.defer(() => timer.cancel())
   update()
 }
@@ -102,26 +102,26 @@ export function routeAlerts(
   hasClusterKey: boolean,
 ): ProviderAlert[] {
   const hasRoutes = (containers?.routes()?.length ?? 0) > 0
-  return hasRoutes && !hasClusterKey && otherBalancers(serf).length > 0
+  return hasRoutes && !hasClusterKey && listOtherBalancers(serf).length > 0
     ? [{ code: 'routes-without-key' }]
     : []
 }
 
 /** Updates the stored routes, containers and alerts of a member from its status and its record. */
-function noteMember(member: SerfMember, docker: DockerProvider, deps: FollowDeps): void {
+function syncMemberLabels(member: SerfMember, docker: DockerProvider, deps: FollowDeps): void {
   const { name, status } = member
   const { routes, others } = docker
   const { attachments, isStale } = recordOf(member)
   const version = attachments.get(LABELS_ATTACHMENT)
   const known = others.get(name)
-  if (status === 'left') return forget(name, docker)
+  if (status === 'left') return forgetMember(name, docker)
   // The version `?` means that Docker hasn't responded yet on the member's host.
   if (status !== 'alive' || version === '?' || (isStale && version === undefined))
     return others.set(name, known && { ...known, problem: undefined })
-  if (version === undefined) return forget(name, docker)
+  if (version === undefined) return forgetMember(name, docker)
   if (!deps.peers.canAsk('GET /internal/record'))
-    return forget(name, docker, { code: 'routes-without-key' })
-  if (!deps.usesLabels()) return forget(name, docker, { code: 'labels-unused', host: name })
+    return forgetMember(name, docker, { code: 'routes-without-key' })
+  if (!deps.usesLabels()) return forgetMember(name, docker, { code: 'labels-unused', host: name })
   const attachment = deps.records.attachmentOf(name)
   if (attachment === undefined) return others.set(name)
   if (attachment.version === known?.version) return
@@ -131,13 +131,17 @@ function noteMember(member: SerfMember, docker: DockerProvider, deps: FollowDeps
     const problem = { code: 'containers-untold', host: name } as const
     return others.set(name, { ...known, version: attachment.version, problem })
   }
-  const told = HostContainers.parse(attachment.document)
-  routes.set(name, told.routes)
-  others.set(name, { version: attachment.version, containers: told.containers })
+  const reported = HostContainers.parse(attachment.document)
+  routes.setMemberRoutes(name, reported.routes)
+  others.set(name, { version: attachment.version, containers: reported.containers })
 }
 
-function forget(member: string, { routes, others }: DockerProvider, problem?: ProviderAlert): void {
-  routes.set(member)
+function forgetMember(
+  member: string,
+  { routes, others }: DockerProvider,
+  problem?: ProviderAlert,
+): void {
+  routes.setMemberRoutes(member)
   others.set(member, problem && { problem })
 }
 
@@ -145,31 +149,31 @@ function forget(member: string, { routes, others }: DockerProvider, problem?: Pr
  * Returns a function that starts `task`. If the task fails, it is retried after `RETRY_MS`. Calls that
  * arrive while the task is running are merged into one additional run.
  */
-function repeated(
+function createRetryingTrigger(
   task: () => Promise<void>,
-  failed: string,
+  failureMessage: string,
   { clock, log }: Pick<FollowDeps, 'clock' | 'log'>,
   scope: Scope,
 ): () => void {
   let retry: Timer | undefined
   let isRunning = false
   let isWanted = false
-  let isEnded = false
+  let isStopped = false
   let lastReason: string | undefined
   const run = async () => {
     isWanted = true
     if (isRunning) return
     isRunning = true
     retry?.cancel()
-    while (isWanted && !isEnded) {
+    while (isWanted && !isStopped) {
       isWanted = false
       try {
         await task()
         lastReason = undefined
       } catch (failure) {
-        if (isEnded) break
+        if (isStopped) break
         const reason = messageOf(failure)
-        if (reason !== lastReason) log.warn({ reason }, `${failed}; trying again`)
+        if (reason !== lastReason) log.warn({ reason }, `${failureMessage}; trying again`)
         lastReason = reason
         retry = clock.after(RETRY_MS, () => void run())
         break
@@ -178,7 +182,7 @@ function repeated(
     isRunning = false
   }
   scope.defer(() => {
-    isEnded = true
+    isStopped = true
     retry?.cancel()
   })
   return () => void run()

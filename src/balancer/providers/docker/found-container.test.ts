@@ -1,13 +1,18 @@
 import { expect, test } from 'vitest'
-import { describe, type FoundContainer, reasonOf, swarmServiceOf } from './found-container.ts'
+import {
+  describeLabeledContainer,
+  type FoundContainer,
+  findUnreadyReason,
+  toSwarmPlaceholder,
+} from './found-container.ts'
 
 test('labels on a Swarm service are reported, unless its containers have the same labels', () => {
   const labels = { 'muster.host': 'kiosk.test', 'muster.port': '7050' }
-  const service = swarmServiceOf('kiosk', labels, {})
-  expect(service && describe(service, undefined, true).ports).toEqual([
+  const service = toSwarmPlaceholder('kiosk', labels, {})
+  expect(service && describeLabeledContainer(service, undefined, true).ports).toEqual([
     { routes: ['kiosk.test'], reason: { code: 'container-of-swarm' } },
   ])
-  expect(swarmServiceOf('kiosk', labels, labels)).toBeUndefined()
+  expect(toSwarmPlaceholder('kiosk', labels, labels)).toBeUndefined()
 })
 
 test.each([
@@ -21,5 +26,5 @@ test.each([
   const lastCheck = { ExitCode: 1, Output }
   const run = { sinceMs: 0, answering: new Set(['web']), silent: new Map(), lastCheck }
   const responses = code === 'container-check-broken' && { isAnswering: true }
-  expect(reasonOf(container, 'web', run)).toMatchObject({ code, ...responses })
+  expect(findUnreadyReason(container, 'web', run)).toMatchObject({ code, ...responses })
 })

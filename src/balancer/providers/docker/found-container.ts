@@ -4,7 +4,7 @@
  */
 import { formatAddress } from '../../../base/tools/index.ts'
 import {
-  checkFailureOf,
+  analyzeHealthCheckFailure,
   type CheckResult,
   type InspectedContainer,
   type InspectedImage,
@@ -15,10 +15,10 @@ import {
   type LabeledServer,
   NOTES_MAX,
   printable,
-  problemTexts,
-  readContainer,
+  formatLabelProblems,
+  parseContainerLabels,
   type ParsedLabels,
-  refused,
+  refuseContainer,
   routeKey,
   type LabeledPort,
   TEXT_CHARS_MAX,
@@ -26,7 +26,7 @@ import {
 import type { ContainerReason } from '../../routes/sentences.ts'
 
 /** The facts about a container that can be cached, because they change only if it is renamed. */
-export interface Known {
+export interface ContainerFacts {
   readonly reading: ParsedLabels
   readonly project: string | undefined
   readonly service: string | undefined
@@ -44,13 +44,13 @@ export interface Known {
   readonly unpublished: ReadonlyMap<number, ContainerReason>
 }
 
-export interface FoundContainer extends Known {
+export interface FoundContainer extends ContainerFacts {
   readonly id: string
   readonly name: string
   readonly image?: string | undefined
   readonly health?: LabeledContainer['health']
   /** Why the container is not running, such as stopped or paused. Undefined while it runs. */
-  readonly standstill: ContainerReason | undefined
+  readonly notRunningReason: ContainerReason | undefined
   /** The container's servers that have an address. */
   readonly servers: readonly ContainerServer[]
 }
@@ -71,7 +71,7 @@ export interface ContainerServer extends LabeledServer {
 }
 
 /** The results of the agent's probes and health checks since the container started. */
-export interface Run {
+export interface ContainerReadiness {
   readonly sinceMs: number
   /** The names of the pools for which the container's port has responded to a probe. */
   readonly answering: Set<string>
@@ -93,27 +93,27 @@ export interface LabelHost {
 }
 
 /**
- * Builds a container's `Known` facts from the inspected container and image.
+ * Builds a container's `ContainerFacts` facts from the inspected container and image.
  * @param network the container itself, or the container whose network it shares
  */
-export function knownOf(
+export function buildContainerFacts(
   name: string,
   container: InspectedContainer,
   image: InspectedImage | undefined,
   network: InspectedContainer,
   { ip: hostIp, isExposedByDefault }: LabelHost,
-): Known {
+): ContainerFacts {
   const { NetworkMode, PublishAllPorts, PortBindings } = network.HostConfig
   const exposed = ({ Config }: InspectedContainer) =>
     Object.keys(Config.ExposedPorts ?? {})
       .filter(port => port.endsWith('/tcp'))
       .map(port => Number.parseInt(port, 10))
-  const { labels, env } = labelsAndEnv(container)
-  const reading = readContainer({
+  const { labels, env } = extractLabelsAndEnv(container)
+  const reading = parseContainerLabels({
     name,
     labels,
     env,
-    image: image && labelsAndEnv(image),
+    image: image && extractLabelsAndEnv(image),
     ports: exposed(container).sort((a, b) => a - b),
     isOnHostNetwork: NetworkMode === 'host',
     isExposedByDefault,
@@ -122,12 +122,12 @@ export function knownOf(
   for (const { port } of NetworkMode === 'host' ? [] : reading.servers) {
     const ips = (PortBindings?.[`${port}/tcp`] ?? []).map(({ HostIp = '' }) => HostIp)
     if (ips.length === 0 && PublishAllPorts && exposed(network).includes(port)) continue
-    if (!ips.some(ip => isOpenIp(ip, hostIp)))
+    if (!ips.some(ip => isReachableFromOtherHosts(ip, hostIp)))
       unpublished.set(port, { code: 'container-unpublished', port, ip: ips[0] })
   }
   return {
     reading,
-    ...composeNames(labels),
+    ...parseComposeNames(labels),
     check: container.Config.Healthcheck?.Test ?? undefined,
     networkId: network.Id,
     unpublished,
@@ -139,53 +139,57 @@ export function knownOf(
  * the operator why the service's labels have no effect.
  * @returns undefined if the service has no routing labels, or if its containers have the same labels
  */
-export function swarmServiceOf(
+export function toSwarmPlaceholder(
   name: string,
   labels: Record<string, string>,
-  ofContainers: Record<string, string>,
+  containerLabels: Record<string, string>,
 ): FoundContainer | undefined {
-  const own = Object.entries(labels).filter(([label, value]) => ofContainers[label] !== value)
-  const { routes, servers, problems } = readContainer({
+  const serviceOnlyLabels = Object.entries(labels).filter(
+    ([label, value]) => containerLabels[label] !== value,
+  )
+  const { routes, servers, problems } = parseContainerLabels({
     name,
-    labels: Object.fromEntries(own),
+    labels: Object.fromEntries(serviceOnlyLabels),
     env: {},
     ports: [80],
   })
   if (routes.length + servers.length + problems.length === 0) return undefined
-  const standstill = { code: 'container-of-swarm' } as const
+  const notRunningReason = { code: 'container-of-swarm' } as const
   return {
     id: name,
     name,
-    ...composeNames(labels),
-    reading: refused(routes, []),
+    ...parseComposeNames(labels),
+    reading: refuseContainer(routes, []),
     unpublished: new Map(),
-    standstill,
+    notRunningReason,
     servers: [],
   }
 }
 
 /**
- * Combines a container's `Known` facts with its current state from Docker's container list.
+ * Combines a container's `ContainerFacts` facts with its current state from Docker's container list.
  * @param network the container itself, or the container whose network it shares
  */
-export function foundOf(
+export function buildFoundContainer(
   name: string,
-  known: Known,
+  facts: ContainerFacts,
   listed: ListedContainer,
   network: ListedContainer | undefined,
   hostIp: string,
 ): FoundContainer {
-  const standstill = standstillOf(listed)
+  const notRunningReason = findNotRunningReason(listed)
   const health = /\((?:health: )?(starting|healthy|unhealthy)\)/.exec(listed.Status)?.[1]
-  const locatable = network === undefined || standstill !== undefined ? [] : known.reading.servers
+  const locatable = network === undefined || notRunningReason !== undefined ? [] : facts.reading.servers
   return {
     id: listed.Id,
     name,
     image: listed.Image,
-    health: standstill === undefined ? (health as FoundContainer['health']) : undefined,
-    standstill,
-    ...known,
-    servers: locatable.flatMap(server => locate(server, network as ListedContainer, hostIp) ?? []),
+    health: notRunningReason === undefined ? (health as FoundContainer['health']) : undefined,
+    notRunningReason,
+    ...facts,
+    servers: locatable.flatMap(
+      server => findServerAddress(server, network as ListedContainer, hostIp) ?? [],
+    ),
   }
 }
 
@@ -193,16 +197,16 @@ export function foundOf(
  * Returns the reason why the container's port for `pool` gets no requests, or undefined if the port is
  * ready.
  */
-export function reasonOf(
+export function findUnreadyReason(
   container: FoundContainer,
   pool: string,
-  run: Run | undefined,
+  run: ContainerReadiness | undefined,
 ): ContainerReason | undefined {
-  const { standstill, health, servers } = container
-  if (standstill !== undefined) return standstill
+  const { notRunningReason, health, servers } = container
+  if (notRunningReason !== undefined) return notRunningReason
   const server = servers.find(candidate => candidate.pool === pool)
   if (server === undefined) return { code: 'container-no-address' }
-  if (health === 'unhealthy') return checkReason('container-unhealthy', run, pool)
+  if (health === 'unhealthy') return buildHealthCheckReason('container-unhealthy', run, pool)
   const { port, innerPort } = server
   if (!run?.answering.has(pool)) {
     if (innerPort !== undefined) return { code: 'container-port-outer', port, innerPort }
@@ -212,7 +216,7 @@ export function reasonOf(
       : { code: 'container-port-silent', port, problem: printable(problem) }
   }
   return health === 'starting' && run.lastCheck?.ExitCode !== 0
-    ? checkReason('container-unchecked', run, pool)
+    ? buildHealthCheckReason('container-unchecked', run, pool)
     : undefined
 }
 
@@ -220,7 +224,7 @@ export function reasonOf(
  * Returns the container as load balancers on other hosts see it. Routes to a port that those hosts
  * can't reach are left without a pool.
  */
-export function seenFromOutside(container: FoundContainer): FoundContainer {
+export function withoutUnreachablePools(container: FoundContainer): FoundContainer {
   const { reading, unpublished } = container
   const hidden = reading.servers.filter(({ port }) => unpublished.has(port)).map(({ pool }) => pool)
   const routes = reading.routes.map(route =>
@@ -234,18 +238,18 @@ export function seenFromOutside(container: FoundContainer): FoundContainer {
  * gets no requests, the description says why.
  * @param isForOthers true to describe the container as load balancers on other hosts see it
  */
-export function describe(
+export function describeLabeledContainer(
   container: FoundContainer,
-  run: Run | undefined,
+  run: ContainerReadiness | undefined,
   isForOthers: boolean,
 ): LabeledContainer {
-  const { name, project, service, image, health, reading, unpublished, standstill } = container
+  const { name, project, service, image, health, reading, unpublished, notRunningReason } = container
   const routesOf = (pool: string | undefined) =>
     reading.routes.filter(route => route.pool === pool).map(routeKey)
   const ports = reading.servers.map(({ pool, port }): LabeledPort => {
-    const reason = reasonOf(container, pool, run)
+    const reason = findUnreadyReason(container, pool, run)
     const hidden = isForOthers ? unpublished.get(port) : undefined
-    const isCause = standstill !== undefined || reason?.code === 'container-port-outer'
+    const isCause = notRunningReason !== undefined || reason?.code === 'container-port-outer'
     if (hidden !== undefined) return { routes: routesOf(pool), reason: isCause ? reason : hidden }
     const server = container.servers.find(candidate => candidate.pool === pool)
     return {
@@ -259,13 +263,13 @@ export function describe(
   const isRefused = unserved.length > 0 || ports.length === 0
   const refusals = reading.problems.filter(({ isRefusal }) => isRefusal)
   const causes = !isRefused ? [] : refusals.length > 0 ? refusals : reading.problems
-  const problems = problemTexts(causes).join('; ').slice(0, TEXT_CHARS_MAX)
+  const problems = formatLabelProblems(causes).join('; ').slice(0, TEXT_CHARS_MAX)
   const reason: ContainerReason = reading.isOff
     ? { code: 'container-off' }
-    : problems === '' && standstill !== undefined
-      ? standstill
+    : problems === '' && notRunningReason !== undefined
+      ? notRunningReason
       : { code: 'container-refused', problems }
-  const notes = problemTexts(reading.problems.filter(problem => !causes.includes(problem)))
+  const notes = formatLabelProblems(reading.problems.filter(problem => !causes.includes(problem)))
   return {
     name: printable(name),
     project: project && printable(project),
@@ -277,18 +281,18 @@ export function describe(
   }
 }
 
-function checkReason(
+function buildHealthCheckReason(
   code: 'container-unhealthy' | 'container-unchecked',
-  run: Run | undefined,
+  run: ContainerReadiness | undefined,
   pool: string,
 ): ContainerReason {
-  const { cannotRun, lastLine } = checkFailureOf(run?.lastCheck ?? {})
+  const { cannotRun, lastLine } = analyzeHealthCheckFailure(run?.lastCheck ?? {})
   const output = lastLine && printable(lastLine)
   if (!cannotRun) return { code, output }
   return { code: 'container-check-broken', output, isAnswering: run?.answering.has(pool) }
 }
 
-function standstillOf({ State, Status }: ListedContainer): ContainerReason | undefined {
+function findNotRunningReason({ State, Status }: ListedContainer): ContainerReason | undefined {
   if (State === 'running') return undefined
   if (State === 'paused' || State === 'created') return { code: `container-${State}` }
   const exitStatus = /\((-?\d{1,3})\)/.exec(Status)?.[1]
@@ -299,7 +303,7 @@ function standstillOf({ State, Status }: ListedContainer): ContainerReason | und
 }
 
 /** Finds the address of a server. Returns undefined if the container has none. */
-function locate(
+function findServerAddress(
   server: LabeledServer,
   { NetworkSettings, Ports }: ListedContainer,
   hostIp: string,
@@ -311,7 +315,7 @@ function locate(
     ({ PublicPort, Type }) => PublicPort !== undefined && Type === 'tcp',
   )
   const own = published.filter(({ PrivatePort }) => PrivatePort === server.port)
-  const hostPort = own.find(({ IP = '' }) => isOpenIp(IP, hostIp))?.PublicPort
+  const hostPort = own.find(({ IP = '' }) => isReachableFromOtherHosts(IP, hostIp))?.PublicPort
   if (hostPort !== undefined) return { ...here, hostPort }
   const ip = Object.values(networks).find(({ IPAddress }) => IPAddress)?.IPAddress
   const innerPort =
@@ -324,11 +328,11 @@ function locate(
 }
 
 /** True if other hosts can reach a port that is published on `ip`. */
-function isOpenIp(ip: string, hostIp: string): boolean {
+function isReachableFromOtherHosts(ip: string, hostIp: string): boolean {
   return ['', '0.0.0.0', hostIp].includes(ip)
 }
 
-function composeNames(labels: Readonly<Record<string, string>>) {
+function parseComposeNames(labels: Readonly<Record<string, string>>) {
   return {
     project: labels['com.docker.compose.project'] ?? labels['com.docker.stack.namespace'],
     service: labels['com.docker.compose.service'] ?? labels['com.docker.swarm.service.name'],
@@ -339,7 +343,7 @@ function withTag(image: string): string {
   return /[:@][^/]*$/.test(image) || /^[0-9a-f]{12,}$/.test(image) ? image : `${image}:latest`
 }
 
-function labelsAndEnv({ Config }: InspectedImage) {
+function extractLabelsAndEnv({ Config }: InspectedImage) {
   const variables = (Config?.Env ?? []).map(text => {
     const [variable = '', ...value] = text.split('=')
     return [variable, value.join('=')] as const

@@ -31,7 +31,7 @@ export interface ListResponse {
 
 /**
  * Yields the list immediately, then after each change, and at least every 30 seconds.
- * @throws the same errors as `HttpClient.ask`
+ * @throws the same errors as `HttpClient.requestJson`
  */
 export async function* blockingQuery(
   client: HttpClient,
@@ -43,7 +43,7 @@ export async function* blockingQuery(
     // Use an index of at least 1, because a query with index 0 returns without waiting.
     const query = { ...request.query, index: String(last || 1), wait: WAIT }
     const next = last === undefined ? request : { ...request, query, timeoutMs: RESPONSE_MS_MAX }
-    const { value: items, headers } = await client.ask(next, AnyList)
+    const { value: items, headers } = await client.requestJson(next, AnyList)
     const written = String(headers[indexHeader])
     if (!/^\d{1,20}$/.test(written)) {
       client.useNextAddress()

@@ -11,10 +11,10 @@ const CA_FILES_MAX = 1_000
 
 type Env = Readonly<Record<string, string | undefined>>
 
-/** Reads the TLS files for Consul or Nomad. A setting in `given` overrides its environment variable. */
+/** Reads the TLS files for Consul or Nomad. A setting in `settings` overrides its environment variable. */
 export async function readToolTls(
   tool: 'CONSUL' | 'NOMAD',
-  given: Parameters<typeof readTls>[0],
+  settings: Parameters<typeof readTls>[0],
   env: Env,
 ): Promise<Tls> {
   const {
@@ -22,13 +22,13 @@ export async function readToolTls(
     cert_file = env[`${tool}_CLIENT_CERT`],
     key_file = env[`${tool}_CLIENT_KEY`],
     server_name = env[`${tool}_TLS_SERVER_NAME`],
-  } = given
+  } = settings
   if ((cert_file === undefined) !== (key_file === undefined))
     throw new Error(`${tool}_CLIENT_CERT and ${tool}_CLIENT_KEY must be set together`)
   const tls = await readTls({ ca_file, cert_file, key_file, server_name })
   const directory = env[`${tool}_CAPATH`]
   if (tls.ca !== undefined || directory === undefined) return tls
-  return { ...tls, ca: await readAuthorities(directory, `${tool}_CAPATH`) }
+  return { ...tls, ca: await readCaCertificates(directory, `${tool}_CAPATH`) }
 }
 
 /**
@@ -41,7 +41,7 @@ export function basicAuthHeader(account: string | undefined): Record<string, str
   return { authorization: `Basic ${Buffer.from(whole).toString('base64')}` }
 }
 
-async function readAuthorities(directory: string, variable: string): Promise<string> {
+async function readCaCertificates(directory: string, variable: string): Promise<string> {
   const found = await readdir(directory, { withFileTypes: true }).catch((cause: unknown) => {
     throw new Error(`${variable} cannot be read: ${messageOf(cause)}`, { cause })
   })

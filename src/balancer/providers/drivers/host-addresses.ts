@@ -51,7 +51,7 @@ export class HostAddresses {
    * Sets the host names to keep resolved, and forgets all others. The promise resolves once the lookups
    * that were due have finished. It never rejects.
    */
-  async follow(names: readonly string[]): Promise<void> {
+  async trackNames(names: readonly string[]): Promise<void> {
     const hostOf = (name: string): Host =>
       this.#hosts.get(name) ?? { ip: undefined, failure: undefined, dueMs: 0 }
     this.#hosts = new Map(names.map(name => [name, hostOf(name)]))

@@ -7,7 +7,7 @@ import { type Clock, quoteLine } from '../../../base/tools/index.ts'
 import { HttpClient, StatusError } from '../../../base/outbound/index.ts'
 import { ENTRIES_MAX } from '../entries.ts'
 import type { RegistryAccess } from '../provider.ts'
-import { connectionTo, loginTo } from './connection.ts'
+import { buildEtcdConnection, readEtcdCredentials } from './connection.ts'
 
 /**
  * The time after which a watch is closed and the keys are listed again. A watch without events looks
@@ -48,27 +48,27 @@ export function toPrefix(written: string): string {
 export class EtcdClient {
   readonly #clock: Clock
   readonly #access: RegistryAccess
-  readonly #right: string
+  readonly #permission: string
   readonly #http: HttpClient
   /** The header with the login token. Undefined before the login, and empty if etcd needs no token. */
   #headers: Readonly<Record<string, string>> | undefined
 
   /**
-   * @param right the etcd permission that the calls need, for use in error messages, such as
+   * @param permission the etcd permission that the calls need, for use in error messages, such as
    *   `read on the prefix /services/web/`
    */
-  constructor(access: RegistryAccess & { readonly clock: Clock }, right: string) {
+  constructor(access: RegistryAccess & { readonly clock: Clock }, permission: string) {
     this.#clock = access.clock
     this.#access = access
-    this.#right = right
-    this.#http = new HttpClient(access.clock, () => connectionTo(access))
+    this.#permission = permission
+    this.#http = new HttpClient(access.clock, () => buildEtcdConnection(access))
   }
 
   /**
    * Returns the keys that have the prefix, with their values. Returns at most `ENTRIES_MAX + 1` keys.
    */
   async list(prefix: string, signal: AbortSignal) {
-    const body = { ...rangeOf(prefix), limit: ENTRIES_MAX + 1 }
+    const body = { ...toKeyRange(prefix), limit: ENTRIES_MAX + 1 }
     const { header, kvs } = await this.#call('kv/range', body, Range, signal)
     return { revision: BigInt(header.revision), pairs: kvs }
   }
@@ -86,20 +86,20 @@ export class EtcdClient {
     const request = {
       method: 'POST',
       path: '/v3/watch',
-      body: { create_request: { ...rangeOf(prefix), start_revision: String(revision + 1n) } },
+      body: { create_request: { ...toKeyRange(prefix), start_revision: String(revision + 1n) } },
       headers: this.#headers ?? {},
       timeoutMs: 2 * WATCH_MS,
       signal: round.signal,
     }
     try {
       for await (const lines of this.#http.watch(request, WatchLine)) {
-        const results = lines.map(line => this.#resultOf(line))
+        const results = lines.map(line => this.#unwrapWatchResult(line))
         if (results.some(({ compact_revision }) => compact_revision !== undefined)) return
         const changes = results.flatMap(({ events }) => events)
         if (changes.length > 0) yield changes
       }
     } catch (failure) {
-      if (!round.signal.aborted) throw this.#explained(failure)
+      if (!round.signal.aborted) throw this.#addAdvice(failure)
     } finally {
       timer.cancel()
       signal.removeEventListener('abort', end)
@@ -115,7 +115,7 @@ export class EtcdClient {
   }
 
   /** Creates a lease and returns its ID. */
-  async grant(ttlMs: number, signal: AbortSignal): Promise<string> {
+  async grantLease(ttlMs: number, signal: AbortSignal): Promise<string> {
     const body = { TTL: Math.ceil(ttlMs / 1000) }
     return (await this.#call('lease/grant', body, z.object({ ID: int64 }), signal)).ID
   }
@@ -124,7 +124,7 @@ export class EtcdClient {
    * Renews a lease.
    * @returns false if the lease has expired, or if etcd has lost it
    */
-  async renew(lease: string, signal: AbortSignal): Promise<boolean> {
+  async renewLease(lease: string, signal: AbortSignal): Promise<boolean> {
     const Renewed = z.object({ result: z.object({ TTL: int64.optional() }) })
     const { result } = await this.#call('lease/keepalive', { ID: lease }, Renewed, signal)
     return Number(result.TTL) > 0
@@ -139,24 +139,27 @@ export class EtcdClient {
     try {
       this.#headers ??= await this.#logIn(signal)
       const request = { method: 'POST', path: `/v3/${path}`, body, headers: this.#headers, signal }
-      return (await this.#http.ask(request, schema)).value
+      return (await this.#http.requestJson(request, schema)).value
     } catch (failure) {
       const isRefused =
         failure instanceof StatusError && (failure.status < 500 || failure.find(/\bauth/) !== undefined)
       if (isRefused) this.#headers = undefined
       if (isRefused && !isNewLogin) return await this.#call(path, body, schema, signal)
-      throw this.#explained(failure)
+      throw this.#addAdvice(failure)
     }
   }
 
   async #logIn(signal: AbortSignal): Promise<Record<string, string>> {
-    const login = await loginTo(this.#access)
+    const login = await readEtcdCredentials(this.#access)
     if (login === undefined) return {}
     const { user: name, password } = login
     const body = { name, password }
     const request = { method: 'POST', path: '/v3/auth/authenticate', body, password, signal }
     try {
-      const { value } = await this.#http.ask(request, z.object({ token: z.string().regex(/^[!-~]+$/) }))
+      const { value } = await this.#http.requestJson(
+        request,
+        z.object({ token: z.string().regex(/^[!-~]+$/) }),
+      )
       return { authorization: value.token }
     } catch (failure) {
       // Continue without a token, as etcdctl does, so that clients can be given their passwords before
@@ -171,28 +174,28 @@ export class EtcdClient {
    * canceled the watch. That line is the only sign of the cancellation, because the HTTP status is
    * still 200 and the stream stays open.
    */
-  #resultOf(line: z.output<typeof WatchLine>) {
+  #unwrapWatchResult(line: z.output<typeof WatchLine>) {
     if ('result' in line && (!line.result.canceled || line.result.compact_revision)) return line.result
     this.#http.useNextAddress()
     const reason = 'error' in line ? line.error.message : line.result.cancel_reason
     throw new Error(`etcd cancelled the watch: ${quoteLine(reason) ?? 'no reason given'}`)
   }
 
-  #explained(failure: unknown): unknown {
+  #addAdvice(failure: unknown): unknown {
     if (!(failure instanceof StatusError)) return failure
-    const advice = this.#adviceFor(failure)
+    const advice = this.#findAdvice(failure)
     return advice === undefined
       ? failure
       : new Error(`${failure.message} (${advice})`, { cause: failure })
   }
 
-  #adviceFor(failure: StatusError): string | undefined {
+  #findAdvice(failure: StatusError): string | undefined {
     const { status } = failure
     if (failure.find(/CommonName/))
       return 'use a client certificate without a CN, and set providers.etcd.user'
     if (failure.find(/user name is empty|authentication failed/))
       return 'see providers.etcd.user and password_file'
-    if (status === 403) return `the user needs the permission ${this.#right}`
+    if (status === 403) return `the user needs the permission ${this.#permission}`
     if (status === 404 && !failure.find(/etcdserver/))
       return 'Muster needs etcd 3.4 or newer, with enable-grpc-gateway turned on'
     return undefined
@@ -203,7 +206,7 @@ export class EtcdClient {
  * Returns the key range that covers this prefix. The range ends at the prefix with its last byte
  * increased by 1. That cannot overflow, because UTF-8 has no byte 255.
  */
-function rangeOf(prefix: string) {
+function toKeyRange(prefix: string) {
   const end = Buffer.from(prefix)
   end.writeUInt8(end.readUInt8(end.length - 1) + 1, end.length - 1)
   return { key: base64(prefix), range_end: end.toString('base64') }

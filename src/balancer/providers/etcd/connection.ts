@@ -1,12 +1,12 @@
 /** Builds the connection to etcd from `providers.etcd` and the environment variables of etcdctl. */
 import {
-  asksForTls,
+  hasTlsSettings,
   type Connection,
   type Credentials,
-  readFlag,
+  readBooleanEnv,
   readLogin,
   readTls,
-  toEndpoint,
+  parseRemoteAddress,
 } from '../../../base/outbound/index.ts'
 import type { RegistryAccess } from '../provider.ts'
 
@@ -16,7 +16,7 @@ const PORT = 2379
  * Returns the endpoints, TLS options and headers for connecting to etcd.
  * @throws an error with a message for the operator if the configuration is invalid
  */
-export async function connectionTo(access: RegistryAccess): Promise<Connection> {
+export async function buildEtcdConnection(access: RegistryAccess): Promise<Connection> {
   const { env, settings } = access
   const files = {
     ca_file: env['ETCDCTL_CACERT'],
@@ -26,13 +26,15 @@ export async function connectionTo(access: RegistryAccess): Promise<Connection> 
   }
   if ((files.cert_file === undefined) !== (files.key_file === undefined))
     throw new Error('ETCDCTL_CERT and ETCDCTL_KEY must be set together')
-  const skipsVerify = readFlag(env, 'ETCDCTL_INSECURE_SKIP_TLS_VERIFY')
+  const skipsVerify = readBooleanEnv(env, 'ETCDCTL_INSECURE_SKIP_TLS_VERIFY')
   const usesTls =
-    asksForTls(files) || skipsVerify === true || readFlag(env, 'ETCDCTL_INSECURE_TRANSPORT') === false
+    hasTlsSettings(files) ||
+    skipsVerify === true ||
+    readBooleanEnv(env, 'ETCDCTL_INSECURE_TRANSPORT') === false
   const hasSecret = (settings.etcd?.user ?? env['ETCDCTL_USER']) !== undefined
   return {
     secret: hasSecret ? { users: ['etcd'], file: settings.etcd?.password_file } : undefined,
-    endpoints: addressesOf(access).map(address => toEndpoint(address, PORT, usesTls)),
+    endpoints: chooseAddresses(access).map(address => parseRemoteAddress(address, PORT, usesTls)),
     tls: { ...(await readTls(files)), skipsVerify },
     // Without this header, an etcd member that is partitioned from the others keeps a watch open
     // without sending anything.
@@ -45,7 +47,10 @@ export async function connectionTo(access: RegistryAccess): Promise<Connection> 
  * `providers.etcd.user` takes precedence over `ETCDCTL_USER`.
  * @throws an error with a message for the operator if the password is missing or can't be read
  */
-export async function loginTo({ env, settings }: RegistryAccess): Promise<Credentials | undefined> {
+export async function readEtcdCredentials({
+  env,
+  settings,
+}: RegistryAccess): Promise<Credentials | undefined> {
   const { ETCDCTL_USER: user, ETCDCTL_PASSWORD: password } = env
   if (user === undefined || settings.etcd?.user !== undefined) return await readLogin(settings.etcd)
   if (password !== undefined) return { user, password }
@@ -54,7 +59,7 @@ export async function loginTo({ env, settings }: RegistryAccess): Promise<Creden
   return { user: user.slice(0, colon), password: user.slice(colon + 1) }
 }
 
-function addressesOf({ env, settings }: RegistryAccess): readonly string[] {
+function chooseAddresses({ env, settings }: RegistryAccess): readonly string[] {
   if (settings.etcd?.address !== undefined) return settings.etcd.address
   const endpoints = env['ETCDCTL_ENDPOINTS']
   // `ETCDCTL_ENDPOINT` and `ETCDCTL_PEERS` belong to version 2 of etcd's API.

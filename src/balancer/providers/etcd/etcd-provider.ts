@@ -3,13 +3,13 @@ import { ENTRIES_MAX } from '../entries.ts'
 import type { PoolContext, StartProvider } from '../provider.ts'
 import { followRegistry } from '../registry-provider.ts'
 import type { Registry } from '../registry.ts'
-import { joinReadings, type ParsedEntry, readStored } from '../stored-entries.ts'
+import { combineParsedEntries, type ParsedEntry, parseStoredEntry } from '../stored-entries.ts'
 import { EtcdClient, toPrefix } from './client.ts'
 
 export const startEtcdProvider: StartProvider<string> = (prefix, context, scope) =>
-  followRegistry(etcdRegistry(prefix, context), context, scope)
+  followRegistry(createEtcdRegistry(prefix, context), context, scope)
 
-export function etcdRegistry(written: string, context: PoolContext): Registry {
+export function createEtcdRegistry(written: string, context: PoolContext): Registry {
   const prefix = toPrefix(written)
   const client = new EtcdClient(context, `read on the prefix ${prefix}`)
   return {
@@ -19,14 +19,14 @@ export function etcdRegistry(written: string, context: PoolContext): Registry {
       const readings = new Map<string, ParsedEntry>()
       const put = ({ key, value }: { key: Buffer; value: Buffer }) => {
         const name = key.toString().slice(prefix.length)
-        readings.set(key.toString('latin1'), readStored(name, value, context.usesTls))
+        readings.set(key.toString('latin1'), parseStoredEntry(name, value, context.usesTls))
       }
       const entries = () => {
         if (readings.size > ENTRIES_MAX) throw new Error(`it has more than ${ENTRIES_MAX} keys`)
         // Sort by key, as etcd does when it lists keys, so that listing them again doesn't look like a
         // change.
         const sorted = [...readings.keys()].sort().flatMap(key => readings.get(key) ?? [])
-        return joinReadings(sorted, 'no key has that prefix')
+        return combineParsedEntries(sorted, 'no key has that prefix')
       }
       const { revision, pairs } = await client.list(prefix, signal)
       for (const pair of pairs.splice(0)) put(pair)

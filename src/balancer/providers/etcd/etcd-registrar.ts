@@ -1,6 +1,11 @@
 /** Registers instances in etcd. Each instance has its own key, and all keys share one lease. */
 import { formatAddress } from '../../../base/tools/index.ts'
-import { type CreateRegistrar, isIdOf, type Registered, TTL_MS } from '../registrar.ts'
+import {
+  type CreateRegistrar,
+  isInstanceIdOfNode,
+  type RegisteredInstance,
+  TTL_MS,
+} from '../registrar.ts'
 import { toStoredName } from '../stored-entries.ts'
 import { EtcdClient, toPrefix } from './client.ts'
 
@@ -12,12 +17,12 @@ export const createEtcdRegistrar: CreateRegistrar = (place, context) => {
   return {
     list: `etcd's prefix ${prefix}`,
     async set(instances, signal) {
-      if (lease !== undefined && !(await client.renew(lease, signal))) lease = undefined
+      if (lease !== undefined && !(await client.renewLease(lease, signal))) lease = undefined
       const { pairs } = await client.list(`${prefix}${node}:`, signal)
       const found = new Map(pairs.map(pair => [pair.key.toString().slice(prefix.length), pair]))
       for (const instance of instances) {
-        lease ??= await client.grant(TTL_MS, signal)
-        const [name, value] = [toStoredName(instance.id), valueOf(instance)]
+        lease ??= await client.grantLease(TTL_MS, signal)
+        const [name, value] = [toStoredName(instance.id), encodeInstance(instance)]
         const pair = found.get(name)
         found.delete(name)
         // If the key belongs to the previous agent's lease, writing it moves it to this lease without
@@ -26,7 +31,7 @@ export const createEtcdRegistrar: CreateRegistrar = (place, context) => {
           await client.put(prefix + name, value, lease, signal)
       }
       for (const name of found.keys())
-        if (isIdOf(node, name)) await client.delete(prefix + name, signal)
+        if (isInstanceIdOfNode(node, name)) await client.delete(prefix + name, signal)
     },
   }
 }
@@ -35,7 +40,7 @@ export const createEtcdRegistrar: CreateRegistrar = (place, context) => {
  * Returns the JSON value of an instance's key. The address is written in two forms: gRPC's resolver
  * reads `Addr`, and CoreDNS reads `host`, `port` and `weight`.
  */
-function valueOf({ ip, port, weight, tags, isDraining }: Registered): string {
+function encodeInstance({ ip, port, weight, tags, isDraining }: RegisteredInstance): string {
   const Addr = formatAddress({ ip, port })
   return JSON.stringify({ Addr, host: ip, port, weight, tags, enabled: !isDraining })
 }

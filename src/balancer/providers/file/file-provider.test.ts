@@ -108,7 +108,7 @@ test('each new version of a file is only used if root can trust the file', async
   const path = join(directoryIn(scope), 'servers.json')
   write(path, '10.0.0.1:80')
   let distrust: string | undefined
-  const provider = await start(path, scope, { distrustOf: () => distrust })
+  const provider = await start(path, scope, { findTrustProblem: () => distrust })
   await until(() => textOf(provider) === '10.0.0.1:80')
   distrust = 'user app can change it'
   write(path, '10.6.6.6:80')
@@ -145,7 +145,7 @@ test("a hostname's server moves when its address changes, but not when DNS only 
   const ipAfter = async (next: string[]) => {
     ips = next
     clock.advance(30_000)
-    await addresses.follow(['app'])
+    await addresses.trackNames(['app'])
     return addresses.get('app').ip
   }
   expect(await ipAfter(ips)).toBe('10.0.0.1')

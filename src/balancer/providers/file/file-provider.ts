@@ -14,7 +14,7 @@ import type { PassCause } from '../../haproxy/index.ts'
 import { SERVER_NAME, type Source, type WantedServer } from '../../pool/index.ts'
 import type { Listing, PoolContext, Provider } from '../provider.ts'
 import { HostAddresses } from '../drivers/host-addresses.ts'
-import { readTargets, type Target, type Targets } from './targets.ts'
+import { parseTargets, type Target, type Targets } from './targets.ts'
 
 /**
  * The interval at which the file is read. It is polled, because the kernel's change notifications would
@@ -28,12 +28,12 @@ const READ_MS_MAX = 5_000
  * are still unresolved.
  */
 const LOOKUP_MS_MAX = 1_000
-const FIRST_LOOK_MS_MAX = 2_000
+const FIRST_POLL_MS_MAX = 2_000
 /**
  * The delay before the permissions of an untrusted file are checked again. The check is expensive,
  * because finding out who can write to a file may start two programs.
  */
-const DISTRUST_MS = 5_000
+const UNTRUSTED_RECHECK_MS = 5_000
 
 /**
  * Starts a provider that lists the targets of a file in Prometheus's `file_sd` format.
@@ -70,7 +70,9 @@ class FileProvider implements Provider {
    * Caches the last listing, because rebuilding it on every poll would take 5% of a core for 10,000
    * targets.
    */
-  #made: { readonly found: Targets; readonly ips: string; readonly listing: Listing } | undefined
+  #cachedListing:
+    | { readonly found: Targets; readonly ips: string; readonly listing: Listing }
+    | undefined
   /** True if the last poll found a usable list. */
   #wasGood = false
 
@@ -93,18 +95,18 @@ class FileProvider implements Provider {
 
   async start(scope: Scope): Promise<void> {
     const { clock } = this.#context
-    const firstLook = deferred()
-    scope.defer(() => this.#addresses.follow([]))
+    const firstPoll = deferred()
+    scope.defer(() => this.#addresses.trackNames([]))
     scope.run(async signal => {
       while (!signal.aborted) {
-        const listing = await this.#look(signal)
+        const listing = await this.#poll(signal)
         if (!signal.aborted) this.#publish(listing)
-        firstLook.resolve()
+        firstPoll.resolve()
         await sleep(clock, POLL_MS, signal).catch(() => undefined) // rejects only when aborted
       }
     })
-    const timer = clock.after(FIRST_LOOK_MS_MAX, firstLook.resolve)
-    await firstLook.promise
+    const timer = clock.after(FIRST_POLL_MS_MAX, firstPoll.resolve)
+    await firstPoll.promise
     timer.cancel()
   }
 
@@ -119,11 +121,13 @@ class FileProvider implements Provider {
     this.#changes.notify(isGood ? [{ what: `${this.#path} changed` }] : [])
   }
 
-  async #look(signal: AbortSignal): Promise<Listing> {
-    const found = await this.#read(signal).then(text => this.#targetsIn(text), problemOf)
+  async #poll(signal: AbortSignal): Promise<Listing> {
+    const found = await this.#read(signal).then(text => this.#parseIfTrusted(text), describeReadError)
     if (typeof found === 'string') return { unknown: found }
     const names = found.targets.map(({ host }) => host).filter(host => isIP(host) === 0)
-    await this.#within(LOOKUP_MS_MAX, this.#addresses.follow(names), signal).catch(() => undefined)
+    await this.#withDiskTimeout(LOOKUP_MS_MAX, this.#addresses.trackNames(names), signal).catch(
+      () => undefined,
+    )
     // Keep the previous list while some host names haven't been looked up yet. Otherwise, the few
     // servers that have been resolved so far would replace the whole list.
     const isPending = (name: string) =>
@@ -131,13 +135,13 @@ class FileProvider implements Provider {
     const hasServers = 'servers' in this.#listing || this.#context.lastServers.length > 0
     if (hasServers && names.some(isPending)) return this.#listing
     const ips = JSON.stringify(names.map(name => this.#addresses.get(name)))
-    if (this.#made?.found !== found || this.#made.ips !== ips)
-      this.#made = { found, ips, listing: this.#listingOf(found) }
-    return this.#made.listing
+    if (this.#cachedListing?.found !== found || this.#cachedListing.ips !== ips)
+      this.#cachedListing = { found, ips, listing: this.#buildListing(found) }
+    return this.#cachedListing.listing
   }
 
-  #listingOf(found: Targets): Listing {
-    const entries = found.targets.map(target => this.#serverOf(target))
+  #buildListing(found: Targets): Listing {
+    const entries = found.targets.map(target => this.#toServer(target))
     const servers = entries.filter(entry => typeof entry !== 'string')
     const refused = [...found.refused, ...entries.filter(entry => typeof entry === 'string')]
     // Treat a list without servers as unknown, because a failed script often writes `[]`, and that must
@@ -150,7 +154,7 @@ class FileProvider implements Provider {
     this.#reading ??= readRegularFile(this.#path, FILE_BYTES_MAX).finally(() => {
       this.#reading = undefined
     })
-    return this.#within(READ_MS_MAX, this.#reading, signal)
+    return this.#withDiskTimeout(READ_MS_MAX, this.#reading, signal)
   }
 
   /**
@@ -158,12 +162,13 @@ class FileProvider implements Provider {
    * haven't changed.
    * @returns the targets, or a message that says why the file can't be used
    */
-  #targetsIn(text: string): Targets | string {
-    const { clock, port, usesTls, distrustOf } = this.#context
+  #parseIfTrusted(text: string): Targets | string {
+    const { clock, port, usesTls, findTrustProblem } = this.#context
     if (this.#last?.text === text && clock.nowMs() < this.#last.dueMs) return this.#last.found
-    const distrust = distrustOf(this.#path)
-    const dueMs = distrust === undefined ? Number.POSITIVE_INFINITY : clock.nowMs() + DISTRUST_MS
-    this.#last = { text, found: distrust ?? readTargets(text, port, usesTls), dueMs }
+    const distrust = findTrustProblem(this.#path)
+    const dueMs =
+      distrust === undefined ? Number.POSITIVE_INFINITY : clock.nowMs() + UNTRUSTED_RECHECK_MS
+    this.#last = { text, found: distrust ?? parseTargets(text, port, usesTls), dueMs }
     return this.#last.found
   }
 
@@ -171,7 +176,7 @@ class FileProvider implements Provider {
    * Converts a target into a server.
    * @returns the server, or an error message if the target's host name has no address
    */
-  #serverOf({ host, port, weight }: Target): WantedServer | string {
+  #toServer({ host, port, weight }: Target): WantedServer | string {
     const { ip, failure } =
       isIP(host) === 0 ? this.#addresses.get(host) : { ip: host, failure: undefined }
     if (ip === undefined) return `"${host}" has no address (${failure ?? 'no response yet'})`
@@ -181,12 +186,12 @@ class FileProvider implements Provider {
     return { pool, name, host: shortHost, ip, port, weight, state: 'ready', liveness: 'alive' }
   }
 
-  #within<T>(timeoutMs: number, work: Promise<T>, signal: AbortSignal): Promise<T> {
+  #withDiskTimeout<T>(timeoutMs: number, work: Promise<T>, signal: AbortSignal): Promise<T> {
     const timeoutError = () => new Error('the disk that contains it is not responding')
     return withTimeout(work, { clock: this.#context.clock, timeoutMs, signal, timeoutError })
   }
 }
 
-function problemOf(failure: unknown): string {
+function describeReadError(failure: unknown): string {
   return hasCode(failure, 'ENOENT') ? 'it does not exist' : messageOf(failure)
 }

@@ -1,8 +1,8 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { readTargets, type Targets } from './targets.ts'
+import { parseTargets, type Targets } from './targets.ts'
 
-const read = (...groups: unknown[]) => readTargets(JSON.stringify(groups), 3000) as Targets
+const read = (...groups: unknown[]) => parseTargets(JSON.stringify(groups), 3000) as Targets
 
 test("a target can be an IPv4 address, an IPv6 address or a hostname, and defaults to the pool's port", () => {
   const targets = [
@@ -76,11 +76,11 @@ test.each([
   ['[{"targets": "a"}]', /"targets" that are not a list/],
   ['[{"targets": ["a"], "labels": ["job"]}]', /"labels" that are not a map/],
 ])('a file with the content %j is rejected with a reason', (text, problem) => {
-  expect(readTargets(text, 3000)).toMatch(problem)
+  expect(parseTargets(text, 3000)).toMatch(problem)
 })
 
 test('a file may begin with a byte order mark, and may have at most 10,000 targets', () => {
-  expect(readTargets('\ufeff[{"targets": ["a"]}]', 80)).toMatchObject({ targets: [{ host: 'a' }] })
+  expect(parseTargets('\ufeff[{"targets": ["a"]}]', 80)).toMatchObject({ targets: [{ host: 'a' }] })
   expect(read({ targets: Array(10_001).fill('a') })).toBe(
     'it has 10001 targets, but the limit is 10000',
   )
@@ -114,7 +114,7 @@ test("a target whose __scheme__ differs from the pool's scheme gets no requests"
     [false, '10.0.0.1'],
     [true, '10.0.0.2'],
   ] as const)
-    expect(readTargets(text, 80, usesTls)).toMatchObject({
+    expect(parseTargets(text, 80, usesTls)).toMatchObject({
       targets: [{ host: used }],
       refused: [expect.stringContaining('server_tls')],
       ignored: [],

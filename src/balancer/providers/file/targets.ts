@@ -40,8 +40,8 @@ const EXAMPLE = '[{ "targets": ["10.0.0.1:3000"] }]'
  *   disagrees.
  * @returns the targets, or an error message if the file as a whole is invalid
  */
-export function readTargets(text: string, defaultPort: number, usesTls = false): Targets | string {
-  const groups = groupsIn(text.trim()) // `trim` also removes a byte order mark
+export function parseTargets(text: string, defaultPort: number, usesTls = false): Targets | string {
+  const groups = parseGroups(text.trim()) // `trim` also removes a byte order mark
   if (typeof groups === 'string') return groups
   const targets: Target[] = []
   const refused: string[] = []
@@ -49,26 +49,26 @@ export function readTargets(text: string, defaultPort: number, usesTls = false):
   for (const group of groups) {
     const poolScheme = usesTls ? 'https' : 'http'
     const { weight = 1, __scheme__: scheme = poolScheme, ...otherLabels } = group.labels ?? {}
-    for (const label of Object.keys(otherLabels)) ignored.add(`label ${quoted(label)}`)
+    for (const label of Object.keys(otherLabels)) ignored.add(`label ${quoteValue(label)}`)
     for (const written of group.targets ?? []) {
       const target =
         scheme === poolScheme
-          ? readTarget(written, weight, defaultPort)
-          : `has the __scheme__ ${quoted(scheme)}, but the pool uses ${poolScheme}; see the pool's server_tls setting`
-      if (typeof target === 'string') refused.push(`${quoted(written)} ${target}`)
+          ? parseTarget(written, weight, defaultPort)
+          : `has the __scheme__ ${quoteValue(scheme)}, but the pool uses ${poolScheme}; see the pool's server_tls setting`
+      if (typeof target === 'string') refused.push(`${quoteValue(written)} ${target}`)
       else targets.push(target)
     }
   }
   return { targets, refused, ignored: [...ignored] }
 }
 
-function groupsIn(text: string): Group[] | string {
+function parseGroups(text: string): Group[] | string {
   if (text === '') return 'it is empty'
   const groups = parseJson(text)
   if (groups === undefined) return 'it is not valid JSON, or was only partly written'
   if (!Array.isArray(groups)) return `it is not a list such as ${EXAMPLE}`
   for (const [index, group] of groups.entries()) {
-    const problem = problemOfGroup(group)
+    const problem = findGroupProblem(group)
     if (problem !== undefined)
       return `its entry ${index + 1} ${problem}; the expected format is ${EXAMPLE}`
   }
@@ -88,11 +88,11 @@ function parseJson(text: string): unknown {
  * Returns what is wrong with a group of targets, if anything. Accepts null for `targets` and `labels`,
  * because Go writes an empty list or map as null.
  */
-function problemOfGroup(group: unknown): string | undefined {
+function findGroupProblem(group: unknown): string | undefined {
   if (!isMap(group)) return 'is not a map'
   const { targets, labels, ...others } = group
   const [unknownKey] = Object.keys(others)
-  if (unknownKey !== undefined) return `has the unknown key ${quoted(unknownKey)}`
+  if (unknownKey !== undefined) return `has the unknown key ${quoteValue(unknownKey)}`
   if (!Array.isArray(targets ?? [])) return 'has "targets" that are not a list'
   return isMap(labels ?? {}) ? undefined : 'has "labels" that are not a map'
 }
@@ -101,9 +101,9 @@ function problemOfGroup(group: unknown): string | undefined {
  * Parses one `HOST:PORT` target and its `weight` label.
  * @returns the target, or a message that says what is wrong with it
  */
-function readTarget(written: unknown, label: unknown, defaultPort: number): Target | string {
+function parseTarget(written: unknown, weightLabel: unknown, defaultPort: number): Target | string {
   const address = typeof written === 'string' ? parseHostPort(written, defaultPort) : undefined
-  const host = address && shortHost(address.host)
+  const host = address && normalizeHost(address.host)
   if (address === undefined || host === undefined || address.port === 0)
     return 'is not HOST:PORT, such as 10.0.0.1:3000, [fd00::1]:3000 or app.example.org:3000'
   if (host === '0.0.0.0' || host === '::') return 'is not the address of a specific host'
@@ -111,9 +111,10 @@ function readTarget(written: unknown, label: unknown, defaultPort: number): Targ
   // Require brackets around an IPv6 address, because in `fd00::2:3000` the last part could be the port.
   if (host.includes(':') && !String(written).startsWith('['))
     return 'is not enclosed in brackets, as in [fd00::1]:3000'
-  const weight = typeof label !== 'object' && /^\d{1,3}$/.test(String(label)) ? Number(label) : -1
+  const weight =
+    typeof weightLabel !== 'object' && /^\d{1,3}$/.test(String(weightLabel)) ? Number(weightLabel) : -1
   if (weight < 0 || weight > 256)
-    return `has the weight ${quoted(label)}, which is not between 0 and 256`
+    return `has the weight ${quoteValue(weightLabel)}, which is not between 0 and 256`
   return { host, port: address.port, weight }
 }
 
@@ -121,7 +122,7 @@ function readTarget(written: unknown, label: unknown, defaultPort: number): Targ
  * Normalizes a host name to lower case, and an IP address to its shortest form, as HAProxy reports it.
  * Returns undefined for an invalid host, and for an IPv6 address with a zone, which HAProxy cannot use.
  */
-function shortHost(host: string): string | undefined {
+function normalizeHost(host: string): string | undefined {
   if (isIP(host) === 0) return HOST_NAME.test(host.toLowerCase()) ? host.toLowerCase() : undefined
   const bytes = host.includes('%') ? undefined : ipToBytes(host)
   return bytes && ipFromBytes(bytes)
@@ -132,7 +133,7 @@ function isMap(value: unknown): value is Record<string, unknown> {
 }
 
 /** Formats a value as a short, printable string for use in an error message. */
-function quoted(value: unknown): string {
+function quoteValue(value: unknown): string {
   if (typeof value === 'object' && value !== null) return Array.isArray(value) ? '[…]' : '{…}'
   const short = typeof value === 'string' ? value.slice(0, QUOTED_CHARS_MAX) : value
   return JSON.stringify(short).replaceAll(/[^ -~]/g, '?')

@@ -35,7 +35,7 @@ providerConformance('gossip', async scope => {
         ...deps,
         serf,
         memberlist: serf.memberlist,
-        completeDeploys: { numberOf: () => 0, onChange: () => () => undefined },
+        completeDeploys: { getDeployNumber: () => 0, onChange: () => () => undefined },
       },
       scope,
     ),
@@ -75,7 +75,7 @@ test("fake members at many addresses don't crowd out a real host that later resp
     ping: async (name: string) => (name === 'web-2' ? 'answered' : 'silent'),
   }
   const provider = new GossipProvider(
-    { ...deps, serf, memberlist, completeDeploys: { numberOf: () => 0, onChange } } as never,
+    { ...deps, serf, memberlist, completeDeploys: { getDeployNumber: () => 0, onChange } } as never,
     scope,
   )
   expect(provider.list().servers).toHaveLength(256)

@@ -2,7 +2,7 @@ import { type Clock, Listeners, type Log, type Scope } from '../../../base/tools
 import { mayHaveServers, readPortRanges, recordOf } from '../../../cluster/tags/index.ts'
 import type { BalancerSettings, PassCause } from '../../haproxy/index.ts'
 import type { Memberlist } from '../../../gossip/memberlist/index.ts'
-import { memberOf, type NamedServer } from '../../pool/index.ts'
+import { toMemberName, type NamedServer } from '../../pool/index.ts'
 import {
   type Serf,
   isMemberEvent,
@@ -12,20 +12,20 @@ import {
 import type { Provider, ServerList } from '../provider.ts'
 import type { ProviderAlert } from '../sentences.ts'
 import { MemberPings } from './member-pings.ts'
-import { livenessOf, type LoopbackOf, ServerView } from './servers.ts'
+import { toLiveness, type LoopbackLookup, ServerView } from './servers.ts'
 
 interface GossipDeps {
   readonly clock: Clock
   readonly log: Log
   readonly serf: Pick<Serf, 'local' | 'members' | 'onChange' | 'onEvent'>
   readonly memberlist: Pick<Memberlist, 'ping' | 'keyring'>
-  readonly loopbackOf?: LoopbackOf
+  readonly loopbackOf?: LoopbackLookup
   /**
    * Provides the sequence number of each service's last completed deploy, and notifies listeners when a
    * number changes.
    */
   readonly completeDeploys: {
-    numberOf(service: string): number
+    getDeployNumber(service: string): number
     onChange(listener: () => void): () => void
   }
 }
@@ -74,15 +74,15 @@ export class GossipProvider implements Provider {
     const self = serf.local().name
     const others = serf.members().filter(({ name }) => name !== self)
     if (others.some(({ status }) => status === 'alive')) this.#joinedAtMs ??= clock.nowMs()
-    this.#pings.follow(others.filter(member => mayHaveServers(member)))
-    const all = this.#listedMembers()
+    this.#pings.trackMembers(others.filter(member => mayHaveServers(member)))
+    const all = this.#chooseMembersToList()
     const servers = this.#view
-      .serversOf(all, service => completeDeploys.numberOf(service))
-      .map(server => ({ agent: this.#pings.agentOf(server.host), ...server }))
+      .listServers(all, service => completeDeploys.getDeployNumber(service))
+      .map(server => ({ agent: this.#pings.getAgentState(server.host), ...server }))
     // Treat a live member with a stale record as unknown, because a server that is missing from that
     // record may still exist.
-    const known = all.filter(member => livenessOf(member) !== 'alive' || !recordOf(member).isStale)
-    const members = new Map(known.map(member => [member.name, livenessOf(member)]))
+    const known = all.filter(member => toLiveness(member) !== 'alive' || !recordOf(member).isStale)
+    const members = new Map(known.map(member => [member.name, toLiveness(member)]))
     const { invalidTagCount } = this.#view
     return { servers, cluster: { members, joinedAtMs: this.#joinedAtMs, invalidTagCount } }
   }
@@ -99,8 +99,8 @@ export class GossipProvider implements Provider {
     this.#view.configure(settings)
   }
 
-  doubt(server: NamedServer): void {
-    this.#pings.doubt(memberOf(server))
+  onChecksFailing(server: NamedServer): void {
+    this.#pings.pingIfContainer(toMemberName(server))
   }
 
   /**
@@ -108,11 +108,11 @@ export class GossipProvider implements Provider {
    * fake, so such members come last, and together may have at most `UNCONFIRMED_SERVERS_MAX` servers. A
    * member beyond that limit is treated as unknown until it responds.
    */
-  #listedMembers(): SerfMember[] {
+  #chooseMembersToList(): SerfMember[] {
     const { serf } = this.#deps
     const self = serf.local().name
     let free = UNCONFIRMED_SERVERS_MAX
-    const isReal = (member: SerfMember) => member.name === self || this.#pings.isReal(member)
+    const isReal = (member: SerfMember) => member.name === self || this.#pings.hasResponded(member)
     const unconfirmed = serf.members().filter(member => !isReal(member))
     const fitting = unconfirmed.filter(member => {
       const { ranges } = readPortRanges(member, 'any')

@@ -38,7 +38,7 @@ interface PingsDeps {
   readonly hasClusterKey: boolean
 }
 
-interface Pinged {
+interface PingedMember {
   readonly address: Address
   readonly hasFailed: boolean
   readonly isContainer: boolean
@@ -60,9 +60,9 @@ interface Pinged {
 export class MemberPings {
   readonly #deps: PingsDeps
   readonly #changes: Listeners
-  readonly #members = new Map<string, Pinged>()
+  readonly #members = new Map<string, PingedMember>()
   /** The IP address at which each member last responded. It is kept after the member leaves. */
-  #answeredAt = new Map<string, string | undefined>()
+  #respondedAtIp = new Map<string, string | undefined>()
   /** The number of members that are waiting for their next ping. */
   #waitingCount = 0
   #isStopped = false
@@ -73,7 +73,7 @@ export class MemberPings {
   }
 
   /**
-   * Calls the listener when the result of `agentOf` may have changed.
+   * Calls the listener when the result of `getAgentState` may have changed.
    * @returns a function that removes the listener
    */
   onChange(listener: () => void): () => void {
@@ -84,8 +84,8 @@ export class MemberPings {
    * Sets the members to track.
    * @param members the other members that have or will have servers
    */
-  follow(members: readonly SerfMember[]): void {
-    this.#answeredAt = new Map(members.map(({ name }) => [name, this.#answeredAt.get(name)]))
+  trackMembers(members: readonly SerfMember[]): void {
+    this.#respondedAtIp = new Map(members.map(({ name }) => [name, this.#respondedAtIp.get(name)]))
     const present = members.filter(({ status }) => status !== 'left')
     const names = new Set(present.map(({ name }) => name))
     for (const [name, { abort }] of this.#members) {
@@ -93,23 +93,23 @@ export class MemberPings {
       abort.abort()
       this.#members.delete(name)
     }
-    for (const member of present) this.#follow(member)
+    for (const member of present) this.#trackMember(member)
   }
 
   /**
    * Pings the member if its agent runs in a container, to find out whether the container has exited.
    * Call this when health checks of one of the member's servers start failing.
    */
-  doubt(name: string): void {
+  pingIfContainer(name: string): void {
     const pinged = this.#members.get(name)
-    if (pinged?.isContainer === true) void this.#run(name, pinged)
+    if (pinged?.isContainer === true) void this.#pingRepeatedly(name, pinged)
   }
 
   /**
    * Returns the state of a member's agent according to the pings, or undefined if the member isn't
    * tracked. `gone` means that the agent runs in a container and refused the ping.
    */
-  agentOf(name: string): WantedServer['agent'] {
+  getAgentState(name: string): WantedServer['agent'] {
     const pinged = this.#members.get(name)
     if (pinged === undefined) return undefined
     if (pinged.isContainer && pinged.last === 'refused') return 'gone'
@@ -120,8 +120,8 @@ export class MemberPings {
    * Returns true if the member has responded to a ping at its current IP address, which proves that it
    * isn't fake. Always returns true if there is no cluster key.
    */
-  isReal({ name, ip }: SerfMember): boolean {
-    return !this.#deps.hasClusterKey || this.#answeredAt.get(name) === ip
+  hasResponded({ name, ip }: SerfMember): boolean {
+    return !this.#deps.hasClusterKey || this.#respondedAtIp.get(name) === ip
   }
 
   alerts(): AdmissionRefusal[] {
@@ -138,10 +138,10 @@ export class MemberPings {
 
   stop(): void {
     this.#isStopped = true
-    this.follow([])
+    this.trackMembers([])
   }
 
-  #follow({ name, ip, port, status, tags }: SerfMember): void {
+  #trackMember({ name, ip, port, status, tags }: SerfMember): void {
     const before = this.#members.get(name)
     const hasFailed = status === 'failed'
     const isSamePlace = before?.address.ip === ip && before.address.port === port
@@ -149,7 +149,7 @@ export class MemberPings {
     if (isSamePlace && before.hasFailed === hasFailed && before.isContainer === isContainer) return
     before?.abort.abort()
     const hasJustAnswered = isSamePlace && before.last === 'answered'
-    const pinged: Pinged = {
+    const pinged: PingedMember = {
       address: { ip, port },
       hasFailed,
       isContainer,
@@ -159,10 +159,10 @@ export class MemberPings {
       abort: new AbortController(),
     }
     this.#members.set(name, pinged)
-    if (!pinged.isConfirmed) void this.#run(name, pinged)
+    if (!pinged.isConfirmed) void this.#pingRepeatedly(name, pinged)
   }
 
-  async #run(name: string, pinged: Pinged): Promise<void> {
+  async #pingRepeatedly(name: string, pinged: PingedMember): Promise<void> {
     const { clock, ping } = this.#deps
     pinged.abort.abort()
     pinged.abort = new AbortController()
@@ -171,13 +171,13 @@ export class MemberPings {
     while (!signal.aborted && !this.#isStopped) {
       const result = await ping(name, pinged.address)
       if (signal.aborted) return
-      const before = this.agentOf(name)
+      const before = this.getAgentState(name)
       // Once a ping was refused, keep that result until the member responds. A later timeout doesn't
       // replace it.
       if (result !== 'silent' || pinged.last !== 'refused') pinged.last = result
       pinged.isConfirmed ||= result === 'answered'
-      if (result === 'answered') this.#answeredAt.set(name, pinged.address.ip)
-      if (this.agentOf(name) !== before) this.#changes.notify()
+      if (result === 'answered') this.#respondedAtIp.set(name, pinged.address.ip)
+      if (this.getAgentState(name) !== before) this.#changes.notify()
       if (result === 'answered' && !pinged.hasFailed) return
       const pauseMs = Math.max(
         PAUSE_MS_MIN,

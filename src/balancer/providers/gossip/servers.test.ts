@@ -8,7 +8,7 @@ test('a withdrawn server counts as left as soon as its member leaves', () => {
   const view = new ServerView({ plain_pool: 'web', pools: {} }, '10.0.0.9', silentLog)
   const livenessAfter = (status: SerfMember['status'], tags: SerfMember['tags']) => {
     const member = { name: 'web-1', ip: '10.0.0.1', port: 7946, tags, status } as SerfMember
-    return view.serversOf([member], () => 0).map(({ liveness }) => liveness)
+    return view.listServers([member], () => 0).map(({ liveness }) => liveness)
   }
   expect(livenessAfter('alive', { 'pool.web': '3000' })).toEqual(['alive'])
   expect(livenessAfter('alive', {})).toEqual(['withdrawn'])
@@ -23,7 +23,7 @@ test('the servers of a host that missed a deploy are outdated even before the ho
       const tags = recordTags({ pools: { web: '3000' }, replicas: { web: { pool: 'web', ...local } } })
       return { name: `web-${index + 1}`, ip: `10.0.0.${index + 1}`, tags, status: 'alive' }
     })
-    const servers = view.serversOf(members as unknown as SerfMember[], () => complete)
+    const servers = view.listServers(members as unknown as SerfMember[], () => complete)
     return servers.filter(({ isOutdated }) => isOutdated).map(({ host }) => host)
   }
   expect(outdatedOf(900, { took: 950 }, { took: 900 })).toEqual([]) // A deploy is in progress.
@@ -41,7 +41,7 @@ test("fake members at one address get a limited number of servers, and don't cro
   const memberAt = (ip: string, name: string, ports: string) =>
     ({ name, ip, tags: { 'pool.web': ports }, status: 'alive' }) as unknown as SerfMember
   const invented = Array.from({ length: 100 }, (_, n) => memberAt('10.0.0.6', `x${n}`, '1-512'))
-  const servers = view.serversOf([...invented, memberAt('10.0.0.1', 'web-1', '3000')], () => 0)
+  const servers = view.listServers([...invented, memberAt('10.0.0.1', 'web-1', '3000')], () => 0)
   expect(servers).toHaveLength(513)
   expect(servers.at(-1)?.name).toBe('web-1')
 })
@@ -53,9 +53,9 @@ test('the withdrawn servers of fake members count toward the limit', () => {
     const member = { name: `x${n}`, ip: '10.0.0.6', tags: { 'pool.web': '1-512' }, status: 'alive' }
     // Each new member displaces the servers of an earlier member.
     members.unshift(member as unknown as SerfMember)
-    view.serversOf(members, () => 0)
+    view.listServers(members, () => 0)
   }
-  expect(view.serversOf(members, () => 0).length).toBeLessThan(2_000)
+  expect(view.listServers(members, () => 0).length).toBeLessThan(2_000)
 })
 
 test("when a host missed an application's deploy, only that application's servers on it are outdated", () => {
@@ -65,7 +65,7 @@ test("when a host missed an application's deploy, only that application's server
     deploys: { shop: { complete: 7 }, blog: { complete: 8 } },
   })
   const member = { name: 'web-1', ip: '10.0.0.1', tags, status: 'alive' } as unknown as SerfMember
-  const outdated = view.serversOf([member], () => 8).filter(({ isOutdated }) => isOutdated)
+  const outdated = view.listServers([member], () => 8).filter(({ isOutdated }) => isOutdated)
   expect(outdated.map(({ pool }) => pool)).toEqual(['shop_web'])
 })
 
@@ -74,7 +74,7 @@ test("a failed member's servers only return once its complete record has arrived
   const { record } = recordWith({ pools: { web: '3000' } }).copy
   const livenessWith = (status: string, isStale: boolean) => {
     const member = { name: 'a', ip: '10.0.0.1', tags: {}, status, record: { ...record, isStale } }
-    return view.serversOf([member as unknown as SerfMember], () => 0)[0]?.liveness
+    return view.listServers([member as unknown as SerfMember], () => 0)[0]?.liveness
   }
   expect(livenessWith('alive', true)).toBe('alive')
   expect(livenessWith('failed', false)).toBe('failed')

@@ -3,16 +3,16 @@ import { groupBy, type Log } from '../../../base/tools/index.ts'
 import type { BalancerSettings } from '../../haproxy/index.ts'
 import type { SerfMember } from '../../../gossip/serf/index.ts'
 import {
-  applicationOf,
-  deployNumberIn,
+  getApplicationPrefix,
+  getRunningDeployNumber,
   type Endpoint,
-  isServerAddress,
+  isAllowedServerAddress,
   readEndpoints,
   serverName,
   mayHaveServers,
-  poolsIn,
+  listAnnouncedPools,
   usesPortOfPool,
-  localReplicasIn,
+  getLocalReplicas,
   recordOf,
 } from '../../../cluster/tags/index.ts'
 
@@ -36,7 +36,7 @@ type SerfBackendDefaults = Pick<BalancerSettings, 'plain_pool' | 'pools'>
  * Returns the loopback address of a service that runs on this host and listens only on loopback. Returns
  * undefined for all other services.
  */
-export type LoopbackOf = (member: string, port: number) => string | undefined
+export type LoopbackLookup = (member: string, port: number) => string | undefined
 
 /**
  * Converts Serf's members into servers for the load balancer. It remembers each member's servers,
@@ -46,21 +46,21 @@ export class ServerView {
   #settings: SerfBackendDefaults
   readonly #ip: string
   readonly #log: Log
-  readonly #loopbackOf: LoopbackOf | undefined
+  readonly #loopbackOf: LoopbackLookup | undefined
   /**
    * Each member's servers, including withdrawn ones. The outer key is the member's name, and the inner
-   * key comes from `keyOf`.
+   * key comes from `toServerKey`.
    */
   readonly #serversByMember = new Map<string, Map<string, WantedServer>>()
   /** Contains the key `MEMBER POOL` for each host that has missed a deploy of that pool's service. */
   #outdated = new Set<string>()
-  /** The members that were considered failed during the last call of `serversOf`. */
+  /** The members that were considered failed during the last call of `listServers`. */
   #failed = new Set<string>()
   readonly #logged = new Set<string>()
   #invalidTagCount = 0
 
   /** @param ip this node's address. If it is a loopback address, all members run on this machine. */
-  constructor(settings: SerfBackendDefaults, ip: string, log: Log, loopbackOf?: LoopbackOf) {
+  constructor(settings: SerfBackendDefaults, ip: string, log: Log, loopbackOf?: LoopbackLookup) {
     this.#loopbackOf = loopbackOf
     this.#settings = settings
     this.#ip = ip
@@ -80,7 +80,7 @@ export class ServerView {
    * servers of a reaped member are returned one last time, and then forgotten.
    * @param completeDeployOf returns the sequence number of a service's last completed deploy
    */
-  serversOf(
+  listServers(
     members: readonly SerfMember[],
     completeDeployOf: (service: string) => number,
   ): WantedServer[] {
@@ -93,7 +93,7 @@ export class ServerView {
     for (const [name] of reaped) this.#serversByMember.delete(name)
     const servers: WantedServer[] = reapedServers
     const countsByIp = new Map<string, number>()
-    for (const member of this.#withoutStaleReturns(members)) {
+    for (const member of this.#keepStaleMembersFailed(members)) {
       const count = countsByIp.get(member.ip) ?? 0
       const hasRoom = count < SERVERS_MAX.atOneIp && servers.length < SERVERS_MAX.inAll
       if (!hasRoom && mayHaveServers(member))
@@ -101,12 +101,12 @@ export class ServerView {
           member,
           'the limit on the number of servers, in total or per IP address, has been reached',
         )
-      const own = this.#serversOfMember(member, hasRoom ? this.#readTags(member) : [])
+      const memberServers = this.#mergeWithWithdrawn(member, hasRoom ? this.#readTags(member) : [])
       // Forget a member that is over the limit after listing its withdrawn servers once. Otherwise,
       // every fake member would keep up to 64 withdrawn servers in the list.
       if (!hasRoom) this.#serversByMember.delete(member.name)
-      countsByIp.set(member.ip, count + own.length)
-      servers.push(...own)
+      countsByIp.set(member.ip, count + memberServers.length)
+      servers.push(...memberServers)
     }
     return servers
   }
@@ -115,7 +115,7 @@ export class ServerView {
    * Keeps treating a member that came back as failed until its whole record has arrived. The old record
    * can't be used, because after a reboot another application may be listening on one of its ports.
    */
-  #withoutStaleReturns(members: readonly SerfMember[]): SerfMember[] {
+  #keepStaleMembersFailed(members: readonly SerfMember[]): SerfMember[] {
     const counted = members.map(member =>
       member.status === 'alive' && this.#failed.has(member.name) && recordOf(member).isStale
         ? { ...member, status: 'failed' as const }
@@ -131,7 +131,7 @@ export class ServerView {
    */
   #findOutdated(members: readonly SerfMember[], completeDeployOf: (service: string) => number): void {
     const all = members.flatMap(member =>
-      [...localReplicasIn(member)].map(([service, local]) => ({
+      [...getLocalReplicas(member)].map(([service, local]) => ({
         service,
         local,
         key: `${member.name} ${local.pool}`,
@@ -145,17 +145,19 @@ export class ServerView {
         : local.isOutdated || local.took < completeDeployOf(service),
     )
     const ofApplications = members.flatMap(member =>
-      poolsIn(member)
+      listAnnouncedPools(member)
         .filter(
-          pool => (deployNumberIn(member, applicationOf(pool)) ?? Infinity) < completeDeployOf(pool),
+          pool =>
+            (getRunningDeployNumber(member, getApplicationPrefix(pool)) ?? Infinity) <
+            completeDeployOf(pool),
         )
         .map(pool => `${member.name} ${pool}`),
     )
     this.#outdated = new Set([...outdated.map(({ key }) => key), ...ofApplications])
   }
 
-  #serversOfMember(member: SerfMember, servers: readonly WantedServer[]): WantedServer[] {
-    const announced = new Map(servers.map(server => [keyOf(server), server]))
+  #mergeWithWithdrawn(member: SerfMember, servers: readonly WantedServer[]): WantedServer[] {
+    const announced = new Map(servers.map(server => [toServerKey(server), server]))
     const before = this.#serversByMember.get(member.name)
     const liveness = member.status === 'left' ? 'left' : 'withdrawn'
     const withdrawn = [...(before ?? [])]
@@ -171,7 +173,7 @@ export class ServerView {
     const { endpoints, refused } = readEndpoints(member, this.#settings.plain_pool)
     for (const reason of refused) this.#reportInvalid(member, reason)
     if (endpoints.length === 0) return []
-    if (!isServerAddress(member.ip, this.#ip)) {
+    if (!isAllowedServerAddress(member.ip, this.#ip)) {
       this.#reportInvalid(member, `other hosts cannot reach the address ${member.ip}`)
       return []
     }
@@ -191,7 +193,7 @@ export class ServerView {
       port,
       weight: endpoint.weight ?? 1,
       state: member.status === 'leaving' ? 'draining' : endpoint.state,
-      liveness: livenessOf(member),
+      liveness: toLiveness(member),
       ...(endpoint.isLabeled && { isLabeled: true }),
       ...(this.#outdated.has(`${member.name} ${endpoint.pool}`) && { isOutdated: true }),
     }
@@ -210,10 +212,10 @@ export class ServerView {
  * Converts a member's Serf status to the liveness of its servers. A member that is leaving still counts
  * as alive.
  */
-export function livenessOf({ status }: SerfMember): 'alive' | 'left' | 'failed' {
+export function toLiveness({ status }: SerfMember): 'alive' | 'left' | 'failed' {
   return status === 'left' || status === 'failed' ? status : 'alive'
 }
 
-function keyOf(server: WantedServer): string {
+function toServerKey(server: WantedServer): string {
   return `${server.pool} ${server.ip} ${server.port}`
 }

@@ -39,28 +39,28 @@ export class KubernetesApi {
    * @returns undefined if the object does not exist
    */
   async get<T>(resource: Resource, name: string, schema: z.ZodType<T>, signal: AbortSignal) {
-    const path = await this.#pathOf(resource, name)
+    const path = await this.#buildPath(resource, name)
     try {
-      return (await this.#client.ask({ path, signal }, schema)).value
+      return (await this.#client.requestJson({ path, signal }, schema)).value
     } catch (failure) {
       // Look for Kubernetes' own `NotFound` reason, so that a 404 from some other web server isn't
       // mistaken for a missing object.
       if (failure instanceof StatusError && failure.find(/"reason": ?"NotFound"/)) return undefined
-      throw await this.#explained(failure, `get ${resource}`)
+      throw await this.#addAdvice(failure, `get ${resource}`)
     }
   }
 
   async list<T>(resource: Resource, query: Query, item: z.ZodType<T>, signal: AbortSignal) {
-    const path = await this.#pathOf(resource)
+    const path = await this.#buildPath(resource)
     const List = z.object({
       metadata: z.object({ resourceVersion: z.string() }),
       items: z.array(item).nullable(),
     })
     try {
-      const { value } = await this.#client.ask({ path, query, signal }, List)
+      const { value } = await this.#client.requestJson({ path, query, signal }, List)
       return { items: value.items ?? [], version: value.metadata.resourceVersion }
     } catch (failure) {
-      throw await this.#explained(failure, `list ${resource}`)
+      throw await this.#addAdvice(failure, `list ${resource}`)
     }
   }
 
@@ -74,23 +74,23 @@ export class KubernetesApi {
     event: z.ZodType<T>,
     signal: AbortSignal,
   ) {
-    const path = await this.#pathOf(resource)
+    const path = await this.#buildPath(resource)
     const query = { ...given, watch: 1, allowWatchBookmarks: 'true' }
     try {
       yield* this.#client.watch({ path, query, timeoutMs: given.timeoutSeconds * 1_500, signal }, event)
     } catch (failure) {
-      throw await this.#explained(failure, `watch ${resource}`)
+      throw await this.#addAdvice(failure, `watch ${resource}`)
     }
   }
 
   async scale(deployment: string, replicas: number, signal: AbortSignal): Promise<void> {
-    const path = `${await this.#pathOf('deployments', deployment)}/scale`
+    const path = `${await this.#buildPath('deployments', deployment)}/scale`
     const headers = { 'content-type': 'application/merge-patch+json' }
     const request = { method: 'PATCH', path, headers, body: { spec: { replicas } }, signal }
     try {
-      await this.#client.ask(request, z.object({ kind: z.literal('Scale') }))
+      await this.#client.requestJson(request, z.object({ kind: z.literal('Scale') }))
     } catch (failure) {
-      throw await this.#explained(failure, 'patch deployments/scale')
+      throw await this.#addAdvice(failure, 'patch deployments/scale')
     }
   }
 
@@ -98,12 +98,12 @@ export class KubernetesApi {
     this.#client.useNextAddress()
   }
 
-  async #pathOf(resource: Resource, ...name: string[]): Promise<string> {
+  async #buildPath(resource: Resource, ...name: string[]): Promise<string> {
     const parts = ['namespaces', await this.namespace(), resource, ...name]
     return `${GROUPS[resource]}/${parts.map(encodeURIComponent).join('/')}`
   }
 
-  async #explained(cause: unknown, right: string): Promise<unknown> {
+  async #addAdvice(cause: unknown, permission: string): Promise<unknown> {
     const { env } = this.#access
     if (!(cause instanceof StatusError)) {
       const hasProxy = (env['HTTPS_PROXY'] ?? env['https_proxy']) !== undefined
@@ -117,8 +117,11 @@ export class KubernetesApi {
     // because its message is more useful.
     const user = cause.find(/User \\"([\w:@.-]{1,253})\\" cannot /)
     if (cause.status !== 403 || user === undefined) return cause
-    return new Error(`${user} needs permission to ${right} in namespace ${await this.namespace()}`, {
-      cause,
-    })
+    return new Error(
+      `${user} needs permission to ${permission} in namespace ${await this.namespace()}`,
+      {
+        cause,
+      },
+    )
   }
 }

@@ -74,8 +74,8 @@ test('a missing or invalid kubeconfig is reported without revealing its content'
 
 test('root refuses to read a file that the kubeconfig refers to if a service can modify that file', async () => {
   write('tokenFile: token')
-  const distrustOf = (path: string) => (path.endsWith('/token') ? 'web can change it' : undefined)
-  await expect(connectToKubernetes({ settings: {}, env: { HOME: home }, distrustOf })).rejects.toThrow(
-    'web can change it',
-  )
+  const findTrustProblem = (path: string) => (path.endsWith('/token') ? 'web can change it' : undefined)
+  await expect(
+    connectToKubernetes({ settings: {}, env: { HOME: home }, findTrustProblem }),
+  ).rejects.toThrow('web can change it')
 })

@@ -9,14 +9,14 @@ import {
   readSmallFile,
   readTls,
   readToken,
-  toEndpoint,
+  parseRemoteAddress,
 } from '../../../base/outbound/index.ts'
 import type { PoolContext, RegistryAccess } from '../provider.ts'
 import { type KubeProfile, readKubeconfig } from './kubeconfig.ts'
 
 const SERVICE_ACCOUNT = '/var/run/secrets/kubernetes.io/serviceaccount'
 
-type Access = Pick<RegistryAccess, 'settings' | 'env'> & Partial<Pick<PoolContext, 'distrustOf'>>
+type Access = Pick<RegistryAccess, 'settings' | 'env'> & Partial<Pick<PoolContext, 'findTrustProblem'>>
 
 /**
  * Returns the connection settings. Each call reads all files again, because tokens and certificates
@@ -26,34 +26,40 @@ type Access = Pick<RegistryAccess, 'settings' | 'env'> & Partial<Pick<PoolContex
 export async function connectToKubernetes(
   access: Access,
 ): Promise<Connection & { readonly namespace: string }> {
-  const given = access.settings.kubernetes ?? {}
+  const kubeSettings = access.settings.kubernetes ?? {}
   const profile = await readProfile(access)
-  const addresses = given.address ?? (profile?.server === undefined ? [] : [profile.server])
+  const addresses = kubeSettings.address ?? (profile?.server === undefined ? [] : [profile.server])
   if (addresses.length === 0)
     throw new Error(
       'cannot find the API server, because no kubeconfig specifies one and the agent is not running in a pod; set providers.kubernetes.kubeconfig',
     )
-  const endpoints = addresses.map(address => toEndpoint(address, 6443, true))
-  const own = await readTls(given)
-  const token = await readToken(given.token_file)
+  const endpoints = addresses.map(address => parseRemoteAddress(address, 6443, true))
+  const configuredTls = await readTls(kubeSettings)
+  const token = await readToken(kubeSettings.token_file)
   // Like kubectl, don't send the kubeconfig's credentials over a connection without TLS.
-  const found = endpoints.every(({ usesTls }) => usesTls) ? profile?.authorization : undefined
-  const authorization = token === undefined ? found : `Bearer ${token}`
+  const profileAuthorization = endpoints.every(({ usesTls }) => usesTls)
+    ? profile?.authorization
+    : undefined
+  const authorization = token === undefined ? profileAuthorization : `Bearer ${token}`
   return {
     endpoints,
-    secret: authorization === undefined ? undefined : { users: [], file: given.token_file },
+    secret: authorization === undefined ? undefined : { users: [], file: kubeSettings.token_file },
     tls: {
       ...profile?.tls,
-      ...(own.ca !== undefined && { ca: own.ca, skipsVerify: false }),
-      ...(own.cert !== undefined && { cert: own.cert, key: own.key }),
-      ...(own.serverName !== undefined && { serverName: own.serverName }),
+      ...(configuredTls.ca !== undefined && { ca: configuredTls.ca, skipsVerify: false }),
+      ...(configuredTls.cert !== undefined && { cert: configuredTls.cert, key: configuredTls.key }),
+      ...(configuredTls.serverName !== undefined && { serverName: configuredTls.serverName }),
     },
     headers: { 'user-agent': 'muster', ...(authorization !== undefined && { authorization }) },
     namespace: profile?.namespace ?? 'default',
   }
 }
 
-async function readProfile({ settings, env, distrustOf }: Access): Promise<KubeProfile | undefined> {
+async function readProfile({
+  settings,
+  env,
+  findTrustProblem,
+}: Access): Promise<KubeProfile | undefined> {
   const { kubeconfig, context, address, token_file, cert_file } = settings.kubernetes ?? {}
   const needsUser = token_file === undefined && cert_file === undefined
   const named = kubeconfig === undefined ? env['KUBECONFIG']?.split(':').filter(Boolean) : [kubeconfig]
@@ -65,7 +71,7 @@ async function readProfile({ settings, env, distrustOf }: Access): Promise<KubeP
   // Only read trusted files, because a kubeconfig can make the agent, which runs as root, send any file
   // to any server.
   const assertTrusted = (path: string) => {
-    const distrust = distrustOf?.(path)
+    const distrust = findTrustProblem?.(path)
     if (distrust !== undefined) throw new Error(distrust)
   }
   for (const path of paths) assertTrusted(path)

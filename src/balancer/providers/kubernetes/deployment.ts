@@ -47,7 +47,7 @@ export class DeploymentWorkload implements Workload {
   readonly #api: KubernetesApi
   readonly #names: Names
   readonly #clock: Clock
-  #found: { readonly name: string; readonly selector: string; readonly atMs: number } | undefined
+  #lastSearch: { readonly name: string; readonly selector: string; readonly atMs: number } | undefined
 
   constructor(api: KubernetesApi, names: Names, clock: Clock) {
     this.#api = api
@@ -71,20 +71,21 @@ export class DeploymentWorkload implements Workload {
       name: `deployment ${await this.#api.namespace()}/${name}`,
       replicas: deployment.spec.replicas,
       autoscaler: other && `HorizontalPodAutoscaler ${other.metadata.name}`,
-      deployment: rolloutOf(deployment),
+      deployment: describeRollout(deployment),
     }
   }
 
   async scaleTo(replicas: number, signal: AbortSignal): Promise<void> {
-    const name = this.#names.deployment ?? this.#found?.name ?? (await this.#search(signal))
+    const name =
+      this.#names.deployment ?? this.#lastSearch?.name ?? (await this.#findDeploymentName(signal))
     await this.#api.scale(name, replicas, signal)
   }
 
   async read(signal: AbortSignal): Promise<Deployment> {
-    const name = this.#names.deployment ?? (await this.#search(signal))
+    const name = this.#names.deployment ?? (await this.#findDeploymentName(signal))
     const deployment = await this.#api.get('deployments', name, Deployment, signal)
     if (deployment !== undefined) return deployment
-    this.#found = undefined
+    this.#lastSearch = undefined
     throw new Error(`namespace ${await this.#api.namespace()} has no deployment ${name}`)
   }
 
@@ -92,7 +93,7 @@ export class DeploymentWorkload implements Workload {
    * Finds the name of the deployment whose pods the service selects. Reads the service's selector each
    * time, because a blue-green switch changes it.
    */
-  async #search(signal: AbortSignal): Promise<string> {
+  async #findDeploymentName(signal: AbortSignal): Promise<string> {
     const { service: serviceName } = this.#names
     const service = await this.#api.get('services', serviceName, KubernetesService, signal)
     if (service === undefined)
@@ -100,9 +101,9 @@ export class DeploymentWorkload implements Workload {
     const wanted = Object.entries(service.spec.selector ?? {})
     if (wanted.length === 0) throw new Error(`service ${serviceName} has no selector; set ${SETTING}`)
     const [selector, nowMs] = [JSON.stringify(wanted), this.#clock.nowMs()]
-    if (this.#found?.selector === selector && nowMs - this.#found.atMs < SEARCH_EVERY_MS)
-      return this.#found.name
-    this.#found = undefined
+    if (this.#lastSearch?.selector === selector && nowMs - this.#lastSearch.atMs < SEARCH_EVERY_MS)
+      return this.#lastSearch.name
+    this.#lastSearch = undefined
     const { items } = await this.#api.list('deployments', {}, Deployment, signal)
     const names = items
       .filter(({ spec }) =>
@@ -118,7 +119,7 @@ export class DeploymentWorkload implements Workload {
       throw new Error(
         `service ${serviceName} selects the deployments ${joinNames(names)}; choose one with ${SETTING}`,
       )
-    this.#found = { name, selector, atMs: nowMs }
+    this.#lastSearch = { name, selector, atMs: nowMs }
     return name
   }
 }
@@ -127,7 +128,7 @@ export class DeploymentWorkload implements Workload {
  * Describes the rollout in progress, if there is one. A rollout is in progress while pods of an older
  * version exist. A failed rollout is ignored, because it never ends.
  */
-function rolloutOf({ spec, status }: Deployment): string | undefined {
+function describeRollout({ spec, status }: Deployment): string | undefined {
   const hasFailed = status.conditions.some(({ reason }) => reason === 'ProgressDeadlineExceeded')
   if (status.updatedReplicas >= status.replicas || hasFailed) return undefined
   return spec.paused === true ? 'a paused rollout' : 'a rollout'

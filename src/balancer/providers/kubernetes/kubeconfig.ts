@@ -14,7 +14,7 @@ export interface KubeProfile {
 }
 
 /** A cluster, user or context entry of a kubeconfig, with the file that it comes from. */
-interface Item {
+interface KubeconfigEntry {
   readonly file: string
   readonly title: string
   readonly values: Readonly<Record<string, unknown>>
@@ -28,7 +28,7 @@ const Kubeconfig = z
   .nullable()
 
 /** The supported keys in each kind of kubeconfig entry. All other keys are refused. */
-const UNDERSTOOD: Readonly<Record<Kind, string>> = {
+const SUPPORTED_KEYS: Readonly<Record<Kind, string>> = {
   context: 'cluster user namespace extensions',
   cluster:
     'server certificate-authority certificate-authority-data tls-server-name insecure-skip-tls-verify disable-compression extensions',
@@ -62,10 +62,10 @@ export async function readKubeconfig(
 ): Promise<KubeProfile | undefined> {
   const files = (await Promise.all(paths.map(readOneFile))).flat()
   if (files.length === 0) return undefined
-  const find = (kind: Kind, name: string | undefined): Item => {
+  const find = (kind: Kind, name: string | undefined): KubeconfigEntry => {
     for (const { file, content } of files) {
       const found = content?.[`${kind}s`]?.find(item => item.name === name)
-      if (found !== undefined) return toItem(file, kind, found)
+      if (found !== undefined) return toKubeconfigEntry(file, kind, found)
     }
     throw new Error(`${paths.join(':')} has no ${kind} ${quoteLine(name) ?? 'for its context'}`)
   }
@@ -73,22 +73,22 @@ export async function readKubeconfig(
   if (!name)
     throw new Error(`${paths.join(':')} has no current-context; set providers.kubernetes.context`)
   const context = find('context', name)
-  const cluster = find('cluster', textOf(context, 'cluster'))
-  const userName = needsUser ? textOf(context, 'user') : undefined
+  const cluster = find('cluster', getOptionalString(context, 'cluster'))
+  const userName = needsUser ? getOptionalString(context, 'user') : undefined
   const user = userName === undefined ? undefined : find('user', userName)
   for (const item of user === undefined ? [cluster] : [cluster, user])
-    for (const path of FILE_KEYS.flatMap(key => pathOf(item, key) ?? [])) assertTrusted(path)
+    for (const path of FILE_KEYS.flatMap(key => resolvePath(item, key) ?? [])) assertTrusted(path)
   return {
-    server: textOf(cluster, 'server'),
-    namespace: textOf(context, 'namespace'),
+    server: getOptionalString(cluster, 'server'),
+    namespace: getOptionalString(context, 'namespace'),
     tls: {
-      ca: await pemOf(cluster, 'certificate-authority'),
-      serverName: textOf(cluster, 'tls-server-name'),
+      ca: await readPem(cluster, 'certificate-authority'),
+      serverName: getOptionalString(cluster, 'tls-server-name'),
       skipsVerify: cluster.values['insecure-skip-tls-verify'] === true,
-      cert: user && (await pemOf(user, 'client-certificate')),
-      key: user && (await pemOf(user, 'client-key')),
+      cert: user && (await readPem(user, 'client-certificate')),
+      key: user && (await readPem(user, 'client-key')),
     },
-    authorization: user && (await authorizationOf(user)),
+    authorization: user && (await readAuthorizationHeader(user)),
   }
 }
 
@@ -105,17 +105,21 @@ async function readOneFile(file: string) {
   }
 }
 
-function toItem(file: string, kind: Kind, found: Readonly<Record<string, unknown>>): Item {
+function toKubeconfigEntry(
+  file: string,
+  kind: Kind,
+  found: Readonly<Record<string, unknown>>,
+): KubeconfigEntry {
   const title = `${kind} ${quoteLine(String(found['name']))} in ${file}`
   const values: Record<string, unknown> = Object(found[kind])
-  const known = UNDERSTOOD[kind].split(' ')
+  const known = SUPPORTED_KEYS[kind].split(' ')
   const other = Object.keys(values).find(key => values[key] && !known.includes(key))
   if (other !== undefined)
     throw new Error(`${title} has ${quoteLine(other)}, which Muster does not support; ${ADVICE[kind]}`)
   return { file, title, values }
 }
 
-function textOf({ title, values }: Item, key: string): string | undefined {
+function getOptionalString({ title, values }: KubeconfigEntry, key: string): string | undefined {
   const value = values[key] ?? ''
   if (typeof value !== 'string') throw new Error(`${key} of ${title} is not a string`)
   return value || undefined
@@ -125,21 +129,24 @@ function textOf({ title, values }: Item, key: string): string | undefined {
  * Returns the absolute path that is stored under `key` in a kubeconfig entry, or undefined if the key
  * isn't set. A relative path is resolved against the kubeconfig's directory.
  */
-function pathOf(item: Item, key: string): string | undefined {
-  const path = textOf(item, key)
+function resolvePath(item: KubeconfigEntry, key: string): string | undefined {
+  const path = getOptionalString(item, key)
   return path && resolve(dirname(item.file), path)
 }
 
-async function pemOf(item: Item, key: string): Promise<string | undefined> {
-  const data = textOf(item, `${key}-data`)
+async function readPem(item: KubeconfigEntry, key: string): Promise<string | undefined> {
+  const data = getOptionalString(item, `${key}-data`)
   if (data !== undefined) return Buffer.from(data, 'base64').toString()
-  const path = pathOf(item, key)
+  const path = resolvePath(item, key)
   return path && (await readSmallFile(path))
 }
 
-async function authorizationOf(user: Item): Promise<string | undefined> {
-  const token = await readToken(pathOf(user, 'tokenFile'), textOf(user, 'token'))
+async function readAuthorizationHeader(user: KubeconfigEntry): Promise<string | undefined> {
+  const token = await readToken(resolvePath(user, 'tokenFile'), getOptionalString(user, 'token'))
   if (token !== undefined) return `Bearer ${token}`
-  const [name, password = ''] = [textOf(user, 'username'), textOf(user, 'password')]
+  const [name, password = ''] = [
+    getOptionalString(user, 'username'),
+    getOptionalString(user, 'password'),
+  ]
   return name && `Basic ${Buffer.from(`${name}:${password}`).toString('base64')}`
 }

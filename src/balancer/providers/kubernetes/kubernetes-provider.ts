@@ -7,7 +7,7 @@ import type { Entries, Registry } from '../registry.ts'
 import { followRegistry } from '../registry-provider.ts'
 import { KubernetesApi } from './api.ts'
 import { DeploymentWorkload } from './deployment.ts'
-import { KubernetesService, Slice, toEntries, whyEmpty } from './slices.ts'
+import { KubernetesService, Slice, toEntries, explainNoEndpoints } from './slices.ts'
 
 type FromKubernetes = NonNullable<From['kubernetes']>
 
@@ -65,11 +65,11 @@ class KubernetesRegistry implements Registry {
     let service: KubernetesService | undefined
     let lastShape = ''
     for await (const { slices, isNewWatch } of this.#followSlices(signal)) {
-      const shape = shapeOf(slices)
+      const shape = fingerprintSlices(slices)
       if (isNewWatch || shape !== lastShape || service === undefined)
         service = (await this.#api.get('services', this.#name, KubernetesService, signal))?.spec
       lastShape = shape
-      yield await this.#entriesOf(service, slices, signal)
+      yield await this.#buildEntries(service, slices, signal)
     }
   }
 
@@ -90,7 +90,7 @@ class KubernetesRegistry implements Registry {
       let hasAnswered = false
       for await (const events of this.#api.watch('endpointslices', query, Event, signal)) {
         for (const event of events) {
-          if (event.type === 'ERROR') return this.#endWith(event.object)
+          if (event.type === 'ERROR') return this.#handleErrorEvent(event.object)
           hasAnswered = true
           resourceVersion = event.object.metadata.resourceVersion
           if (event.type === 'DELETED') slices.delete(event.object.metadata.name)
@@ -111,13 +111,13 @@ class KubernetesRegistry implements Registry {
    * Throws for a watch's error event, unless its code is 410. A 410 only means that the
    * `resourceVersion` is too old, which is not a failure.
    */
-  #endWith({ code, message }: { code: number; message?: string | undefined }): void {
+  #handleErrorEvent({ code, message }: { code: number; message?: string | undefined }): void {
     if (code === 410) return
     this.#api.useNextAddress()
     throw new Error(`the API server ended the watch with ${code}: ${quoteLine(message) ?? 'no reason'}`)
   }
 
-  async #entriesOf(
+  async #buildEntries(
     service: KubernetesService | undefined,
     slices: readonly Slice[],
     signal: AbortSignal,
@@ -135,7 +135,11 @@ class KubernetesRegistry implements Registry {
     // that permission, a service that was scaled to zero is reported with a warning, like any other
     // empty service.
     const deployment = await this.workload.read(signal).catch(() => undefined)
-    return { ...found, whyEmpty: whyEmpty(service), isScaledToZero: deployment?.spec.replicas === 0 }
+    return {
+      ...found,
+      whyEmpty: explainNoEndpoints(service),
+      isScaledToZero: deployment?.spec.replicas === 0,
+    }
   }
 }
 
@@ -143,7 +147,7 @@ class KubernetesRegistry implements Registry {
  * Returns a fingerprint of the slices. It changes when the service may have changed its ports, its IP
  * families or its selector.
  */
-function shapeOf(slices: readonly Slice[]): string {
+function fingerprintSlices(slices: readonly Slice[]): string {
   const used = slices.filter(({ endpoints }) => endpoints.length > 0)
   const shapes = new Set(used.map(({ addressType, ports }) => JSON.stringify([addressType, ports])))
   return used.length === 0

@@ -82,7 +82,7 @@ export function toEntries(
   slices: readonly Slice[],
   wanted?: string | number,
 ): Entries {
-  const portName = portNameOf(service, wanted)
+  const portName = choosePortName(service, wanted)
   const refused: string[] = []
   const family = service.ipFamilies?.[0]
   const first = slices.some(({ addressType }) => addressType === family) ? family : undefined
@@ -90,7 +90,7 @@ export function toEntries(
     const { metadata, ports, unreadable } = slice
     if (unreadable > 0)
       refused.push(`slice ${quoteLine(metadata.name)} has an endpoint in an unexpected format`)
-    const endpoints = inFirstFamily(slice, first)
+    const endpoints = dropDualStackDuplicates(slice, first)
     const port = ports.find(({ name }) => (name ?? '') === portName)?.port ?? undefined
     if (port !== undefined || portName === undefined) return [{ endpoints, port }]
     for (const { pod, host } of endpoints)
@@ -116,7 +116,7 @@ export function toEntries(
  * service lists each pod twice.
  * @param first the service's first IP family, or undefined if no slice uses it
  */
-function inFirstFamily(slice: Slice, first: string | undefined) {
+function dropDualStackDuplicates(slice: Slice, first: string | undefined) {
   const isSecond = first !== undefined && slice.addressType !== first
   return isSecond ? slice.endpoints.filter(({ pod }) => pod === undefined) : slice.endpoints
 }
@@ -126,7 +126,7 @@ function inFirstFamily(slice: Slice, first: string | undefined) {
  * that name.
  * @returns undefined if the service has no ports
  */
-function portNameOf(
+function choosePortName(
   { ports }: KubernetesService,
   wanted: string | number | undefined,
 ): string | undefined {
@@ -144,7 +144,7 @@ function portNameOf(
 }
 
 /** Returns a message that explains why a service has no endpoints. */
-export function whyEmpty({ selector = {} }: KubernetesService): string {
+export function explainNoEndpoints({ selector = {} }: KubernetesService): string {
   const labels = Object.entries(selector).map(pair => pair.join('='))
   return labels.length === 0
     ? 'it has no selector, and no EndpointSlice has an address for it'

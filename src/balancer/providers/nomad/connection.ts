@@ -2,11 +2,11 @@
  * Builds the connection to Nomad from `providers.nomad` and the environment variables of Nomad's CLI.
  */
 import {
-  asksForTls,
+  hasTlsSettings,
   type Connection,
-  readFlag,
+  readBooleanEnv,
   readToken,
-  toEndpoint,
+  parseRemoteAddress,
 } from '../../../base/outbound/index.ts'
 import { basicAuthHeader, readToolTls } from '../drivers/hashicorp.ts'
 import type { RegistryAccess } from '../provider.ts'
@@ -18,17 +18,19 @@ const PORT = 4646
  * @throws an error with a message for the operator
  */
 export async function connectToNomad({ settings, env }: RegistryAccess): Promise<Connection> {
-  const given = settings.nomad ?? {}
-  const endpoints = (given.address ?? [env['NOMAD_ADDR'] ?? '127.0.0.1']).map(address =>
-    toEndpoint(address, PORT, asksForTls(given)),
+  const nomadSettings = settings.nomad ?? {}
+  const endpoints = (nomadSettings.address ?? [env['NOMAD_ADDR'] ?? '127.0.0.1']).map(address =>
+    parseRemoteAddress(address, PORT, hasTlsSettings(nomadSettings)),
   )
-  const tls = endpoints.some(({ usesTls }) => usesTls) ? await readToolTls('NOMAD', given, env) : {}
-  const token = await readToken(given.token_file, env['NOMAD_TOKEN'])
+  const tls = endpoints.some(({ usesTls }) => usesTls)
+    ? await readToolTls('NOMAD', nomadSettings, env)
+    : {}
+  const token = await readToken(nomadSettings.token_file, env['NOMAD_TOKEN'])
   const hasSecret = (token ?? env['NOMAD_HTTP_AUTH']) !== undefined
   return {
     endpoints,
-    secret: hasSecret ? { users: ['nomad'], file: given.token_file } : undefined,
-    tls: { ...tls, skipsVerify: readFlag(env, 'NOMAD_SKIP_VERIFY') },
+    secret: hasSecret ? { users: ['nomad'], file: nomadSettings.token_file } : undefined,
+    tls: { ...tls, skipsVerify: readBooleanEnv(env, 'NOMAD_SKIP_VERIFY') },
     headers: {
       ...basicAuthHeader(env['NOMAD_HTTP_AUTH']),
       ...(token !== undefined && { 'x-nomad-token': token }),

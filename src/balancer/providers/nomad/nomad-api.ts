@@ -4,7 +4,7 @@ import { blockingQuery, type ListResponse } from '../drivers/blocking-query.ts'
 import type { PoolContext } from '../provider.ts'
 import { connectToNomad } from './connection.ts'
 
-type Right = 'read-job' | 'list-jobs' | 'scale-job'
+type AclCapability = 'read-job' | 'list-jobs' | 'scale-job'
 
 /**
  * A client for one Nomad namespace. It never uses Nomad's `stale` mode, because a new Nomad server
@@ -23,14 +23,18 @@ export class NomadApi {
 
   /**
    * Sends a request to Nomad.
-   * @param right the ACL capability to mention in the error message if Nomad refuses the request
+   * @param capability the ACL capability to mention in the error message if Nomad refuses the request
    * @throws an error with a message for the operator
    */
-  async ask<T>(request: HttpRequest, schema: z.ZodType<T>, right: Right = 'read-job'): Promise<T> {
+  async ask<T>(
+    request: HttpRequest,
+    schema: z.ZodType<T>,
+    capability: AclCapability = 'read-job',
+  ): Promise<T> {
     try {
-      return (await this.#client.ask(this.#placed(request), schema)).value
+      return (await this.#client.requestJson(this.#withNamespaceAndRegion(request), schema)).value
     } catch (failure) {
-      throw this.#explained(failure, right)
+      throw this.#addTokenAdvice(failure, capability)
     }
   }
 
@@ -40,13 +44,13 @@ export class NomadApi {
    */
   async *follow(request: HttpRequest): AsyncGenerator<ListResponse> {
     try {
-      yield* blockingQuery(this.#client, this.#placed(request), 'x-nomad-index')
+      yield* blockingQuery(this.#client, this.#withNamespaceAndRegion(request), 'x-nomad-index')
     } catch (failure) {
-      throw this.#explained(failure, 'read-job')
+      throw this.#addTokenAdvice(failure, 'read-job')
     }
   }
 
-  #placed(request: HttpRequest): HttpRequest {
+  #withNamespaceAndRegion(request: HttpRequest): HttpRequest {
     if (this.namespace === '*')
       throw new Error(
         'NOMAD_NAMESPACE is *, but a pool needs a specific namespace; set namespace in the pool\'s "from" setting',
@@ -54,9 +58,9 @@ export class NomadApi {
     return { ...request, query: { ...request.query, namespace: this.namespace, region: this.#region } }
   }
 
-  #explained(failure: unknown, right: Right): unknown {
+  #addTokenAdvice(failure: unknown, capability: AclCapability): unknown {
     if (!(failure instanceof StatusError) || ![401, 403].includes(failure.status)) return failure
-    const advice = `providers.nomad.token_file or NOMAD_TOKEN needs a valid token with ${right} in namespace ${this.namespace}`
+    const advice = `providers.nomad.token_file or NOMAD_TOKEN needs a valid token with ${capability} in namespace ${this.namespace}`
     return new Error(`${failure.message}; ${advice}`, { cause: failure })
   }
 }

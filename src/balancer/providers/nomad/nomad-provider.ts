@@ -4,14 +4,20 @@
  */
 import * as z from 'zod'
 import type { From } from '../../pool/schema.ts'
-import { asDraining, hasTags, readInstances, stepsTo, without } from '../instances.ts'
+import {
+  asDraining,
+  hasTags,
+  parseInstances,
+  planRemovalSteps,
+  findRemovedInstances,
+} from '../instances.ts'
 import type { PoolContext, StartProvider } from '../provider.ts'
 import type { Entries, Registry } from '../registry.ts'
 import { followRegistry } from '../registry-provider.ts'
 import { jobPath, NomadApi } from './nomad-api.ts'
 import { NomadWorkload } from './nomad-workload.ts'
 
-type Wish = NonNullable<From['nomad']>
+type FromNomad = NonNullable<From['nomad']>
 
 /**
  * The time limit for asking Nomad why allocations disappeared. The question delays the new server list,
@@ -52,53 +58,56 @@ const Allocations = z.array(
   z.object({ ID: z.string(), DesiredStatus: z.string(), ClientStatus: z.string() }),
 )
 
-export const startNomadProvider: StartProvider<Wish> = (wish, context, scope) =>
-  followRegistry(new NomadRegistry(wish, context), context, scope)
+export const startNomadProvider: StartProvider<FromNomad> = (from, context, scope) =>
+  followRegistry(new NomadRegistry(from, context), context, scope)
 
 class NomadRegistry implements Registry {
   readonly provider = 'nomad'
   readonly list: string
   readonly workload: NomadWorkload
-  readonly #wish: Wish
+  readonly #from: FromNomad
   readonly #api: NomadApi
   /** The instances in the previous list. */
   #listed: readonly Registration[] = []
 
-  constructor(wish: Wish, context: PoolContext) {
-    this.list = `Nomad's service ${wish.service}`
-    this.#wish = wish
-    this.#api = new NomadApi(context, wish.namespace)
+  constructor(from: FromNomad, context: PoolContext) {
+    this.list = `Nomad's service ${from.service}`
+    this.#from = from
+    this.#api = new NomadApi(context, from.namespace)
     const keys = { job: 'from.nomad.job', group: 'from.nomad.group' }
-    this.workload = new NomadWorkload(this.#api, { ...wish, keys }, context.clock)
+    this.workload = new NomadWorkload(this.#api, { ...from, keys }, context.clock)
   }
 
   async *watch(signal: AbortSignal): AsyncGenerator<Entries> {
-    const { service, tags, datacenter } = this.#wish
+    const { service, tags, datacenter } = this.#from
     const path = `/v1/service/${encodeURIComponent(service)}`
     for await (const { items } of this.#api.follow({ path, signal })) {
-      const { all, refused } = readInstances(items, Registration)
+      const { all, refused } = parseInstances(items, Registration)
       const entries = all.filter(
         instance =>
           hasTags(instance, tags) && (datacenter ?? instance.datacenter) === instance.datacenter,
       )
       const draining = [
         ...asDraining(
-          await this.#stoppedOf(without(this.#listed, all), signal),
+          await this.#findStoppedInstances(findRemovedInstances(this.#listed, all), signal),
           'says that its allocation is stopping',
         ),
         ...asDraining(
-          without(without(this.#listed, entries), without(this.#listed, all)),
+          findRemovedInstances(
+            findRemovedInstances(this.#listed, entries),
+            findRemovedInstances(this.#listed, all),
+          ),
           'no longer lists it with the required tag',
         ),
       ]
       this.#listed = entries
-      this.workload.noteJobs(entries.map(({ job }) => job))
+      this.workload.recordJobs(entries.map(({ job }) => job))
       const isScaledToZero = items.length === 0 && (await this.workload.isScaledToZero(signal))
       const whyEmpty =
         all.length > 0
           ? 'no instance matches the tags and datacenter in from.nomad'
           : `no running job in namespace ${this.#api.namespace} registers it with provider = "nomad"`
-      yield* stepsTo({ entries, refused, whyEmpty, isScaledToZero }, draining)
+      yield* planRemovalSteps({ entries, refused, whyEmpty, isScaledToZero }, draining)
     }
   }
 
@@ -106,7 +115,10 @@ class NomadRegistry implements Registry {
    * Returns the instances in `gone` whose allocations Nomad is stopping on purpose. The other instances
    * may still be running, because their node may just be unreachable, or Nomad may have lost its data.
    */
-  async #stoppedOf(gone: readonly Registration[], signal: AbortSignal): Promise<Registration[]> {
+  async #findStoppedInstances(
+    gone: readonly Registration[],
+    signal: AbortSignal,
+  ): Promise<Registration[]> {
     const jobs = [...new Set(gone.map(({ job }) => job))].slice(0, JOBS_MAX)
     const request = { query: { all: 'true' }, timeoutMs: LOOKUP_MS_MAX, signal }
     const responses = await Promise.all(

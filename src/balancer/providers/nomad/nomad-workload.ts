@@ -16,19 +16,19 @@ const SEARCH_PAUSE_MS = 30_000
 const LOOKUP_MS_MAX = 1_500
 const ENDED_DEPLOYMENTS = ['successful', 'failed', 'cancelled']
 
-const orNone = <T extends z.ZodType>(item: T) =>
+const arrayOrEmpty = <T extends z.ZodType>(item: T) =>
   z
     .array(item)
     .nullish()
     .transform(items => items ?? [])
 
-const Services = orNone(z.object({ Name: z.string(), Tags: orNone(z.string()) }))
+const Services = arrayOrEmpty(z.object({ Name: z.string(), Tags: arrayOrEmpty(z.string()) }))
 
 const Group = z.object({
   Name: z.string(),
   Count: z.int().min(0),
   Services,
-  Tasks: orNone(z.object({ Services })),
+  Tasks: arrayOrEmpty(z.object({ Services })),
   Scaling: z
     .object({
       Enabled: z.boolean(),
@@ -45,11 +45,11 @@ const Job = z.object({
   Type: z.string(),
   Stop: z.boolean(),
   CreateIndex: z.number(),
-  TaskGroups: orNone(Group),
+  TaskGroups: arrayOrEmpty(Group),
 })
 type Job = z.output<typeof Job>
 
-const Jobs = orNone(
+const Jobs = arrayOrEmpty(
   z.object({
     ID: z.string(),
     Type: z.string(),
@@ -64,7 +64,7 @@ const Deployment = z
   .object({ ID: z.string(), Status: z.string(), JobCreateIndex: z.number() })
   .nullish()
 
-export interface WorkloadWish {
+export interface WorkloadSelector {
   readonly service: string
   readonly tags?: readonly string[] | undefined
   readonly job?: string | undefined
@@ -76,7 +76,7 @@ export interface WorkloadWish {
 /** Observes and scales the Nomad task group that runs a service. */
 export class NomadWorkload implements Workload {
   readonly #api: NomadApi
-  readonly #wish: WorkloadWish
+  readonly #selector: WorkloadSelector
   readonly #clock: Clock
   /**
    * The IDs of the jobs that last ran instances of the service. They are remembered while the service
@@ -84,12 +84,12 @@ export class NomadWorkload implements Workload {
    */
   #jobs: readonly string[] = []
   /** True if the group's count was 0 when it was last read. */
-  #isAsleep = false
+  #wasScaledToZero = false
   #nextSearchMs = Number.NEGATIVE_INFINITY
 
-  constructor(api: NomadApi, wish: WorkloadWish, clock: Clock) {
+  constructor(api: NomadApi, selector: WorkloadSelector, clock: Clock) {
     this.#api = api
-    this.#wish = wish
+    this.#selector = selector
     this.#clock = clock
   }
 
@@ -97,15 +97,15 @@ export class NomadWorkload implements Workload {
    * Records which jobs run the service.
    * @param jobs the job ID of each instance in a new list
    */
-  noteJobs(jobs: readonly string[]): void {
+  recordJobs(jobs: readonly string[]): void {
     // Keep remembering a job that was scaled to 0, even though it has no instances. Otherwise, another
     // job that registers the same service name would be scaled in its place.
-    const asleep = this.#isAsleep ? this.#jobs : []
-    if (jobs.length > 0) this.#jobs = [...new Set([...asleep, ...jobs])].sort()
+    const scaledToZero = this.#wasScaledToZero ? this.#jobs : []
+    if (jobs.length > 0) this.#jobs = [...new Set([...scaledToZero, ...jobs])].sort()
   }
 
   async observe(signal: AbortSignal): Promise<WorkloadState> {
-    const { job, group } = await this.#find(signal)
+    const { job, group } = await this.#readJobAndGroup(signal)
     const last = await this.#api.ask({ path: jobPath(job.ID, '/deployment'), signal }, Deployment)
     // Nomad refuses to change the count while a deployment is in progress. Raising the count also
     // starts a deployment.
@@ -127,7 +127,7 @@ export class NomadWorkload implements Workload {
    *   block. In the latter case, the count is first set to the nearest limit.
    */
   async scaleTo(replicas: number, signal: AbortSignal): Promise<void> {
-    const { job, group } = await this.#find(signal)
+    const { job, group } = await this.#readJobAndGroup(signal)
     const { Min = 0, Max = replicas } = group.Scaling ?? {}
     const Count = Math.max(Min, Math.min(Max, replicas))
     const body = { Count, Target: { Group: group.Name }, Message: 'set by Muster' }
@@ -151,16 +151,17 @@ export class NomadWorkload implements Workload {
    * false instead of throwing.
    */
   async isScaledToZero(signal: AbortSignal): Promise<boolean> {
-    const found = await this.#find(signal, LOOKUP_MS_MAX).catch(() => undefined)
+    const found = await this.#readJobAndGroup(signal, LOOKUP_MS_MAX).catch(() => undefined)
     return found?.group.Count === 0
   }
 
-  async #find(signal: AbortSignal, timeoutMs?: number): Promise<{ job: Job; group: Group }> {
-    const { service, keys } = this.#wish
+  async #readJobAndGroup(signal: AbortSignal, timeoutMs?: number): Promise<{ job: Job; group: Group }> {
+    const { service, keys } = this.#selector
     const read = (id: string) =>
       this.#api.ask({ path: jobPath(id), signal, ...(timeoutMs && { timeoutMs }) }, Job)
-    if (this.#wish.job === undefined && this.#jobs.length === 0) await this.#search(read, signal)
-    const ids = this.#wish.job === undefined ? this.#jobs : [this.#wish.job]
+    if (this.#selector.job === undefined && this.#jobs.length === 0)
+      await this.#searchForJob(read, signal)
+    const ids = this.#selector.job === undefined ? this.#jobs : [this.#selector.job]
     const [id] = ids
     if (id === undefined)
       throw new Error(
@@ -168,36 +169,36 @@ export class NomadWorkload implements Workload {
       )
     if (ids.length > 1)
       throw new Error(
-        `the jobs ${namesOf(ids)} all register the service ${service}; choose one with ${keys.job}`,
+        `the jobs ${formatQuotedNames(ids)} all register the service ${service}; choose one with ${keys.job}`,
       )
-    this.#isAsleep = false // so that another job can replace a deleted or stopped one
+    this.#wasScaledToZero = false // so that another job can replace a deleted or stopped one
     const job = await read(id)
     if (job.Stop) throw new Error(`Nomad job ${quoteLine(id)} is stopped`)
     if (job.Type !== 'service')
       throw new Error(
         `Nomad job ${quoteLine(id)} has the type ${quoteLine(job.Type)}; only "service" can be scaled`,
       )
-    const group = this.#groupIn(job)
-    this.#isAsleep = group.Count === 0
+    const group = this.#chooseGroup(job)
+    this.#wasScaledToZero = group.Count === 0
     return { job, group }
   }
 
-  #groupIn({ ID, TaskGroups }: Job): Group {
-    const { group: named, service, keys } = this.#wish
+  #chooseGroup({ ID, TaskGroups }: Job): Group {
+    const { group: named, service, keys } = this.#selector
     // If the job has only one group, use it without comparing service names, because a job can compute
     // its service's name at run time.
     const fits = (group: Group) =>
       named === undefined ? TaskGroups.length === 1 || this.#hasService(group) : group.Name === named
     const [group, second] = TaskGroups.filter(fits)
     if (group !== undefined && second === undefined) return group
-    const groups = namesOf(TaskGroups.map(({ Name }) => Name))
+    const groups = formatQuotedNames(TaskGroups.map(({ Name }) => Name))
     throw new Error(
       `Nomad job ${quoteLine(ID)} has the groups ${groups}; set ${keys.group} to the group that runs ${service}`,
     )
   }
 
   #hasService({ Services, Tasks }: Group): boolean {
-    const { service, tags } = this.#wish
+    const { service, tags } = this.#selector
     return [...Services, ...Tasks.flatMap(task => task.Services)].some(
       ({ Name, Tags }) => Name === service && hasTags({ tags: Tags }, tags),
     )
@@ -207,7 +208,7 @@ export class NomadWorkload implements Workload {
    * Searches Nomad's jobs for the one that defines the service. This is needed when there is no
    * instance from which to learn the job, for example if the agent starts while the count is 0.
    */
-  async #search(read: (id: string) => Promise<Job>, signal: AbortSignal): Promise<void> {
+  async #searchForJob(read: (id: string) => Promise<Job>, signal: AbortSignal): Promise<void> {
     if (this.#clock.nowMs() < this.#nextSearchMs) return
     const jobs = await this.#api.ask({ path: '/v1/jobs', signal }, Jobs, 'list-jobs')
     const idle = jobs.filter(
@@ -219,11 +220,11 @@ export class NomadWorkload implements Workload {
     const found: string[] = []
     for (const { ID } of idle.slice(0, SEARCHED_JOBS_MAX))
       if ((await read(ID)).TaskGroups.some(group => this.#hasService(group))) found.push(ID)
-    this.noteJobs(found)
+    this.recordJobs(found)
     this.#nextSearchMs = this.#clock.nowMs() + SEARCH_PAUSE_MS
   }
 }
 
-function namesOf(names: readonly string[]): string {
+function formatQuotedNames(names: readonly string[]): string {
   return joinNames(names.map(name => quoteLine(name) ?? '""'))
 }

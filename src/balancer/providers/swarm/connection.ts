@@ -6,12 +6,12 @@ import { join } from 'node:path'
 import * as z from 'zod'
 import { hasCode } from '../../../base/tools/index.ts'
 import {
-  asksForTls,
+  hasTlsSettings,
   type Connection,
   readSmallFile,
   readTls,
   type Tls,
-  toEndpoint,
+  parseRemoteAddress,
 } from '../../../base/outbound/index.ts'
 import type { RegistryAccess } from '../provider.ts'
 
@@ -27,22 +27,22 @@ type Env = RegistryAccess['env']
  */
 export async function connectToSwarm(access: RegistryAccess): Promise<Connection> {
   const { settings, env } = access
-  const given = settings.swarm ?? {}
+  const swarmSettings = settings.swarm ?? {}
   if (env['DOCKER_CUSTOM_HEADERS'] !== undefined)
     throw new Error('DOCKER_CUSTOM_HEADERS is not supported; unset it')
   // Docker treats these environment variables as enabled whatever their value is, even 0.
   const isTlsInEnv = (env['DOCKER_TLS_VERIFY'] ?? env['DOCKER_TLS']) !== undefined
-  const usesTls = isTlsInEnv || asksForTls(given)
-  const endpoints = (given.address ?? [await defaultAddress(access)]).map(address => {
+  const usesTls = isTlsInEnv || hasTlsSettings(swarmSettings)
+  const endpoints = (swarmSettings.address ?? [await findDefaultAddress(access)]).map(address => {
     if (address.startsWith('ssh://'))
       throw new Error(
         'ssh:// is not supported; set providers.swarm.address to a tcp:// address, or to a socket that ssh -L forwards',
       )
-    return toEndpoint(address, usesTls ? TLS_PORT : PLAIN_PORT, usesTls)
+    return parseRemoteAddress(address, usesTls ? TLS_PORT : PLAIN_PORT, usesTls)
   })
   if (!endpoints.some(endpoint => endpoint.usesTls)) return { endpoints, tls: {}, headers: {} }
-  const tls = await readTls(given)
-  return { endpoints, tls: isTlsInEnv ? await withFilesOfDocker(tls, env) : tls, headers: {} }
+  const tls = await readTls(swarmSettings)
+  return { endpoints, tls: isTlsInEnv ? await addDockerCertFiles(tls, env) : tls, headers: {} }
 }
 
 /**
@@ -57,9 +57,9 @@ export function versionPrefix(env: Env): string {
   return `/v${version}`
 }
 
-async function defaultAddress({ env, dockerSocket }: RegistryAccess): Promise<string> {
+async function findDefaultAddress({ env, dockerSocket }: RegistryAccess): Promise<string> {
   if (env['DOCKER_HOST'] !== undefined) return env['DOCKER_HOST']
-  const context = env['DOCKER_CONTEXT'] ?? (await currentContext(env))
+  const context = env['DOCKER_CONTEXT'] ?? (await readCurrentContext(env))
   if (context && context !== 'default')
     throw new Error(
       'a Docker context is selected, but contexts are not supported; set providers.swarm.address or DOCKER_HOST',
@@ -68,7 +68,7 @@ async function defaultAddress({ env, dockerSocket }: RegistryAccess): Promise<st
 }
 
 /** Returns the Docker context that was selected with `docker context use`. */
-async function currentContext(env: Env): Promise<string | undefined> {
+async function readCurrentContext(env: Env): Promise<string | undefined> {
   try {
     const text = await readSmallFile(join(configDirectory(env), 'config.json'))
     return ClientConfig.parse(JSON.parse(text)).currentContext
@@ -80,7 +80,7 @@ async function currentContext(env: Env): Promise<string | undefined> {
 /**
  * Completes the TLS settings with the files in `DOCKER_CERT_PATH`. Values in `given` take precedence.
  */
-async function withFilesOfDocker(given: Tls, env: Env): Promise<Tls> {
+async function addDockerCertFiles(given: Tls, env: Env): Promise<Tls> {
   const directory = env['DOCKER_CERT_PATH'] ?? configDirectory(env)
   const readIfThere = (name: string) =>
     readSmallFile(join(directory, name)).catch((failure: Error) => {

@@ -30,7 +30,7 @@ export class NoServiceError extends Error {}
  * A client for Swarm's manager nodes. Every error message can be embedded in a sentence for the
  * operator.
  */
-export class Manager {
+export class SwarmManagerClient {
   readonly #clock: Clock
   readonly #env: RegistryAccess['env']
   readonly #client: HttpClient
@@ -38,7 +38,7 @@ export class Manager {
    * The next polling round, which more services can still join. It is cleared when the round's request
    * is sent.
    */
-  #round: Round | undefined
+  #round: PollingRound | undefined
 
   constructor(clock: Clock, access: RegistryAccess) {
     this.#clock = clock
@@ -52,7 +52,7 @@ export class Manager {
    * @returns the parsed service, and the raw body of the response
    * @throws NoServiceError if the service doesn't exist
    */
-  async service(name: string, signal: AbortSignal) {
+  async readService(name: string, signal: AbortSignal) {
     const missing = () =>
       new NoServiceError(
         `Swarm has no service named ${name}; in a stack, service names have the form <stack>_<service>`,
@@ -83,7 +83,7 @@ export class Manager {
   }
 
   /** Reads Swarm nodes by ID. Nodes that are unknown or cannot be parsed are left out. */
-  async nodes(ids: readonly string[], signal: AbortSignal): Promise<Node[]> {
+  async readNodes(ids: readonly string[], signal: AbortSignal): Promise<Node[]> {
     const items = await this.#list('nodes', { id: ids }, signal)
     return items.flatMap(item => Node.safeParse(item).data ?? [])
   }
@@ -97,7 +97,7 @@ export class Manager {
    * A round is a single request for all services. It leaves out old tasks, because Swarm keeps four of
    * those for each replica.
    */
-  async nextWantedTasks(serviceId: string, signal: AbortSignal): Promise<unknown[]> {
+  async pollWantedTasks(serviceId: string, signal: AbortSignal): Promise<unknown[]> {
     this.#round ??= this.#startRound(signal)
     const round = this.#round
     round.serviceIds.add(serviceId)
@@ -109,22 +109,22 @@ export class Manager {
       // If the pool that started the round was stopped, or one of the round's services no longer
       // exists, fall back to a separate request for this service.
       if (!round.signal.aborted && !hasStatus(failure, 404)) throw failure
-      return await this.#wantedTasks([serviceId], signal)
+      return await this.#listWantedTasks([serviceId], signal)
     }
   }
 
-  #startRound(signal: AbortSignal): Round {
+  #startRound(signal: AbortSignal): PollingRound {
     const serviceIds = new Set<string>()
     const tasks = sleep(this.#clock, ROUND_MS, signal)
       .finally(() => {
         this.#round = undefined
       })
-      .then(() => this.#wantedTasks([...serviceIds], signal))
+      .then(() => this.#listWantedTasks([...serviceIds], signal))
       .then(all => groupBy(all, task => (task as { ServiceID?: unknown } | null)?.ServiceID))
     return { serviceIds, signal, tasks }
   }
 
-  #wantedTasks(serviceIds: readonly string[], signal: AbortSignal): Promise<unknown[]> {
+  #listWantedTasks(serviceIds: readonly string[], signal: AbortSignal): Promise<unknown[]> {
     return this.tasks({ service: serviceIds, 'desired-state': ['running'] }, signal)
   }
 
@@ -140,9 +140,9 @@ export class Manager {
 
   async #ask<T>(request: HttpRequest, schema: z.ZodType<T>) {
     try {
-      return await this.#client.ask(request, schema)
+      return await this.#client.requestJson(request, schema)
     } catch (failure) {
-      const help = failure instanceof StatusError ? helpFor(failure, request) : undefined
+      const help = failure instanceof StatusError ? findAdvice(failure, request) : undefined
       if (help === undefined) throw failure
       throw new Error(`${(failure as Error).message}; ${help}`, { cause: failure })
     }
@@ -151,7 +151,7 @@ export class Manager {
 
 type Filters = Readonly<Record<string, readonly string[]>>
 
-interface Round {
+interface PollingRound {
   readonly serviceIds: Set<string>
   /** The abort signal of the pool that started the round. */
   readonly signal: AbortSignal
@@ -163,7 +163,7 @@ export function hasStatus(failure: unknown, status: number): boolean {
   return failure instanceof StatusError && failure.status === status
 }
 
-function helpFor(failure: StatusError, { method = 'GET', path }: HttpRequest) {
+function findAdvice(failure: StatusError, { method = 'GET', path }: HttpRequest) {
   const { status } = failure
   if (status === 401 || status === 403)
     return `Muster needs permission to ${method} /${/services|tasks|nodes/.exec(path)?.[0]}`

@@ -1,14 +1,14 @@
 /** Implements the `swarm` provider, which lists the tasks of one Docker Swarm service. */
 import { isDeepStrictEqual } from 'node:util'
-import { interfaceIps, quoteLine } from '../../../base/tools/index.ts'
+import { listAllInterfaceIps, quoteLine } from '../../../base/tools/index.ts'
 import type { From } from '../../pool/schema.ts'
 import type { PoolContext, StartProvider } from '../provider.ts'
 import { followRegistry } from '../registry-provider.ts'
 import type { Entries, Entry, Registry } from '../registry.ts'
 import { type Node, type SwarmService, Task } from './responses.ts'
-import { hasStatus, Manager, NoServiceError } from './manager.ts'
-import { isWanted, toEntries } from './tasks.ts'
-import { serviceWorkload } from './workload.ts'
+import { hasStatus, SwarmManagerClient, NoServiceError } from './manager.ts'
+import { shouldBeRunning, toEntries } from './tasks.ts'
+import { createSwarmWorkload } from './workload.ts'
 
 /**
  * The interval at which the IP addresses of the Swarm nodes and of the load balancer are read again.
@@ -19,28 +19,28 @@ const REFRESH_MS = 30_000
 type FromSwarm = NonNullable<From['swarm']>
 
 /**
- * One `Manager` for each settings object. All pools of a load balancer have the same settings, so they
- * share a `Manager` and its polling rounds.
+ * One `SwarmManagerClient` for each settings object. All pools of a load balancer have the same settings, so they
+ * share a `SwarmManagerClient` and its polling rounds.
  */
-const managers = new WeakMap<PoolContext['settings'], Manager>()
+const managers = new WeakMap<PoolContext['settings'], SwarmManagerClient>()
 
 export const startSwarmProvider: StartProvider<FromSwarm> = (from, context, scope) =>
-  followRegistry(swarmRegistry(from, context), context, scope)
+  followRegistry(createSwarmRegistry(from, context), context, scope)
 
-export function swarmRegistry(from: FromSwarm, context: PoolContext): Required<Registry> {
-  const manager = managers.get(context.settings) ?? new Manager(context.clock, context)
+export function createSwarmRegistry(from: FromSwarm, context: PoolContext): Required<Registry> {
+  const manager = managers.get(context.settings) ?? new SwarmManagerClient(context.clock, context)
   managers.set(context.settings, manager)
   return {
     provider: 'swarm',
     list: `Swarm's service ${from.service}`,
     watch: signal => new ServiceWatch(manager, from, context, signal).lists(),
-    workload: serviceWorkload(manager, from.service),
+    workload: createSwarmWorkload(manager, from.service),
   }
 }
 
 /** Polls the tasks of a service until a request to Swarm fails. */
 class ServiceWatch {
-  readonly #manager: Manager
+  readonly #manager: SwarmManagerClient
   readonly #from: FromSwarm
   readonly #context: PoolContext
   readonly #signal: AbortSignal
@@ -50,7 +50,7 @@ class ServiceWatch {
   /** The entries from the last poll, by task ID. */
   #entries: ReadonlyMap<string, Entry> = new Map()
 
-  constructor(manager: Manager, from: FromSwarm, context: PoolContext, signal: AbortSignal) {
+  constructor(manager: SwarmManagerClient, from: FromSwarm, context: PoolContext, signal: AbortSignal) {
     this.#manager = manager
     this.#from = from
     this.#context = context
@@ -58,7 +58,7 @@ class ServiceWatch {
   }
 
   async *lists(): AsyncGenerator<Entries> {
-    let service = await this.#service()
+    let service = await this.#readService()
     const { ID } = service
     // Only the first request fetches old tasks as well. They are needed because they include the tasks
     // that are still stopping or are on a lost node.
@@ -68,20 +68,20 @@ class ServiceWatch {
       for (;;) {
         const isDue = this.#context.clock.nowMs() - this.#refreshedAtMs >= REFRESH_MS
         if (isDue) this.#refresh()
-        const list = await this.#look(items)
+        const list = await this.#buildEntries(items)
         if (isDue || !isDeepStrictEqual(list, last)) {
           const isIdle = list.entries.every(({ state }) => state === 'draining')
-          if (isIdle && last !== undefined) service = await this.#service()
+          if (isIdle && last !== undefined) service = await this.#readService()
           last = list
           yield { ...list, isScaledToZero: isIdle && service.Spec.Mode.Replicated?.Replicas === 0 }
         }
-        items = await this.#nextTasks(ID)
+        items = await this.#pollTasks(ID)
       }
     } catch (failure) {
       if (!(await this.#isRemoval(failure))) throw failure
       // The service was removed. Drain and remove its servers right away, because Swarm will give their
       // addresses to other services.
-      yield { entries: [...this.#entries.values()].map(drained), isScaledToZero: true }
+      yield { entries: [...this.#entries.values()].map(markDraining), isScaledToZero: true }
       yield { entries: [], isScaledToZero: true }
     }
   }
@@ -93,41 +93,43 @@ class ServiceWatch {
    */
   async #isRemoval(failure: unknown): Promise<boolean> {
     if (!hasStatus(failure, 404) && !(failure instanceof NoServiceError)) return false
-    return (await this.#manager.nodes([...this.#nodes.keys()], this.#signal)).length > 0
+    return (await this.#manager.readNodes([...this.#nodes.keys()], this.#signal)).length > 0
   }
 
-  async #service(): Promise<SwarmService> {
-    return (await this.#manager.service(this.#from.service, this.#signal)).service
+  async #readService(): Promise<SwarmService> {
+    return (await this.#manager.readService(this.#from.service, this.#signal)).service
   }
 
   #refresh(): void {
     this.#refreshedAtMs = this.#context.clock.nowMs()
     this.#nodes.clear()
-    this.#ownIps = interfaceIps()
+    this.#ownIps = listAllInterfaceIps()
   }
 
   /**
    * Polls the tasks whose desired state is `running`, plus any other tasks that had an entry in the
    * previous poll.
    */
-  async #nextTasks(serviceId: string): Promise<unknown[]> {
-    const wanted = await this.#manager.nextWantedTasks(serviceId, this.#signal)
-    const wantedIds = new Set(wanted.map(idOf))
+  async #pollTasks(serviceId: string): Promise<unknown[]> {
+    const wanted = await this.#manager.pollWantedTasks(serviceId, this.#signal)
+    const wantedIds = new Set(wanted.map(getTaskId))
     const otherIds = [...this.#entries.keys()].filter(id => !wantedIds.has(id))
     return [...wanted, ...(await this.#manager.tasks({ id: otherIds }, this.#signal))]
   }
 
-  async #look(items: readonly unknown[]): Promise<Entries> {
+  async #buildEntries(items: readonly unknown[]): Promise<Entries> {
     const tasks: Task[] = []
     const refused: string[] = []
     for (const item of items) {
       const { data, error } = Task.safeParse(item)
       if (data !== undefined) tasks.push(data)
       else
-        refused.push(`task ${quoteLine(idOf(item))} has an invalid ${error.issues[0]?.path.join('.')}`)
+        refused.push(
+          `task ${quoteLine(getTaskId(item))} has an invalid ${error.issues[0]?.path.join('.')}`,
+        )
     }
     tasks.sort((a, b) => (a.ID < b.ID ? -1 : 1))
-    await this.#readNodesOf(tasks.filter(({ Status }) => Status.State === 'running'))
+    await this.#refreshNodes(tasks.filter(({ Status }) => Status.State === 'running'))
     const { service, network } = this.#from
     const { port } = this.#context
     const found = toEntries(tasks, { service, network, port, nodes: this.#nodes, ownIps: this.#ownIps })
@@ -137,32 +139,34 @@ class ServiceWatch {
       else entries.set(id, entry)
     // A task can exit between two polls. List it once as draining, so that its disappearance isn't
     // mistaken for data loss in Swarm.
-    const ended = [...this.#entries].flatMap(([id, entry]) => (entries.has(id) ? [] : drained(entry)))
+    const exited = [...this.#entries].flatMap(([id, entry]) =>
+      entries.has(id) ? [] : markDraining(entry),
+    )
     this.#entries = entries
-    const problem = quoteLine(tasks.find(task => isWanted(task) && task.Status.Err)?.Status.Err)
+    const problem = quoteLine(tasks.find(task => shouldBeRunning(task) && task.Status.Err)?.Status.Err)
     const whyEmpty = problem && `Swarm cannot start a task: ${problem}`
-    return { entries: [...entries.values(), ...ended], refused, ...(whyEmpty && { whyEmpty }) }
+    return { entries: [...entries.values(), ...exited], refused, ...(whyEmpty && { whyEmpty }) }
   }
 
   /**
    * Reads the Swarm nodes on which these tasks run. A ready node isn't read again while the desired
    * state of its tasks is `running`, because Swarm changes that state when a node goes down.
    */
-  async #readNodesOf(tasks: readonly Task[]): Promise<void> {
-    const isSure = (task: Task) =>
-      isWanted(task) && this.#nodes.get(task.NodeID)?.Status.State === 'ready'
-    const ids = [...new Set(tasks.filter(task => !isSure(task)).map(({ NodeID }) => NodeID))]
-    const nodes = await this.#manager.nodes(ids, this.#signal)
+  async #refreshNodes(tasks: readonly Task[]): Promise<void> {
+    const isNodeKnownReady = (task: Task) =>
+      shouldBeRunning(task) && this.#nodes.get(task.NodeID)?.Status.State === 'ready'
+    const ids = [...new Set(tasks.filter(task => !isNodeKnownReady(task)).map(({ NodeID }) => NodeID))]
+    const nodes = await this.#manager.readNodes(ids, this.#signal)
     for (const id of ids) this.#nodes.delete(id)
     for (const node of nodes) this.#nodes.set(node.ID, node)
   }
 }
 
-function drained(entry: Entry): Entry {
+function markDraining(entry: Entry): Entry {
   return { ...entry, state: 'draining' }
 }
 
-function idOf(item: unknown): string {
+function getTaskId(item: unknown): string {
   const id = (item as { ID?: unknown } | null)?.ID
   return typeof id === 'string' ? id : 'without an ID'
 }

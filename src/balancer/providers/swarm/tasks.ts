@@ -21,31 +21,31 @@ export interface TaskContext {
  */
 export function toEntries(tasks: readonly Task[], context: TaskContext): Map<string, Entry | string> {
   const running = tasks.filter(({ Status }) => Status.State === 'running')
-  const filledSlots = new Set(running.filter(isWanted).flatMap(({ Slot }) => Slot ?? []))
+  const filledSlots = new Set(running.filter(shouldBeRunning).flatMap(({ Slot }) => Slot ?? []))
   const entries = new Map<string, Entry | string>()
   for (const task of running) {
     const node = context.nodes.get(task.NodeID)
-    const state = stateOf(task, node, filledSlots)
+    const state = deriveEntryState(task, node, filledSlots)
     if (state === undefined) continue
     // Name the entry the way Docker names the container. The task ID is included because a slot can
     // have two tasks during an update.
     const place = task.Slot ?? node?.Description?.Hostname ?? task.NodeID
     const name = `${context.service}.${place}.${task.ID.slice(0, 6)}`
-    const address = addressOf(task, node, context)
+    const address = findTaskAddress(task, node, context)
     if (typeof address !== 'string') entries.set(task.ID, { name, ...address, state })
     else if (state !== 'draining') entries.set(task.ID, `${quoteLine(name)} ${address}`)
   }
   return entries
 }
 
-export function isWanted(task: Task): boolean {
+export function shouldBeRunning(task: Task): boolean {
   return task.DesiredState === 'running'
 }
 
 /** Returns the state for a task's entry, or undefined if the task is no longer a server. */
-function stateOf(task: Task, node: Node | undefined, filledSlots: ReadonlySet<number>) {
+function deriveEntryState(task: Task, node: Node | undefined, filledSlots: ReadonlySet<number>) {
   const nodeState = node?.Status.State ?? 'down'
-  if (isWanted(task)) return nodeState === 'ready' ? 'ready' : 'lost'
+  if (shouldBeRunning(task)) return nodeState === 'ready' ? 'ready' : 'lost'
   if (nodeState !== 'down') return 'draining'
   // Swarm shuts down the tasks of a node that it can't reach. They may still be running, so keep them
   // until they have been replaced.
@@ -57,14 +57,14 @@ function stateOf(task: Task, node: Node | undefined, filledSlots: ReadonlySet<nu
  * Returns the address at which the load balancer can reach the task, or a message that says why the
  * task is unreachable.
  */
-function addressOf(task: Task, node: Node | undefined, context: TaskContext) {
+function findTaskAddress(task: Task, node: Node | undefined, context: TaskContext) {
   const { port, network: chosen, ownIps } = context
-  const nodeIp = node && ipOf(node)
+  const nodeIp = node && chooseNodeIp(node)
   const onNode = (port: number) =>
     nodeIp === undefined ? 'runs on a node without an address' : { host: nodeIp, port }
   // Skip the ingress network, because it is reserved for Swarm's routing mesh.
   const networks = task.NetworksAttachments.filter(({ Network }) => Network.Spec.Ingress !== true).map(
-    ({ Network, Addresses: [cidr = ''] }) => ({ name: Network.Spec.Name, ...subnetOf(cidr) }),
+    ({ Network, Addresses: [cidr = ''] }) => ({ name: Network.Spec.Name, ...parseCidr(cidr) }),
   )
   const names = networks.map(({ name }) => name)
   if (names.includes('host')) return onNode(port)
@@ -95,7 +95,7 @@ function addressOf(task: Task, node: Node | undefined, context: TaskContext) {
  * Returns a Swarm node's IP address. The manager address is preferred, because `Status.Addr` is only
  * the source address that the leader sees, which for a manager can be 0.0.0.0 or 127.0.0.1.
  */
-function ipOf({ ManagerStatus, Status }: Node): string | undefined {
+function chooseNodeIp({ ManagerStatus, Status }: Node): string | undefined {
   return parseHostPort(ManagerStatus?.Addr ?? '', 0)?.host ?? Status.Addr
 }
 
@@ -103,7 +103,7 @@ function ipOf({ ManagerStatus, Status }: Node): string | undefined {
  * Parses an address in CIDR notation, such as `10.0.1.5/24`, into the IP address and a function that
  * tests whether another address is in the same subnet. For invalid input, `ip` is empty.
  */
-function subnetOf(cidr: string): { ip: string; has: (other: string) => boolean } {
+function parseCidr(cidr: string): { ip: string; has: (other: string) => boolean } {
   const [, ip = '', bits] = /^(.*)\/(\d+)$/.exec(cidr) ?? []
   const family = isIP(ip)
   if (family === 0 || Number(bits) > (family === 4 ? 32 : 128)) return { ip: '', has: () => false }

@@ -2,7 +2,7 @@
 import { StatusError } from '../../../base/outbound/index.ts'
 import type { Workload, WorkloadState } from '../workload.ts'
 import type { SwarmService } from './responses.ts'
-import type { Manager } from './manager.ts'
+import type { SwarmManagerClient } from './manager.ts'
 
 /**
  * The maximum number of attempts to scale a service. Retries are needed because Swarm refuses an update
@@ -23,17 +23,17 @@ const DEPLOYMENTS = new Map([
 const AUTOSCALER_LABELS = ['swarm.autoscaler', 'orbiter']
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g
 
-export function serviceWorkload(manager: Manager, name: string): Workload {
+export function createSwarmWorkload(manager: SwarmManagerClient, name: string): Workload {
   return {
-    observe: async signal => stateOf((await manager.service(name, signal)).service),
+    observe: async signal => toWorkloadState((await manager.readService(name, signal)).service),
     async scaleTo(replicas, signal) {
       for (let tries = 1; ; tries++) {
-        const { service, text } = await manager.service(name, signal)
-        const state = stateOf(service)
+        const { service, text } = await manager.readService(name, signal)
+        const state = toWorkloadState(service)
         if (state.replicas === replicas) return
         if (state.deployment !== undefined) throw new Error(`${state.name} is in ${state.deployment}`)
         try {
-          return await manager.update(service, specWith(replicas, text), signal)
+          return await manager.update(service, buildSpecWithReplicas(replicas, text), signal)
         } catch (failure) {
           const isOutdated =
             failure instanceof StatusError && failure.find(/out of sequence/) !== undefined
@@ -44,7 +44,7 @@ export function serviceWorkload(manager: Manager, name: string): Workload {
   }
 }
 
-function stateOf({ Spec, UpdateStatus }: SwarmService): WorkloadState {
+function toWorkloadState({ Spec, UpdateStatus }: SwarmService): WorkloadState {
   const name = `service ${Spec.Name}`
   if (Spec.Mode.Replicated === undefined)
     throw new Error(
@@ -64,9 +64,9 @@ function stateOf({ Spec, UpdateStatus }: SwarmService): WorkloadState {
  * change would restart the tasks. `JSON.parse` would round 64-bit numbers, so each number is replaced
  * with its index in a list before parsing, and restored afterward.
  */
-function specWith(replicas: number, service: string): string {
+function buildSpecWithReplicas(replicas: number, serviceJson: string): string {
   const numbers = [String(replicas)]
-  const indexed = mapNumbers(service, number => String(numbers.push(number) - 1))
+  const indexed = mapNumbers(serviceJson, number => String(numbers.push(number) - 1))
   const { Spec } = JSON.parse(indexed) as { Spec: { Mode: { Replicated: { Replicas: number } } } }
   Spec.Mode.Replicated.Replicas = 0
   return mapNumbers(JSON.stringify(Spec), index => numbers[Number(index)] as string)

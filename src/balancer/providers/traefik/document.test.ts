@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { WantedServer } from '../../pool/index.ts'
-import { chooseServers, toDocument } from './document.ts'
+import { chooseServers, toTraefikDocument } from './document.ts'
 
 const server = (name: string, more: Partial<WantedServer> = {}): WantedServer => ({
   pool: 'web',
@@ -48,7 +48,7 @@ test('the document lists each address once in a stable order, and includes empty
     ['web', web],
     ['constructor', []],
   ])
-  expect(toDocument(pools, { web: '/up' }).http.services).toEqual({
+  expect(toTraefikDocument(pools, { web: '/up' }).http.services).toEqual({
     constructor: { loadBalancer: { servers: [] } },
     web: {
       loadBalancer: {

@@ -7,7 +7,7 @@ import { formatAddress } from '../../../base/tools/index.ts'
 import type { WantedServer } from '../../pool/index.ts'
 
 /** Returns whether an operator has drained a server, and whether that drain is forced. */
-export type DrainOf = (server: WantedServer) => 'forced' | 'drained' | undefined
+export type DrainLookup = (server: WantedServer) => 'forced' | 'drained' | undefined
 
 /**
  * Chooses the servers of one pool that Traefik should use. Traefik has no drain state, so a draining
@@ -16,7 +16,7 @@ export type DrainOf = (server: WantedServer) => 'forced' | 'drained' | undefined
  * - servers that an operator has drained without force
  * - servers on a failed member
  */
-export function chooseServers(servers: readonly WantedServer[], drainOf: DrainOf): WantedServer[] {
+export function chooseServers(servers: readonly WantedServer[], drainOf: DrainLookup): WantedServer[] {
   const usable = servers.filter(
     server =>
       (server.liveness === 'alive' || server.liveness === 'failed') &&
@@ -45,7 +45,7 @@ export function chooseServers(servers: readonly WantedServer[], drainOf: DrainOf
  * whenever it changes.
  * @param checks the path of the health check, by pool
  */
-export function toDocument(
+export function toTraefikDocument(
   pools: ReadonlyMap<string, readonly WantedServer[]>,
   checks: Readonly<Record<string, string>>,
 ): TraefikDocument {

@@ -1,11 +1,11 @@
 import { ApiResponseError, type TraefikDocument } from '../../../cluster/api/index.ts'
 import { type Address, type Clock, formatAddress, groupBy } from '../../../base/tools/index.ts'
-import { poolsIn } from '../../../cluster/tags/index.ts'
+import { listAnnouncedPools } from '../../../cluster/tags/index.ts'
 import { isPoolName } from '../../../cluster/tags/tags.ts'
 import type { WantedServer } from '../../pool/index.ts'
 import type { Serf } from '../../../gossip/serf/index.ts'
 import type { ServerList } from '../provider.ts'
-import { chooseServers, type DrainOf, toDocument } from './document.ts'
+import { chooseServers, type DrainLookup, toTraefikDocument } from './document.ts'
 
 /**
  * How long to wait for the rest of the cluster to appear after this node sees the first other member.
@@ -23,7 +23,7 @@ interface FeedDeps {
   readonly clock: Clock
   readonly serf: Pick<Serf, 'members' | 'state'>
   readonly members: { list(): ServerList }
-  readonly drainOf: DrainOf
+  readonly drainOf: DrainLookup
   readonly checks: Readonly<Record<string, string>>
   readonly joinsOthers: boolean
 }
@@ -32,7 +32,7 @@ interface FeedDeps {
 export class TraefikFeed {
   readonly #deps: FeedDeps
   readonly #startedAtMs: number
-  #askedAtMs: number
+  #polledAtMs: number
   /**
    * The addresses in the last document that Traefik fetched. Undefined before the first fetch, when
    * Traefik may still have any address from before the agent restarted.
@@ -42,7 +42,7 @@ export class TraefikFeed {
   constructor(deps: FeedDeps) {
     this.#deps = deps
     this.#startedAtMs = deps.clock.nowMs()
-    this.#askedAtMs = this.#startedAtMs
+    this.#polledAtMs = this.#startedAtMs
   }
 
   /**
@@ -53,34 +53,37 @@ export class TraefikFeed {
    *   document.
    */
   fetch(isForTraefik: boolean): TraefikDocument {
-    if (isForTraefik) this.#askedAtMs = this.#deps.clock.nowMs()
-    const pools = this.#pools()
+    if (isForTraefik) this.#polledAtMs = this.#deps.clock.nowMs()
+    const pools = this.#chooseServersByPool()
     if (pools === undefined)
       throw new ApiResponseError(
         503,
         "this agent has not discovered any of the cluster's pools yet; see: muster members",
       )
-    if (isForTraefik) this.#fetched = addressesIn(pools)
-    return toDocument(pools, this.#deps.checks)
+    if (isForTraefik) this.#fetched = collectAddresses(pools)
+    return toTraefikDocument(pools, this.#deps.checks)
   }
 
   /**
    * Returns true if Traefik may currently be using the server, or will get it with the next document.
    */
   isInUse(server: Address): boolean {
-    if (this.#deps.clock.nowMs() - this.#askedAtMs > ABSENT_MS) return false
+    if (this.#deps.clock.nowMs() - this.#polledAtMs > ABSENT_MS) return false
     const address = formatAddress(server)
-    return this.#fetched?.has(address) !== false || addressesIn(this.#pools()).has(address)
+    return (
+      this.#fetched?.has(address) !== false ||
+      collectAddresses(this.#chooseServersByPool()).has(address)
+    )
   }
 
   /**
    * Returns the chosen servers of each pool, or undefined while the cluster isn't known yet. A pool
    * without servers is included, so that its routers in Traefik respond with 503.
    */
-  #pools(): Map<string, WantedServer[]> | undefined {
+  #chooseServersByPool(): Map<string, WantedServer[]> | undefined {
     const { serf, members, drainOf, checks } = this.#deps
     const list = members.list()
-    const announced = serf.members().flatMap(member => poolsIn(member).filter(isPoolName))
+    const announced = serf.members().flatMap(member => listAnnouncedPools(member).filter(isPoolName))
     const byPool = groupBy(list.servers, ({ pool }) => pool)
     if (announced.length + byPool.size === 0 || !this.#knowsCluster(list)) return undefined
     const names = new Set([...announced, ...byPool.keys(), ...Object.keys(checks)])
@@ -100,6 +103,8 @@ export class TraefikFeed {
   }
 }
 
-function addressesIn(pools: ReadonlyMap<string, readonly WantedServer[]> = new Map()): Set<string> {
+function collectAddresses(
+  pools: ReadonlyMap<string, readonly WantedServer[]> = new Map(),
+): Set<string> {
   return new Set([...pools.values()].flat().map(formatAddress))
 }

@@ -6,7 +6,7 @@ import { type Deps, quoteLine } from '../../../base/tools/index.ts'
 import type { RemoteAddress } from '../../../base/outbound/index.ts'
 import type { RegistryAccess } from '../provider.ts'
 import type { JuteField, Reader } from './codec.ts'
-import { type Ensemble, ensembleOf } from './connection.ts'
+import { type Ensemble, readEnsembleSettings } from './connection.ts'
 import { type ZooKeeperReply, Session } from './drivers/session.ts'
 
 const OP = { create: 1, delete: 2, exists: 3, getData: 4, setData: 5, getChildren: 8, multi: 14 }
@@ -46,7 +46,7 @@ interface OpenOptions {
 }
 
 /** Opens ZooKeeper sessions. Each attempt uses the next of the configured addresses. */
-export class Connector {
+export class ZooKeeperConnector {
   readonly #context: Deps & RegistryAccess
   #turn = 0
 
@@ -59,7 +59,7 @@ export class Connector {
    * @throws the error of the last attempt, which has a message for the operator
    */
   async open({ timeoutMs, onEvent, signal }: OpenOptions): Promise<ZooKeeperClient> {
-    const ensemble = await ensembleOf(this.#context)
+    const ensemble = await readEnsembleSettings(this.#context)
     const { endpoints, tls, chroot } = ensemble
     for (let left = endpoints.length; ; left--) {
       const session = await Session.connect({
@@ -104,7 +104,7 @@ export class ZooKeeperClient {
 
   async logIn(): Promise<void> {
     const { login, secret } = this.#ensemble
-    if (login !== undefined) this.#check(await this.session.logIn(login, secret), 'READ', '/')
+    if (login !== undefined) this.#assertOk(await this.session.logIn(login, secret), 'READ', '/')
   }
 
   /**
@@ -112,7 +112,7 @@ export class ZooKeeperClient {
    * @returns undefined if the node does not exist. In that case, a watch fires when the node is
    *   created.
    */
-  async children(path: string): Promise<string[] | undefined> {
+  async listChildren(path: string): Promise<string[] | undefined> {
     for (;;) {
       const names = await this.#read(OP.getChildren, path, body => body.texts())
       // `getChildren` sets no watch on a missing node, but `exists` does.
@@ -127,28 +127,38 @@ export class ZooKeeperClient {
   data(path: string): Promise<{ data: Buffer; isOwn: boolean } | undefined> {
     return this.#read(OP.getData, path, body => ({
       data: body.bytes(),
-      isOwn: body.owner() === this.session.id,
+      isOwn: body.ephemeralOwner() === this.session.id,
     }))
   }
 
   /** Creates a persistent node, and all its missing parents, including the chroot. */
   async createParents(path: string): Promise<void> {
     let parent = ''
-    for (const name of this.#whole(path).split('/').slice(1)) {
-      const whole = `${parent}/${name}`
+    for (const name of this.#withChroot(path).split('/').slice(1)) {
+      const fullPath = `${parent}/${name}`
       // Check for the node first, because a user without the CREATE permission gets NoAuth even if the
       // node already exists.
-      if ((await this.#ask(OP.exists, [whole, false])) === CODE.noNode) {
-        const code = await this.#ask(OP.create, [whole, '', ...this.#acl(), MODE.persistent])
-        if (code !== CODE.nodeExists) this.#check(code, 'CREATE', parent || '/')
+      if ((await this.#requestResultCode(OP.exists, [fullPath, false])) === CODE.noNode) {
+        const code = await this.#requestResultCode(OP.create, [
+          fullPath,
+          '',
+          ...this.#acl(),
+          MODE.persistent,
+        ])
+        if (code !== CODE.nodeExists) this.#assertOk(code, 'CREATE', parent || '/')
       }
-      parent = whole
+      parent = fullPath
     }
   }
 
   async createEphemeral(path: string, data: string): Promise<void> {
-    const code = await this.#ask(OP.create, [this.#whole(path), data, ...this.#acl(), MODE.ephemeral])
-    this.#check(code, 'CREATE', this.#parentOf(path))
+    const code = await this.#requestResultCode(OP.create, [
+      this.#withChroot(path),
+      data,
+      ...this.#acl(),
+      MODE.ephemeral,
+    ])
+    this.#assertOk(code, 'CREATE', this.#fullParentPath(path))
   }
 
   /**
@@ -156,49 +166,61 @@ export class ZooKeeperClient {
    * the create run in one transaction, so readers never see the node missing.
    */
   async replaceEphemeral(path: string, data: string): Promise<void> {
-    const step = (op: number, ...fields: JuteField[]) => [op, false, -1, this.#whole(path), ...fields]
+    const step = (op: number, ...fields: JuteField[]) => [
+      op,
+      false,
+      -1,
+      this.#withChroot(path),
+      ...fields,
+    ]
     const steps = [
       ...step(OP.delete, ANY_VERSION),
       ...step(OP.create, data, ...this.#acl(), MODE.ephemeral),
     ]
-    const code = await this.session.ask(OP.multi, [...steps, -1, true, -1], codeOfMulti)
-    this.#check(code, 'DELETE and CREATE', this.#parentOf(path))
+    const code = await this.session.ask(OP.multi, [...steps, -1, true, -1], parseMultiResult)
+    this.#assertOk(code, 'DELETE and CREATE', this.#fullParentPath(path))
   }
 
   async setData(path: string, data: string): Promise<void> {
-    const whole = this.#whole(path)
-    this.#check(await this.#ask(OP.setData, [whole, data, ANY_VERSION]), 'WRITE', whole)
+    const fullPath = this.#withChroot(path)
+    this.#assertOk(
+      await this.#requestResultCode(OP.setData, [fullPath, data, ANY_VERSION]),
+      'WRITE',
+      fullPath,
+    )
   }
 
   async delete(path: string): Promise<void> {
-    const code = await this.#ask(OP.delete, [this.#whole(path), ANY_VERSION])
-    if (code !== CODE.noNode) this.#check(code, 'DELETE', this.#parentOf(path))
+    const code = await this.#requestResultCode(OP.delete, [this.#withChroot(path), ANY_VERSION])
+    if (code !== CODE.noNode) this.#assertOk(code, 'DELETE', this.#fullParentPath(path))
   }
 
   async #read<T>(op: number, path: string, read: (body: Reader) => T): Promise<T | undefined> {
-    const whole = this.#whole(path)
-    const { code, value } = await this.session.ask(op, [whole, this.#watches], ({ code, body }) => ({
+    const fullPath = this.#withChroot(path)
+    const { code, value } = await this.session.ask(op, [fullPath, this.#watches], ({ code, body }) => ({
       code,
       value: code === CODE.ok ? read(body) : undefined,
     }))
-    if (code !== CODE.noNode) this.#check(code, 'READ', whole)
+    if (code !== CODE.noNode) this.#assertOk(code, 'READ', fullPath)
     return value
   }
 
-  #ask(op: number, fields: readonly JuteField[]): Promise<number> {
+  #requestResultCode(op: number, fields: readonly JuteField[]): Promise<number> {
     return this.session.ask(op, fields, ({ code }) => code)
   }
 
-  #check(code: number, right: string, whole: string): void {
+  #assertOk(code: number, permission: string, fullPath: string): void {
     if (code === CODE.ok) return
-    const path = quoteLine(whole)
+    const path = quoteLine(fullPath)
     if (code !== CODE.noAuth)
-      throw new Error(`ZooKeeper refused ${right} on ${path}: ${PROBLEMS[code] ?? `error ${code}`}`)
+      throw new Error(
+        `ZooKeeper refused ${permission} on ${path}: ${PROBLEMS[code] ?? `error ${code}`}`,
+      )
     const user = this.#ensemble.login?.user
     throw new NoAuthError(
       user === undefined
-        ? `Muster lacks the ${right} permission on ${path} (see providers.zookeeper.user)`
-        : `the user ${user} lacks the ${right} permission on ${path}, or its password is wrong`,
+        ? `Muster lacks the ${permission} permission on ${path} (see providers.zookeeper.user)`
+        : `the user ${user} lacks the ${permission} permission on ${path}, or its password is wrong`,
     )
   }
 
@@ -206,12 +228,12 @@ export class ZooKeeperClient {
     return this.#ensemble.login === undefined ? OPEN_ACL : OWNER_ACL
   }
 
-  #whole(path: string): string {
+  #withChroot(path: string): string {
     return this.#ensemble.chroot + path
   }
 
-  #parentOf(path: string): string {
-    return this.#whole(path.slice(0, path.lastIndexOf('/')))
+  #fullParentPath(path: string): string {
+    return this.#withChroot(path.slice(0, path.lastIndexOf('/')))
   }
 }
 
@@ -219,7 +241,7 @@ export class ZooKeeperClient {
  * Returns the result code of a `multi` transaction. If the transaction failed, each step in the reply
  * has the type -1, followed by that step's error code.
  */
-function codeOfMulti({ code, body }: ZooKeeperReply): number {
+function parseMultiResult({ code, body }: ZooKeeperReply): number {
   if (code !== CODE.ok) return code
   for (;;) {
     const [type, isDone] = [body.int(), body.flag(), body.int()]

@@ -3,8 +3,15 @@ import { type AddressInfo, createServer } from 'node:net'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { poolContext } from '../../../../test/support/provider-conformance.ts'
-import { encodeFrame, type JuteField, FRAME_BYTES_MAX, Frames, Reader, WireError } from './codec.ts'
-import { zooKeeperRegistry } from './zookeeper-provider.ts'
+import {
+  encodeFrame,
+  type JuteField,
+  FRAME_BYTES_MAX,
+  FrameSplitter,
+  Reader,
+  WireError,
+} from './codec.ts'
+import { createZooKeeperRegistry } from './zookeeper-provider.ts'
 
 const buffer = fc.uint8Array().map(bytes => Buffer.from(bytes))
 const int64 = fc.bigInt({ min: -(2n ** 63n), max: 2n ** 63n - 1n })
@@ -32,7 +39,7 @@ test('frames are decoded as they were encoded, however the stream is split into 
   fc.assert(
     fc.property(fc.array(fc.array(field)), fc.integer({ min: 1, max: 99 }), (sent, size) => {
       const stream = Buffer.concat(sent.map(encodeFrame))
-      const frames = new Frames()
+      const frames = new FrameSplitter()
       const readers: Reader[] = []
       for (let from = 0; from < stream.length; from += size)
         readers.push(...frames.push(stream.subarray(from, from + size)))
@@ -43,12 +50,12 @@ test('frames are decoded as they were encoded, however the stream is split into 
 })
 
 test('garbage is either decoded or rejected with a WireError, and causes no other error', () => {
-  const method = fc.constantFrom('int', 'long', 'flag', 'bytes', 'text', 'texts', 'owner')
+  const method = fc.constantFrom('int', 'long', 'flag', 'bytes', 'text', 'texts', 'ephemeralOwner')
   let refusals = 0
   fc.assert(
     fc.property(fc.oneof(garbage, buffer), fc.array(method), (bytes, methods) => {
       try {
-        for (const reader of new Frames().push(bytes)) for (const name of methods) reader[name]()
+        for (const reader of new FrameSplitter().push(bytes)) for (const name of methods) reader[name]()
       } catch (failure) {
         expect(failure).toBeInstanceOf(WireError)
         refusals++
@@ -61,7 +68,7 @@ test('garbage is either decoded or rejected with a WireError, and causes no othe
 
 test('an excessive length is rejected before the data arrives', () => {
   const start = encodeFrame([FRAME_BYTES_MAX + 1]).subarray(4)
-  expect(() => new Frames().push(start)).toThrow(WireError)
+  expect(() => new FrameSplitter().push(start)).toThrow(WireError)
   expect(() => new Reader(encodeFrame([2 ** 31 - 1]).subarray(4)).texts()).toThrow(WireError)
 })
 
@@ -73,7 +80,10 @@ test('a server that sends garbage before or after the handshake causes an error 
   })
   await once(server.listen(0, '127.0.0.1'), 'listening')
   const address = [`127.0.0.1:${(server.address() as AddressInfo).port}`]
-  const registry = zooKeeperRegistry('/web', poolContext({ settings: { zookeeper: { address } } }))
+  const registry = createZooKeeperRegistry(
+    '/web',
+    poolContext({ settings: { zookeeper: { address } } }),
+  )
   await fc.assert(
     fc.asyncProperty(fc.boolean(), fc.oneof(garbage, buffer), async (isGreeted, bytes) => {
       response = Buffer.concat(isGreeted ? [hello, bytes] : [bytes])

@@ -30,7 +30,7 @@ function encodeField(field: JuteField): Buffer {
 }
 
 /** Splits a byte stream into frames. It buffers at most one frame and one chunk. */
-export class Frames {
+export class FrameSplitter {
   #chunks: Buffer[] = []
   #bytes = 0
   /** The number of buffered bytes that are needed to read the next length or the next whole frame. */
@@ -103,7 +103,7 @@ export class Reader {
    * Reads a node's `Stat` structure.
    * @returns the ID of the session that owns the node, or 0 if the node isn't ephemeral
    */
-  owner(): bigint {
+  ephemeralOwner(): bigint {
     return this.#take(68).readBigInt64BE(44)
   }
 

@@ -3,14 +3,14 @@
  * variables for this.
  */
 import {
-  asksForTls,
+  hasTlsSettings,
   type RemoteAddress,
   type Credentials,
   readLogin,
   readTls,
-  type Secret,
+  type SecretRecipients,
   type Tls,
-  toEndpoint,
+  parseRemoteAddress,
 } from '../../../base/outbound/index.ts'
 import type { RegistryAccess } from '../provider.ts'
 
@@ -22,7 +22,7 @@ export interface Ensemble {
   readonly chroot: string
   readonly tls: Tls
   readonly login: Credentials | undefined
-  readonly secret: Secret
+  readonly secret: SecretRecipients
 }
 
 /**
@@ -30,7 +30,7 @@ export interface Ensemble {
  * connect string, such as `zk1:2181,zk2:2181/prod`.
  * @throws an error with a message for the operator
  */
-export async function ensembleOf({ settings }: RegistryAccess): Promise<Ensemble> {
+export async function readEnsembleSettings({ settings }: RegistryAccess): Promise<Ensemble> {
   const { zookeeper = {} } = settings
   const addresses = (zookeeper.address ?? ['127.0.0.1']).flatMap(text =>
     text.replace(/^zk:\/\//, '').split(','),
@@ -39,7 +39,9 @@ export async function ensembleOf({ settings }: RegistryAccess): Promise<Ensemble
     throw new Error(
       'providers.zookeeper.address must not include a scheme; set ca_file or server_name to enable TLS',
     )
-  const endpoints = addresses.map(address => toEndpoint(address, PORT, asksForTls(zookeeper)))
+  const endpoints = addresses.map(address =>
+    parseRemoteAddress(address, PORT, hasTlsSettings(zookeeper)),
+  )
   const [chroot = '', other] = new Set(endpoints.flatMap(({ prefix }) => prefix || []))
   if (other !== undefined)
     throw new Error(`providers.zookeeper.address has two chroots, ${chroot} and ${other}`)

@@ -4,38 +4,38 @@ import { ENTRIES_MAX } from '../entries.ts'
 import type { PoolContext, StartProvider } from '../provider.ts'
 import { followRegistry } from '../registry-provider.ts'
 import type { Entries, Registry } from '../registry.ts'
-import { joinReadings, type ParsedEntry, readStored } from '../stored-entries.ts'
-import { Connector, NoAuthError, type ZooKeeperClient } from './client.ts'
+import { combineParsedEntries, type ParsedEntry, parseStoredEntry } from '../stored-entries.ts'
+import { ZooKeeperConnector, NoAuthError, type ZooKeeperClient } from './client.ts'
 
 const SESSION_MS = 15_000
 /**
  * The interval at which the list is read again even if no watch has fired, because a change of
  * permissions doesn't fire a watch.
  */
-const REVIEW_MS = 15_000
+const REREAD_INTERVAL_MS = 15_000
 /** The number of nodes that are read concurrently. Each node can hold up to 1 MiB. */
 const BATCH_SIZE = 32
 
 export const startZooKeeperProvider: StartProvider<string> = (path, context, scope) =>
-  followRegistry(zooKeeperRegistry(path, context), context, scope)
+  followRegistry(createZooKeeperRegistry(path, context), context, scope)
 
-export function zooKeeperRegistry(path: string, context: PoolContext): Registry {
-  const connector = new Connector(context)
+export function createZooKeeperRegistry(path: string, context: PoolContext): Registry {
+  const connector = new ZooKeeperConnector(context)
   return {
     provider: 'zookeeper',
     list: `ZooKeeper's node ${path}`,
     async *watch(signal) {
-      const children = new Children(path, context.usesTls)
-      const onEvent = (changed: string) => children.notice(changed)
+      const children = new ChildCache(path, context.usesTls)
+      const onEvent = (changed: string) => children.invalidate(changed)
       const client = await connector.open({ timeoutMs: SESSION_MS, onEvent, signal })
       const close = () => client.session.close()
       // Wake up, so that the next read throws the session's error.
-      client.session.onEnd(() => children.notice(path))
+      client.session.onEnd(() => children.invalidate(path))
       signal.addEventListener('abort', close)
       try {
         while (!signal.aborted) {
           yield await children.read(client)
-          await children.untilChange(context.clock)
+          await children.waitForChange(context.clock)
         }
       } finally {
         signal.removeEventListener('abort', close)
@@ -49,7 +49,7 @@ export function zooKeeperRegistry(path: string, context: PoolContext): Registry 
  * Reads and caches the children of a ZooKeeper node, during one session. A child is read again only
  * after its watch has fired.
  */
-class Children {
+class ChildCache {
   readonly #path: string
   readonly #usesTls: boolean
   /**
@@ -64,34 +64,36 @@ class Children {
     this.#usesTls = usesTls
   }
 
-  notice(changed: string): void {
+  invalidate(changed: string): void {
     this.#readings.delete(changed)
     this.#change.resolve()
   }
 
-  async untilChange(clock: Clock): Promise<void> {
-    const timer = clock.after(REVIEW_MS, this.#change.resolve)
+  async waitForChange(clock: Clock): Promise<void> {
+    const timer = clock.after(REREAD_INTERVAL_MS, this.#change.resolve)
     await this.#change.promise
     timer.cancel()
   }
 
   async read(client: ZooKeeperClient): Promise<Entries> {
     this.#change = deferred()
-    const names = (await client.children(this.#path))?.sort()
-    if (names === undefined) return joinReadings([], 'the node does not exist')
+    const names = (await client.listChildren(this.#path))?.sort()
+    if (names === undefined) return combineParsedEntries([], 'the node does not exist')
     if (names.length > ENTRIES_MAX)
       throw new Error(`it has ${names.length} children, but the limit is ${ENTRIES_MAX}`)
     const paths = new Set(names.map(name => `${this.#path}/${name}`))
     this.#readings = new Map([...this.#readings].filter(([path]) => paths.has(path)))
     const readings: ParsedEntry[] = []
     for (let from = 0; from < names.length; from += BATCH_SIZE) {
-      const batch = names.slice(from, from + BATCH_SIZE).map(name => this.#readingOf(client, name))
+      const batch = names
+        .slice(from, from + BATCH_SIZE)
+        .map(name => this.#readChildCached(client, name))
       readings.push(...(await Promise.all(batch)).flatMap(reading => reading ?? []))
     }
-    return joinReadings(readings, 'the node has no children')
+    return combineParsedEntries(readings, 'the node has no children')
   }
 
-  #readingOf(client: ZooKeeperClient, name: string): Promise<ParsedEntry | undefined> {
+  #readChildCached(client: ZooKeeperClient, name: string): Promise<ParsedEntry | undefined> {
     const path = `${this.#path}/${name}`
     const reading = this.#readings.get(path) ?? this.#readChild(client, name, path)
     this.#readings.set(path, reading)
@@ -109,7 +111,7 @@ class Children {
     try {
       const node = await client.data(path)
       if (node === undefined) this.#readings.delete(path)
-      return node && readStored(name, node.data, this.#usesTls)
+      return node && parseStoredEntry(name, node.data, this.#usesTls)
     } catch (failure) {
       if (!(failure instanceof NoAuthError)) throw failure
       this.#readings.delete(path)

@@ -3,14 +3,14 @@
  */
 import {
   type CreateRegistrar,
-  isIdOf,
-  type Registered,
+  isInstanceIdOfNode,
+  type RegisteredInstance,
   type Registrar,
   type RegistrarContext,
   TTL_MS,
 } from '../registrar.ts'
 import { toStoredName } from '../stored-entries.ts'
-import { Connector, type ZooKeeperClient } from './client.ts'
+import { ZooKeeperConnector, type ZooKeeperClient } from './client.ts'
 
 export const createZooKeeperRegistrar: CreateRegistrar = (place, context) =>
   new ZooKeeperRegistrar(place ?? `/services/${context.service}`, context)
@@ -20,7 +20,7 @@ class ZooKeeperRegistrar implements Registrar {
   readonly #path: string
   readonly #node: string
   readonly #sinceMs: number
-  readonly #connector: Connector
+  readonly #connector: ZooKeeperConnector
   #client: ZooKeeperClient | undefined
 
   constructor(path: string, context: RegistrarContext) {
@@ -28,17 +28,17 @@ class ZooKeeperRegistrar implements Registrar {
     this.#path = path
     this.#node = toStoredName(context.node)
     this.#sinceMs = context.clock.wallMs()
-    this.#connector = new Connector(context)
+    this.#connector = new ZooKeeperConnector(context)
   }
 
-  async set(instances: readonly Registered[], signal: AbortSignal): Promise<void> {
+  async set(instances: readonly RegisteredInstance[], signal: AbortSignal): Promise<void> {
     if (!this.#client?.session.isOpen)
       this.#client = await this.#connector.open({ timeoutMs: TTL_MS, signal })
     const abort = () => this.close()
     signal.addEventListener('abort', abort)
     try {
       signal.throwIfAborted()
-      await this.#write(this.#client, instances)
+      await this.#syncNodes(this.#client, instances)
     } catch (failure) {
       this.close() // the next session rereads the password and takes over the nodes
       throw failure
@@ -51,13 +51,13 @@ class ZooKeeperRegistrar implements Registrar {
     this.#client?.session.abandon()
   }
 
-  async #write(client: ZooKeeperClient, instances: readonly Registered[]): Promise<void> {
-    const names = await client.children(this.#path)
+  async #syncNodes(client: ZooKeeperClient, instances: readonly RegisteredInstance[]): Promise<void> {
+    const names = await client.listChildren(this.#path)
     if (names === undefined && instances.length > 0) await client.createParents(this.#path)
-    const surplus = new Set(names?.filter(name => isIdOf(this.#node, name)))
+    const surplus = new Set(names?.filter(name => isInstanceIdOfNode(this.#node, name)))
     for (const instance of instances) {
       const name = toStoredName(instance.id)
-      const [path, data] = [`${this.#path}/${name}`, this.#dataOf(name, instance)]
+      const [path, data] = [`${this.#path}/${name}`, this.#encodeInstance(name, instance)]
       const found = surplus.delete(name) ? await client.data(path) : undefined
       if (found === undefined) await client.createEphemeral(path, data)
       else if (!found.isOwn) await client.replaceEphemeral(path, data)
@@ -70,7 +70,7 @@ class ZooKeeperRegistrar implements Registrar {
    * Returns an instance's JSON in Curator's format. Old versions of Curator refuse unknown fields, so
    * `enabled`, `weight` and `tags` are only written if they differ from their defaults.
    */
-  #dataOf(id: string, { ip, port, weight, tags, isDraining }: Registered): string {
+  #encodeInstance(id: string, { ip, port, weight, tags, isDraining }: RegisteredInstance): string {
     return JSON.stringify({
       name: this.#path.slice(this.#path.lastIndexOf('/') + 1),
       id,

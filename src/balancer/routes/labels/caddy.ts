@@ -1,32 +1,32 @@
 import {
-  CERTIFICATES,
+  CERTIFICATE_LABEL_MESSAGE,
   type ContainerFacts,
-  Given,
-  type Harmless,
-  hostOf,
+  LabelReader,
+  type HarmlessLabels,
+  extractHost,
   type LabeledRoute,
   type LabeledServer,
   type LabelProblem,
-  listOf,
-  NOTHING,
-  poolNameFor,
+  splitList,
+  EMPTY_PARSED_LABELS,
+  derivePoolName,
   type ParsedLabels,
-  toNumber,
-  whyPortIsNeeded,
-  withRest,
+  parseIntegerInRange,
+  explainMissingPort,
+  reportUnknownLabels,
 } from './reading.ts'
 
 /**
  * Matches the labels of caddy-docker-proxy. A numbered prefix such as `caddy_1` defines an additional
  * site.
  */
-export const OF_CADDY = /^caddy(?:_\d+)?(?=\.|$)/i
+export const CADDY_LABEL = /^caddy(?:_\d+)?(?=\.|$)/i
 
-const HARMLESS: Harmless = [
-  [/^[^.]+\.tls(?:\.(?:dns|issuer|resolvers|protocols|ca)\b.*)?$/, CERTIFICATES],
+const HARMLESS: HarmlessLabels = [
+  [/^[^.]+\.tls(?:\.(?:dns|issuer|resolvers|protocols|ca)\b.*)?$/, CERTIFICATE_LABEL_MESSAGE],
   [/^[^.]+\.(?:encode|log|header)(?:_\d+)?(?:\.|$)/, 'has no effect'],
 ]
-const OF_SITE = /^[^.]+(?:$|\.(?:address|reverse_proxy))/
+const SITE_LABEL = /^[^.]+(?:$|\.(?:address|reverse_proxy))/
 const ADDRESS = /^(?:https?:\/\/)?([*\w.-]+)(?::(?:80|443))?$/
 const UPSTREAMS = /^\{\{ ?upstreams(?: http)?(?: (\d+))? ?\}\}$/
 
@@ -34,39 +34,39 @@ const UPSTREAMS = /^\{\{ ?upstreams(?: http)?(?: (\d+))? ?\}\}$/
  * Parses the labels of caddy-docker-proxy. Only sites that proxy all their requests are supported, such
  * as `caddy=example.org` with `caddy.reverse_proxy={{upstreams 8080}}`.
  */
-export function readCaddy(container: ContainerFacts): ParsedLabels {
-  const given = new Given(container.labels, 'caddy')
-  const own = () => given.rest().filter(label => OF_CADDY.test(label))
+export function parseCaddyLabels(container: ContainerFacts): ParsedLabels {
+  const given = new LabelReader(container.labels, 'caddy')
+  const unreadLabels = () => given.rest().filter(label => CADDY_LABEL.test(label))
   // Labels that don't define a site are typically the global options on Caddy's own container.
-  if (!own().some(label => OF_SITE.test(label)))
-    return withRest(NOTHING, own(), [
-      [OF_CADDY, 'has no effect without a site, such as caddy=example.org'],
+  if (!unreadLabels().some(label => SITE_LABEL.test(label)))
+    return reportUnknownLabels(EMPTY_PARSED_LABELS, unreadLabels(), [
+      [CADDY_LABEL, 'has no effect without a site, such as caddy=example.org'],
     ])
   const servers: LabeledServer[] = []
   const routes: LabeledRoute[] = []
   const problems: LabelProblem[] = []
   const refuse = (label: string, problem: string) =>
     void problems.push({ label, problem, isRefusal: true })
-  for (const site of new Set(own().map(label => OF_CADDY.exec(label)?.[0] ?? ''))) {
-    const addresses = listOf(given.take(site) ?? '')
+  for (const site of new Set(unreadLabels().map(label => CADDY_LABEL.exec(label)?.[0] ?? ''))) {
+    const addresses = splitList(given.take(site) ?? '')
     const hosts = addresses.flatMap(address => ADDRESS.exec(address)?.[1] ?? []).map(host => ({ host }))
     if (addresses.length === 0) refuse(site, 'must be set to a domain such as www.example.org')
     else if (hosts.length < addresses.length)
       refuse(site, 'must contain domains such as www.example.org, without a path or a port')
     // Claim the domains of unsupported addresses without a pool, so that no other site gets their
     // requests. The first version of caddy-docker-proxy lists its domains in `caddy.address`.
-    const unserved = [...addresses, ...listOf(container.labels[`${site}.address`] ?? '')]
-      .map(hostOf)
+    const unserved = [...addresses, ...splitList(container.labels[`${site}.address`] ?? '')]
+      .map(extractHost)
       .filter(name => ADDRESS.test(name) && !hosts.some(({ host }) => host === name))
     routes.push(...unserved.map(host => ({ host })))
     const label = `${site}.reverse_proxy`
     const [upstreams, portText] = UPSTREAMS.exec(given.take(label) ?? '') ?? []
-    const port = upstreams === undefined ? undefined : toNumber(portText ?? '80', 1, 65535)
+    const port = upstreams === undefined ? undefined : parseIntegerInRange(portText ?? '80', 1, 65535)
     const isGuess = portText === undefined && container.isOnHostNetwork === true
     if (port === undefined)
       refuse(label, 'must be set to "{{upstreams PORT}}"; no other value is supported')
-    else if (isGuess) refuse(label, `a port ${whyPortIsNeeded(container)}`)
-    const pool = port === undefined || isGuess || hosts.length === 0 ? undefined : poolNameFor(hosts)
+    else if (isGuess) refuse(label, `a port ${explainMissingPort(container)}`)
+    const pool = port === undefined || isGuess || hosts.length === 0 ? undefined : derivePoolName(hosts)
     if (pool !== undefined && port !== undefined) servers.push({ pool, port, settings: {} })
     routes.push(...hosts.map(route => ({ ...route, pool })))
     // Caddy would get a certificate for such an address and redirect HTTP to HTTPS, so warn that the
@@ -78,5 +78,5 @@ export function readCaddy(container: ContainerFacts): ParsedLabels {
           'does not enable HTTPS: certificates and redirects are configured on the load balancer (frontends.NAME.tls)',
       })
   }
-  return withRest({ servers, routes, problems }, own(), HARMLESS)
+  return reportUnknownLabels({ servers, routes, problems }, unreadLabels(), HARMLESS)
 }

@@ -2,7 +2,7 @@
  * Tests labels and environment variables as users of Muster, Traefik, nginx-proxy and Caddy write them.
  */
 import { expect, test } from 'vitest'
-import { readContainer } from './read-container.ts'
+import { parseContainerLabels } from './read-container.ts'
 import type { ContainerFacts } from './reading.ts'
 
 interface Case {
@@ -488,7 +488,7 @@ const cases: Readonly<Record<string, Case>> = {
 }
 
 test.each(Object.entries(cases))('%s', (_, { labels = {}, env = {}, ports = [80], ...wanted }) => {
-  const { servers, routes, problems } = readContainer({
+  const { servers, routes, problems } = parseContainerLabels({
     name: 'shop',
     labels,
     env,

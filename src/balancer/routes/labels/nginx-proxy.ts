@@ -1,34 +1,34 @@
 import {
-  CERTIFICATES,
+  CERTIFICATE_LABEL_MESSAGE,
   type ContainerFacts,
-  type Harmless,
+  type HarmlessLabels,
   type LabelProblem,
-  listOf,
-  poolNameFor,
+  splitList,
+  derivePoolName,
   type ParsedLabels,
-  refused,
-  toNumber,
-  whyPortIsNeeded,
-  withRest,
+  refuseContainer,
+  parseIntegerInRange,
+  explainMissingPort,
+  reportUnknownLabels,
 } from './reading.ts'
 
 /**
  * Matches the environment variables and labels of nginx-proxy, but not `VIRTUAL_ENV`, which belongs to
  * Python.
  */
-export const OF_NGINX_PROXY = /^(?:VIRTUAL_(?!ENV)|com\.github\.nginx-proxy\.)/
+export const NGINX_PROXY_NAME = /^(?:VIRTUAL_(?!ENV)|com\.github\.nginx-proxy\.)/
 /**
  * Additional environment variables of nginx-proxy. Applications use these names too, so they are only
- * read if the container also has a variable or label that matches `OF_NGINX_PROXY`.
+ * read if the container also has a variable or label that matches `NGINX_PROXY_NAME`.
  */
 const FURTHER_VARIABLES =
   /^(?:(?:LETSENCRYPT|ACME)_HOST|CERT_NAME|HTTPS_METHOD|SSL_POLICY|HSTS|NETWORK_ACCESS|SERVER_TOKENS|ENABLE_HTTP_ON_MISSING_CERT|EXTERNAL_HTTPS?_PORT)$/
-const TAKEN = /^(?:VIRTUAL_(?:HOST|PORT|PATH|PROTO)|NETWORK_ACCESS)$/
+const HANDLED_VARIABLES = /^(?:VIRTUAL_(?:HOST|PORT|PATH|PROTO)|NETWORK_ACCESS)$/
 
-const HARMLESS: Harmless = [
+const HARMLESS: HarmlessLabels = [
   [
     /^(?:(?:LETSENCRYPT|ACME)_HOST|CERT_NAME|HTTPS_METHOD|SSL_POLICY|HSTS|ENABLE_HTTP_ON_MISSING_CERT)$/,
-    CERTIFICATES,
+    CERTIFICATE_LABEL_MESSAGE,
   ],
   [/^(?:SERVER_TOKENS|VIRTUAL_NETWORK|VIRTUAL_ROOT)$/, 'has no effect'],
   [
@@ -52,20 +52,20 @@ const REFUSED: Readonly<Record<string, string>> = {
  * Parses the environment variables of nginx-proxy: `VIRTUAL_HOST`, `VIRTUAL_PORT`, `VIRTUAL_PATH` and
  * `VIRTUAL_PROTO`.
  */
-export function readNginxProxy(container: ContainerFacts): ParsedLabels {
+export function parseNginxProxyVariables(container: ContainerFacts): ParsedLabels {
   const { env, labels, ports, isOnHostNetwork } = container
   const { VIRTUAL_PORT: portText, VIRTUAL_PROTO: protocol = 'http', VIRTUAL_PATH: prefix = '/' } = env
   const problems: LabelProblem[] = []
   const report = (label: string, problem: string) =>
     void problems.push({ label, problem, isRefusal: true })
   const rest = [
-    ...Object.keys(labels).filter(name => OF_NGINX_PROXY.test(name)),
+    ...Object.keys(labels).filter(name => NGINX_PROXY_NAME.test(name)),
     ...Object.keys(env).filter(
-      name => env[name] && (OF_NGINX_PROXY.test(name) || FURTHER_VARIABLES.test(name)),
+      name => env[name] && (NGINX_PROXY_NAME.test(name) || FURTHER_VARIABLES.test(name)),
     ),
-  ].filter(name => !TAKEN.test(name))
+  ].filter(name => !HANDLED_VARIABLES.test(name))
   const hosts = new Set<string>()
-  for (const host of listOf(env['VIRTUAL_HOST'] ?? ''))
+  for (const host of splitList(env['VIRTUAL_HOST'] ?? ''))
     if (host.startsWith('~') || host.endsWith('.*'))
       report(
         'VIRTUAL_HOST',
@@ -80,8 +80,8 @@ export function readNginxProxy(container: ContainerFacts): ParsedLabels {
   const routes = [...hosts].map(host => ({ host, path }))
   const refuse = (label: string, problem: string): ParsedLabels => {
     report(label, problem)
-    return withRest(
-      refused(routes, problems),
+    return reportUnknownLabels(
+      refuseContainer(routes, problems),
       rest.filter(name => name !== label),
       HARMLESS,
     )
@@ -93,13 +93,13 @@ export function readNginxProxy(container: ContainerFacts): ParsedLabels {
     return refuse('VIRTUAL_PROTO', `${protocol} is not supported, only http and https`)
   if (prefix.startsWith('~'))
     return refuse('VIRTUAL_PATH', 'must be a path prefix, not a regular expression')
-  if (!portText && isOnHostNetwork) return refuse('VIRTUAL_PORT', whyPortIsNeeded(container))
-  const port = portText ? toNumber(portText, 1, 65535) : ports.length === 1 ? ports[0] : 80
+  if (!portText && isOnHostNetwork) return refuse('VIRTUAL_PORT', explainMissingPort(container))
+  const port = portText ? parseIntegerInRange(portText, 1, 65535) : ports.length === 1 ? ports[0] : 80
   if (port === undefined) return refuse('VIRTUAL_PORT', 'must be a port between 1 and 65535')
   // Don't verify the server's certificate, because nginx doesn't either.
   const settings = protocol === 'https' ? { server_tls: { verify: 'none' } } : {}
   // Give each domain its own pool, because another container may serve only one of these domains.
-  const sites = routes.map(route => ({ ...route, pool: poolNameFor([route]) }))
+  const sites = routes.map(route => ({ ...route, pool: derivePoolName([route]) }))
   const servers = sites.map(({ pool }) => ({ pool, port, settings }))
-  return withRest({ servers, routes: sites, problems }, rest, HARMLESS)
+  return reportUnknownLabels({ servers, routes: sites, problems }, rest, HARMLESS)
 }

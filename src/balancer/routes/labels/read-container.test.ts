@@ -5,8 +5,8 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { TEXT_CHARS_MAX } from '../labeled-container.ts'
-import { readContainer } from './read-container.ts'
-import { problemTexts } from './reading.ts'
+import { parseContainerLabels } from './read-container.ts'
+import { formatLabelProblems } from './reading.ts'
 
 type Labels = Record<string, string>
 
@@ -84,7 +84,7 @@ function read(all: Labels) {
     Object.fromEntries(
       Object.entries(all).filter(([name]) => name.startsWith('VIRTUAL_') === isVariable),
     )
-  return readContainer({ name: 'shop', labels: part(false), env: part(true), ports: [80] })
+  return parseContainerLabels({ name: 'shop', labels: part(false), env: part(true), ports: [80] })
 }
 
 /**
@@ -146,7 +146,7 @@ test('a warning about many labels is shortened to fit the length limit', () => {
   const { problems } = read(
     Object.fromEntries(['traefik.enable', ...names].map(name => [name, 'true'])),
   )
-  const [text = ''] = problemTexts(problems)
+  const [text = ''] = formatLabelProblems(problems)
   expect(text).toMatch(/h0, .* and \d+ more: has no effect$/)
   expect(text.length).toBeLessThan(TEXT_CHARS_MAX)
 })
@@ -169,5 +169,5 @@ test.each([
     /cut is not supported: it changes the path/,
   ],
 ])('the labels %j get a warning that explains the problem', (labels, words) => {
-  expect(problemTexts(read(labels).problems)[0]).toMatch(words)
+  expect(formatLabelProblems(read(labels).problems)[0]).toMatch(words)
 })

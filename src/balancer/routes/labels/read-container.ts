@@ -1,17 +1,17 @@
 import { balancer } from '../../haproxy/config/schema.ts'
 import { LABEL_POOL_PREFIX } from '../route-group.ts'
-import { OF_CADDY, readCaddy } from './caddy.ts'
-import { readMusterLabels } from './muster-labels.ts'
-import { OF_NGINX_PROXY, readNginxProxy } from './nginx-proxy.ts'
+import { CADDY_LABEL, parseCaddyLabels } from './caddy.ts'
+import { parseMusterLabels } from './muster-labels.ts'
+import { NGINX_PROXY_NAME, parseNginxProxyVariables } from './nginx-proxy.ts'
 import {
   type ContainerFacts,
-  hostOf,
+  extractHost,
   type LabeledRoute,
   type LabelProblem,
-  NOTHING,
+  EMPTY_PARSED_LABELS,
   type ParsedLabels,
 } from './reading.ts'
-import { readTraefik } from './traefik.ts'
+import { parseTraefikLabels } from './traefik.ts'
 
 const PROBLEM_CHARS_MAX = 300
 const PROBLEMS_MAX = 200
@@ -32,43 +32,60 @@ const ONE_OFF = {
  * The tools whose labels and environment variables Muster reads, in order of precedence. `hostLabel` is
  * the label under which an invalid domain or path is reported.
  */
-const KINDS = [
-  { tool: 'Muster', names: /^muster\./i, hostLabel: 'muster.host', read: readMusterLabels },
-  { tool: 'Traefik', names: /^traefik\./i, hostLabel: 'traefik.http', read: readTraefik },
-  { tool: 'nginx-proxy', names: OF_NGINX_PROXY, hostLabel: 'VIRTUAL_HOST', read: readNginxProxy },
-  { tool: 'Caddy', names: OF_CADDY, hostLabel: 'caddy', read: readCaddy },
+const LABEL_DIALECTS = [
+  { tool: 'Muster', names: /^muster\./i, hostLabel: 'muster.host', read: parseMusterLabels },
+  { tool: 'Traefik', names: /^traefik\./i, hostLabel: 'traefik.http', read: parseTraefikLabels },
+  {
+    tool: 'nginx-proxy',
+    names: NGINX_PROXY_NAME,
+    hostLabel: 'VIRTUAL_HOST',
+    read: parseNginxProxyVariables,
+  },
+  { tool: 'Caddy', names: CADDY_LABEL, hostLabel: 'caddy', read: parseCaddyLabels },
 ] as const
 /**
  * Matches labels that can restrict access to a site. These labels apply even if they come from the
  * image, because ignoring them would leave a protected site open.
  */
-const PROTECTS =
+const ACCESS_CONTROL_LABEL =
   /\.(?:middlewares|entrypoints|tls\.options|ssl_verify_client)$|^caddy[^.]*\.(?!reverse_proxy$)/i
-const SWITCHES_OFF = /^traefik\.enable=(?:0|f|false)$/i
+const DISABLING_LABEL = /^traefik\.enable=(?:0|f|false)$/i
 
 /**
  * Parses a container's labels and environment variables into servers and routes. If the container has
- * labels for several tools, only the first tool in `KINDS` is used. Each label of these tools either
+ * labels for several tools, only the first tool in `LABEL_DIALECTS` is used. Each label of these tools either
  * takes effect or is listed in `problems`. Labels are untrusted input, so the result only contains
  * valid domains, paths and settings. Labels that come from the image can't claim routes.
  */
-export function readContainer(container: ContainerFacts): ParsedLabels {
+export function parseContainerLabels(container: ContainerFacts): ParsedLabels {
   const { labels, env, image } = container
-  const inherited = [...sameAsks(labels, image?.labels), ...sameAsks(env, image?.env)]
-  const names = asksOf({ labels: without(labels, inherited), env: without(env, inherited) })
+  const inherited = [
+    ...findInheritedNames(labels, image?.labels),
+    ...findInheritedNames(env, image?.env),
+  ]
+  const names = listRoutingNames({
+    labels: omitNames(labels, inherited),
+    env: omitNames(env, inherited),
+  })
   const hasOwnRule = names.some(name => /^traefik\.http\.routers\..*\.rule$/i.test(name))
   const isSwitch = (name: string) =>
-    SWITCHES_OFF.test(`${name}=${labels[name]}`) || (hasOwnRule && name === 'traefik.enable')
-  const ignored = inherited.filter(name => !PROTECTS.test(name) && !isSwitch(name))
-  if (names.includes('muster.agent')) return NOTHING // skip containers that a Muster agent runs itself
-  const own = { ...container, labels: without(labels, ignored), env: without(env, ignored) }
-  const kinds = KINDS.filter(kind => names.some(name => kind.names.test(name)))
-  const readings = kinds.map(kind => ({ ...kind, reading: kind.read(own) }))
+    DISABLING_LABEL.test(`${name}=${labels[name]}`) || (hasOwnRule && name === 'traefik.enable')
+  const ignored = inherited.filter(name => !ACCESS_CONTROL_LABEL.test(name) && !isSwitch(name))
+  if (names.includes('muster.agent')) return EMPTY_PARSED_LABELS // skip containers that a Muster agent runs itself
+  const withoutInherited = {
+    ...container,
+    labels: omitNames(labels, ignored),
+    env: omitNames(env, ignored),
+  }
+  const kinds = LABEL_DIALECTS.filter(kind => names.some(name => kind.names.test(name)))
+  const readings = kinds.map(kind => ({ ...kind, reading: kind.read(withoutInherited) }))
   const [first, ...others] = readings.filter(({ reading }) => !reading.isOff)
-  const ofImage = ignored.map(label => ({ label, problem: FROM_IMAGE }))
+  const imageProblems = ignored.map(label => ({ label, problem: FROM_IMAGE }))
   if (first === undefined)
-    return kinds.length > 0 ? { ...NOTHING, isOff: true } : valid(NOTHING, '', ofImage)
-  if (labels[ONE_OFF.label] === 'True') return valid(NOTHING, '', [ONE_OFF])
+    return kinds.length > 0
+      ? { ...EMPTY_PARSED_LABELS, isOff: true }
+      : validateParsedLabels(EMPTY_PARSED_LABELS, '', imageProblems)
+  if (labels[ONE_OFF.label] === 'True') return validateParsedLabels(EMPTY_PARSED_LABELS, '', [ONE_OFF])
   const { reading, hostLabel, tool } = first
   const unusedRoutes = others
     .flatMap(other => other.reading.routes)
@@ -78,13 +95,13 @@ export function readContainer(container: ContainerFacts): ParsedLabels {
   const unused = names
     .filter(name => others.some(other => other.names.test(name)))
     .map(label => ({ label, problem, isRefusal: unusedRoutes.length > 0 }))
-  return valid({ ...reading, routes: [...reading.routes, ...unusedRoutes] }, hostLabel, [
-    ...ofImage,
+  return validateParsedLabels({ ...reading, routes: [...reading.routes, ...unusedRoutes] }, hostLabel, [
+    ...imageProblems,
     ...unused,
   ])
 }
 
-function without(all: ContainerFacts['labels'], names: readonly string[]): ContainerFacts['labels'] {
+function omitNames(all: ContainerFacts['labels'], names: readonly string[]): ContainerFacts['labels'] {
   const leftOut = new Set(names)
   return Object.fromEntries(Object.entries(all).filter(([name]) => !leftOut.has(name)))
 }
@@ -93,7 +110,7 @@ function without(all: ContainerFacts['labels'], names: readonly string[]): Conta
  * Limits the problems to `PROBLEMS_MAX`, because an image can have thousands of labels. Refusals are
  * kept first, because they decide whether the container gets requests.
  */
-function atMost(problems: readonly LabelProblem[]): readonly LabelProblem[] {
+function limitProblems(problems: readonly LabelProblem[]): readonly LabelProblem[] {
   if (problems.length <= PROBLEMS_MAX) return problems
   const sorted = problems.toSorted(
     (a, b) => Number(b.isRefusal ?? false) - Number(a.isRefusal ?? false),
@@ -103,15 +120,15 @@ function atMost(problems: readonly LabelProblem[]): readonly LabelProblem[] {
 }
 
 /**
- * Returns the names of the labels and environment variables that belong to one of the tools in `KINDS`.
+ * Returns the names of the labels and environment variables that belong to one of the tools in `LABEL_DIALECTS`.
  */
-function asksOf({ labels, env }: Pick<ContainerFacts, 'labels' | 'env'>): string[] {
+function listRoutingNames({ labels, env }: Pick<ContainerFacts, 'labels' | 'env'>): string[] {
   const variables = Object.keys(env).filter(name => name.startsWith('VIRTUAL_') && env[name] !== '')
-  return [...Object.keys(labels), ...variables].filter(isAsk)
+  return [...Object.keys(labels), ...variables].filter(isRoutingName)
 }
 
-function isAsk(name: string): boolean {
-  return KINDS.some(({ names }) => names.test(name))
+function isRoutingName(name: string): boolean {
+  return LABEL_DIALECTS.some(({ names }) => names.test(name))
 }
 
 /**
@@ -119,8 +136,13 @@ function isAsk(name: string): boolean {
  * doesn't report where a label comes from, so a label counts as inherited if the image has the same
  * label with the same value.
  */
-function sameAsks(own: ContainerFacts['labels'], ofImage: ContainerFacts['labels'] = {}): string[] {
-  return Object.keys(own).filter(name => isAsk(name) && own[name] === ofImage[name])
+function findInheritedNames(
+  containerValues: ContainerFacts['labels'],
+  imageValues: ContainerFacts['labels'] = {},
+): string[] {
+  return Object.keys(containerValues).filter(
+    name => isRoutingName(name) && containerValues[name] === imageValues[name],
+  )
 }
 
 /**
@@ -128,14 +150,18 @@ function sameAsks(own: ContainerFacts['labels'], ofImage: ContainerFacts['labels
  * servers are removed, and a problem is added for each.
  * @param label the label under which the new problems are reported
  */
-function valid(reading: ParsedLabels, label: string, earlier: readonly LabelProblem[]): ParsedLabels {
+function validateParsedLabels(
+  reading: ParsedLabels,
+  label: string,
+  earlier: readonly LabelProblem[],
+): ParsedLabels {
   const problems = [...earlier, ...reading.problems]
   const accepts = (pool: string, settings: object, route: object) => {
-    const problem = schemaProblemOf(pool, settings, route)
+    const problem = findSchemaProblem(pool, settings, route)
     if (problem !== undefined) problems.push({ label, problem, isRefusal: true })
     return problem === undefined
   }
-  const isHost = (host: string) => schemaProblemOf('web', {}, { host }) === undefined
+  const isHost = (host: string) => findSchemaProblem('web', {}, { host }) === undefined
   if (reading.routes.length > ROUTES_MAX)
     problems.push({ label, problem: `only the first ${ROUTES_MAX} routes are used`, isRefusal: true })
   const routes = reading.routes.slice(0, ROUTES_MAX).flatMap((route): LabeledRoute[] => {
@@ -144,7 +170,7 @@ function valid(reading: ParsedLabels, label: string, earlier: readonly LabelProb
       problems.push({ label, problem: `${HOST_NAMES}, not ${host}`, isRefusal: true })
       // For an invalid value such as `a.org:9000`, still block the domain `a.org`, so that no other
       // site gets its requests.
-      const name = hostOf(host)
+      const name = extractHost(host)
       return isHost(name) && !reading.routes.some(other => other.host === name) ? [{ host: name }] : []
     }
     const paths = [path ?? [], except].flat()
@@ -161,7 +187,7 @@ function valid(reading: ParsedLabels, label: string, earlier: readonly LabelProb
     routes: routes.map(({ pool, ...route }) =>
       servers.some(server => server.pool === pool) ? { ...route, pool } : route,
     ),
-    problems: atMost(problems).map(({ label, problem, isRefusal }) => ({
+    problems: limitProblems(problems).map(({ label, problem, isRefusal }) => ({
       isRefusal,
       label: printable(label),
       problem: printable(problem),
@@ -169,7 +195,7 @@ function valid(reading: ParsedLabels, label: string, earlier: readonly LabelProb
   }
 }
 
-function schemaProblemOf(pool: string, settings: object, route: object): string | undefined {
+function findSchemaProblem(pool: string, settings: object, route: object): string | undefined {
   const frontends = { labels: { bind: ':80', pool, routes: [{ ...route, pool }] } }
   return balancer.safeParse({ frontends, pools: { [pool]: settings } }).error?.issues[0]?.message
 }

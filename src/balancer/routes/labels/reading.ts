@@ -77,7 +77,7 @@ export interface ParsedLabels {
   readonly ranked?: readonly RankedRoute[] | undefined
 }
 
-export const NOTHING: ParsedLabels = { servers: [], routes: [], problems: [] }
+export const EMPTY_PARSED_LABELS: ParsedLabels = { servers: [], routes: [], problems: [] }
 
 const LABELS_CHARS_MAX = 400
 
@@ -85,9 +85,9 @@ const LABELS_CHARS_MAX = 400
  * Patterns of unsupported labels that are safe to ignore, each with its message for the user. Ignoring
  * them does not change which clients get which pages.
  */
-export type Harmless = readonly (readonly [label: RegExp, problem: string])[]
+export type HarmlessLabels = readonly (readonly [label: RegExp, problem: string])[]
 
-export const CERTIFICATES =
+export const CERTIFICATE_LABEL_MESSAGE =
   'has no effect: certificates and redirects are configured on the load balancer (frontends.NAME.tls)'
 
 /**
@@ -95,10 +95,10 @@ export const CERTIFICATES =
  * any of those labels is not in `harmless`, the container gets no requests, because the label might be
  * there to protect the site.
  */
-export function withRest(
+export function reportUnknownLabels(
   reading: ParsedLabels,
   rest: readonly string[],
-  harmless: Harmless,
+  harmless: HarmlessLabels,
 ): ParsedLabels {
   const named = rest.map((label): LabelProblem => {
     const [, problem] = harmless.find(([pattern]) => pattern.test(label)) ?? []
@@ -112,7 +112,7 @@ export function withRest(
   })
   const problems = [...reading.problems, ...named]
   return named.some(({ isRefusal }) => isRefusal)
-    ? refused(reading.routes, problems)
+    ? refuseContainer(reading.routes, problems)
     : { ...reading, problems }
 }
 
@@ -120,7 +120,10 @@ export function withRest(
  * Returns the `ParsedLabels` of a container that gets no requests. Its `routes` stay blocked, so that no
  * other site gets their requests.
  */
-export function refused(routes: readonly Route[], problems: readonly LabelProblem[]): ParsedLabels {
+export function refuseContainer(
+  routes: readonly Route[],
+  problems: readonly LabelProblem[],
+): ParsedLabels {
   return { servers: [], routes: routes.map(({ host, path }) => ({ host, path })), problems }
 }
 
@@ -128,7 +131,7 @@ export function refused(routes: readonly Route[], problems: readonly LabelProble
  * Returns one message for each distinct problem, in the form `label, label: problem`. A long list of
  * labels is shortened, so that the message still fits into a note.
  */
-export function problemTexts(problems: readonly LabelProblem[]): string[] {
+export function formatLabelProblems(problems: readonly LabelProblem[]): string[] {
   const texts = [...new Set(problems.map(({ problem }) => problem))]
   const labelsWith = (text: string) =>
     problems.filter(({ problem }) => problem === text).map(({ label }) => label)
@@ -142,7 +145,7 @@ export function problemTexts(problems: readonly LabelProblem[]): string[] {
 }
 
 /** Returns the host part of an address or URL, such as `a.org` for `https://a.org:9000/api`. */
-export function hostOf(address: string): string {
+export function extractHost(address: string): string {
   return address.replace(/^\w+:\/\//, '').replace(/[:/].*/s, '')
 }
 
@@ -150,7 +153,7 @@ export function hostOf(address: string): string {
  * A container's labels or environment variables, which a parser consumes one by one with `take`.
  * Whatever remains at the end is unknown to the parser.
  */
-export class Given {
+export class LabelReader {
   readonly #rest = new Map<string, string>()
 
   /** @param prefix only labels with this prefix are kept. Names are case-insensitive. */
@@ -196,7 +199,7 @@ export class Given {
 /**
  * Parses a decimal integer between `min` and `max`, inclusive. Returns undefined for any other string.
  */
-export function toNumber(text: string, min: number, max: number): number | undefined {
+export function parseIntegerInRange(text: string, min: number, max: number): number | undefined {
   const number = /^\d{1,9}$/.test(text) ? Number(text) : -1
   return number >= min && number <= max ? number : undefined
 }
@@ -207,7 +210,7 @@ export function toNumber(text: string, min: number, max: number): number | undef
  * fit into a member's tags.
  * @param service the name of the service in Traefik's labels
  */
-export function poolNameFor(routes: readonly LabeledRoute[], service?: string): string {
+export function derivePoolName(routes: readonly LabeledRoute[], service?: string): string {
   const keys = [...new Set(routes.map(ruleKey))].sort()
   const [first = ''] = keys
   const readable = LABEL_POOL_PREFIX + first.replaceAll('.', '_')
@@ -222,18 +225,18 @@ export function poolNameFor(routes: readonly LabeledRoute[], service?: string): 
 }
 
 /** Returns the default port for a container whose labels name no port: its lowest exposed port. */
-export function exposedPort({ ports, isOnHostNetwork }: ContainerFacts): number | undefined {
+export function findDefaultPort({ ports, isOnHostNetwork }: ContainerFacts): number | undefined {
   return isOnHostNetwork ? undefined : ports[0]
 }
 
-/** Returns the message for a missing port label, with the reason why `exposedPort` found no port. */
-export function whyPortIsNeeded({ isOnHostNetwork }: ContainerFacts): string {
+/** Returns the message for a missing port label, with the reason why `findDefaultPort` found no port. */
+export function explainMissingPort({ isOnHostNetwork }: ContainerFacts): string {
   const reason = isOnHostNetwork ? "the container uses the host's network" : 'the image exposes no port'
   return `is required, because ${reason}`
 }
 
 /** Splits a string at commas and whitespace, and converts the items to lower case. */
-export function listOf(text: string): string[] {
+export function splitList(text: string): string[] {
   return text
     .toLowerCase()
     .split(/[\s,]+/)

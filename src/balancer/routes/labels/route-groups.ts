@@ -6,14 +6,14 @@ import type { ParsedLabels } from './reading.ts'
  * Returns the routes that the containers of one host ask for, grouped by pool.
  * @param containers ordered oldest first
  */
-export function routeGroupsOf(
+export function buildRouteGroups(
   containers: readonly { name: string; reading: ParsedLabels }[],
 ): RouteGroup[] {
   const groups = new Map<string, RouteGroup>()
   let routesLeft = ROUTES_MAX
   for (const { name, reading } of containers)
-    for (const [pool, ofPool] of groupBy(reading.routes, route => route.pool)) {
-      const routes = ofPool.map(({ host, path, except }) => ({
+    for (const [pool, poolRoutes] of groupBy(reading.routes, route => route.pool)) {
+      const routes = poolRoutes.map(({ host, path, except }) => ({
         host,
         ...(path && { path }),
         ...(except && { except }),

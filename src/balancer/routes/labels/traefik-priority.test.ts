@@ -5,12 +5,12 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { balancer } from '../../haproxy/config/schema.ts'
-import { admit } from '../admission.ts'
+import { admitClaims } from '../admission.ts'
 import { coversHost, coversPath } from '../route-group.ts'
-import { readContainer } from './read-container.ts'
-import { problemTexts } from './reading.ts'
-import { routeGroupsOf } from './route-groups.ts'
-import { withPriorities } from './traefik-priority.ts'
+import { parseContainerLabels } from './read-container.ts'
+import { formatLabelProblems } from './reading.ts'
+import { buildRouteGroups } from './route-groups.ts'
+import { applyTraefikPriorities } from './traefik-priority.ts'
 
 /** The labels of each container's only router, without the prefix `traefik.http.routers.NAME.`. */
 type Routers = Record<string, Record<string, string>>
@@ -19,20 +19,24 @@ const OWN = balancer.parse({})
 const ANY = 'HostRegexp(`^.+\\.a\\.org$`)'
 
 function hostWith(routers: Routers, stopped = '') {
-  const containers = withPriorities(
+  const containers = applyTraefikPriorities(
     Object.entries(routers).map(([name, keys]) => {
       const own = Object.entries(keys).map(([key, value]) => [
         `traefik.http.routers.${name}.${key}`,
         value,
       ])
       const labels = { 'traefik.enable': 'true', ...Object.fromEntries(own) }
-      const standstill = name === stopped ? { code: 'container-stopped' } : undefined
-      return { name, standstill, reading: readContainer({ name, labels, env: {}, ports: [80] }) }
+      const notRunningReason = name === stopped ? { code: 'container-stopped' } : undefined
+      return {
+        name,
+        notRunningReason,
+        reading: parseContainerLabels({ name, labels, env: {}, ports: [80] }),
+      }
     }),
   )
-  const claims = routeGroupsOf(containers).map(group => ({ ...group, member: 'lb' }))
+  const claims = buildRouteGroups(containers).map(group => ({ ...group, member: 'lb' }))
   const facts = { self: 'lb', dashboardHost: undefined, formerHosts: [], usedPools: [] }
-  const { settings } = admit(OWN, { ...facts, claims, refusedByHaproxy: new Map() })
+  const { settings } = admitClaims(OWN, { ...facts, claims, refusedByHaproxy: new Map() })
   const routes = Object.values(settings.frontends).flatMap(frontend => frontend.routes)
   return {
     readingOf: (name: string) => containers.find(container => container.name === name)?.reading,
@@ -53,7 +57,7 @@ test('the longer rule gets the requests, and a warning for the other container e
   const host = hostWith({ api, shop: { rule: 'Host(`a.org`) || Host(`www.shop.a.org`)' } })
   expect(host.targetOf('a.org', '/api')).toBe('shop')
   expect(host.readingOf('api')?.servers).toEqual([])
-  expect(problemTexts(host.readingOf('api')?.problems ?? [])).toEqual([
+  expect(formatLabelProblems(host.readingOf('api')?.problems ?? [])).toEqual([
     'traefik.http.routers.api.priority: router shop of container shop takes precedence for a.org, as in Traefik: ' +
       "its priority is 39, and this router's is 35. To change that, give this router a higher priority",
   ])

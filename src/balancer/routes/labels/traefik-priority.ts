@@ -21,7 +21,7 @@ interface Container {
   readonly name: string
   readonly reading: ParsedLabels
   /** Why the container is not running. Undefined while it runs. */
-  readonly standstill?: object | undefined
+  readonly notRunningReason?: object | undefined
 }
 
 /**
@@ -30,12 +30,12 @@ interface Container {
  * longest path. For example, if the Traefik router for `/` has a higher priority than the router for
  * `/api`, the route `/api` gets no requests. The container's `reading.problems` then says why.
  */
-export function withPriorities<T extends Container>(containers: readonly T[]): T[] {
-  const all = containers.flatMap(({ name, reading, standstill }) =>
+export function applyTraefikPriorities<T extends Container>(containers: readonly T[]): T[] {
+  const all = containers.flatMap(({ name, reading, notRunningReason }) =>
     // The routers of a stopped container don't compete with other routers. A refused router always
     // does, so that its paths stay blocked.
     (reading.ranked ?? [])
-      .filter(({ pool }) => standstill === undefined || pool === undefined)
+      .filter(({ pool }) => notRunningReason === undefined || pool === undefined)
       .map((route): Rival => ({ ...route, container: name })),
   )
   const byHost = groupBy(all, ({ host }) => (host.startsWith('*') ? '*' : host))
@@ -46,21 +46,21 @@ export function withPriorities<T extends Container>(containers: readonly T[]): T
       .sort((a, b) => b.priority - a.priority)
   return containers.map(container => ({
     ...container,
-    reading: remainder(container, rivalsFor),
+    reading: narrowRoutes(container, rivalsFor),
   }))
 }
 
-function remainder(
-  { reading, standstill }: Container,
+function narrowRoutes(
+  { reading, notRunningReason }: Container,
   rivalsFor: (host: string) => Rival[],
 ): ParsedLabels {
   const problems: LabelProblem[] = []
   const routes = reading.routes.flatMap(route => {
-    const own = rankOf(route, reading)
+    const own = findRouter(route, reading)
     if (own === undefined) return route
     const isSuccessor = (rival: Rival) =>
       rival.pool !== undefined && rival.pool !== own.pool && ruleKey(rival) === ruleKey(route)
-    const successor = standstill && rivalsFor(route.host).find(isSuccessor)
+    const successor = notRunningReason && rivalsFor(route.host).find(isSuccessor)
     if (successor !== undefined) {
       const problem = `the container is not running, so container ${successor.container} gets its requests`
       problems.push({
@@ -75,10 +75,10 @@ function remainder(
     // The loop appends to `parts` while iterating over it, because each new part can in turn hide
     // another rival.
     for (const part of parts) {
-      const rival = rivals.find(candidate => hides(part, candidate))
+      const rival = rivals.find(candidate => canShadow(part, candidate))
       if (rival === undefined) kept.push(part)
-      else problems.push(problemOf(own, rival))
-      if (rival !== undefined && parts.length < PARTS_MAX) parts.push(...without(part, rival))
+      else problems.push(buildPriorityProblem(own, rival))
+      if (rival !== undefined && parts.length < PARTS_MAX) parts.push(...subtractRoute(part, rival))
     }
     return kept
   })
@@ -91,7 +91,7 @@ function remainder(
  * Finds the Traefik router from which a route comes, or returns undefined if the route has no pool. If
  * several routers match, the HTTPS router is preferred.
  */
-function rankOf(route: LabeledRoute, { ranked = [] }: ParsedLabels): RankedRoute | undefined {
+function findRouter(route: LabeledRoute, { ranked = [] }: ParsedLabels): RankedRoute | undefined {
   if (route.pool === undefined) return undefined
   const same = ranked.filter(other => other.pool === route.pool && ruleKey(other) === ruleKey(route))
   return same.find(({ isForHttps }) => isForHttps) ?? same[0]
@@ -107,27 +107,29 @@ function outranks(rival: RankedRoute, own: RankedRoute): boolean {
 }
 
 /** Returns true if the load balancer could send requests to `route` that also match `rival`. */
-function hides(route: LabeledRoute, rival: LabeledRoute): boolean {
+function canShadow(route: LabeledRoute, rival: LabeledRoute): boolean {
   const [path, other] = [route.path ?? '', rival.path ?? '']
-  if (coversPath(other, path)) return !leavesOut(rival, path)
-  return route.host !== rival.host && coversPath(path, other) && !leavesOut(route, other)
+  if (coversPath(other, path)) return !excludesPath(rival, path)
+  return route.host !== rival.host && coversPath(path, other) && !excludesPath(route, other)
 }
 
 /** Returns the parts of `route` that don't overlap with `rival`. */
-function without(route: LabeledRoute, rival: LabeledRoute): LabeledRoute[] {
+function subtractRoute(route: LabeledRoute, rival: LabeledRoute): LabeledRoute[] {
   const [path, other] = [route.path ?? '', rival.path ?? '']
   const except = [...(route.except ?? []), other]
   const outside =
     coversPath(other, path) || except.length > EXCEPTIONS_MAX ? [] : [{ ...route, except }]
-  const inside = (rival.except ?? []).filter(left => coversPath(path, left) && !leavesOut(route, left))
+  const inside = (rival.except ?? []).filter(
+    left => coversPath(path, left) && !excludesPath(route, left),
+  )
   return [...outside, ...inside.map(left => ({ ...route, path: left }))]
 }
 
-function leavesOut({ except = [] }: LabeledRoute, path: string): boolean {
+function excludesPath({ except = [] }: LabeledRoute, path: string): boolean {
   return except.some(left => coversPath(left, path))
 }
 
-function problemOf(own: RankedRoute, rival: Rival): LabelProblem {
+function buildPriorityProblem(own: RankedRoute, rival: Rival): LabelProblem {
   const problem =
     `router ${rival.router} of container ${rival.container} takes precedence for ${routeKey(rival)}, as in Traefik: ` +
     `its priority is ${rival.priority}, and this router's is ${own.priority}. To change that, give this router a higher priority`

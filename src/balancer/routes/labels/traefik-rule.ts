@@ -18,26 +18,26 @@ const RULE_CHARS_MAX = 4096
  * Matches the start of a `HostRegexp` for all subdomains: `{name:.+}.example.org` in Traefik 2, and
  * `^.+\.example\.org$` in Traefik 3.
  */
-const ANY_BELOW = /^(?:\{[\w-]+:\.[+*]\}|\^?\.[+*])(?=\.|\\\.)/
+const ANY_SUBDOMAIN = /^(?:\{[\w-]+:\.[+*]\}|\^?\.[+*])(?=\.|\\\.)/
 
 /**
  * Parses a Traefik rule, such as ``Host(`a.org`) && PathPrefix(`/api`)``.
  * @returns the rule's alternatives. A request matches the rule if it matches any of them.
  * @throws RuleError if the rule is invalid or unsupported
  */
-export function readRule(rule: string): RuleMatch[] {
+export function parseTraefikRule(rule: string): RuleMatch[] {
   if (rule.length > RULE_CHARS_MAX) throw new RuleError('is too long')
-  const tokens = tokensOf(rule)
-  const matches = readOr(tokens)
+  const tokens = tokenize(rule)
+  const matches = parseOr(tokens)
   if (tokens.length > 0) throw new RuleError(`cannot be parsed at ${tokens[0]}`)
-  return matches.map(withNeededExceptions)
+  return matches.map(dropIrrelevantExceptions)
 }
 
 /**
- * Extracts the domains from a rule that `readRule` can't parse. Domains that are negated with `!` are
+ * Extracts the domains from a rule that `parseTraefikRule` can't parse. Domains that are negated with `!` are
  * skipped.
  */
-export function hostsIn(rule: string): string[] {
+export function extractRuleHosts(rule: string): string[] {
   const lists = rule
     .slice(0, RULE_CHARS_MAX)
     .matchAll(/(?<![!\w])Host(?:Header|SNI)?(?:\(([^)]*)|:([^;]*))/gi)
@@ -46,7 +46,7 @@ export function hostsIn(rule: string): string[] {
   )
 }
 
-function withNeededExceptions({ except = [], ...match }: RuleMatch): RuleMatch {
+function dropIrrelevantExceptions({ except = [], ...match }: RuleMatch): RuleMatch {
   const { path = '' } = match
   if (except.some(other => coversPath(other, path))) throw new RuleError('does not match any path')
   const needed = except.filter(other => coversPath(path, other))
@@ -54,7 +54,7 @@ function withNeededExceptions({ except = [], ...match }: RuleMatch): RuleMatch {
   return needed.length === 0 ? match : { ...match, except: needed }
 }
 
-function tokensOf(rule: string): string[] {
+function tokenize(rule: string): string[] {
   const tokens: string[] = []
   TOKEN.lastIndex = 0
   while (TOKEN.lastIndex < rule.length) {
@@ -66,20 +66,20 @@ function tokensOf(rule: string): string[] {
   return tokens
 }
 
-function readOr(tokens: string[]): RuleMatch[] {
-  const matches = readAnd(tokens)
+function parseOr(tokens: string[]): RuleMatch[] {
+  const matches = parseAnd(tokens)
   while (tokens[0] === '||') {
     tokens.shift()
-    matches.push(...readAnd(tokens))
+    matches.push(...parseAnd(tokens))
   }
   return matches
 }
 
-function readAnd(tokens: string[]): RuleMatch[] {
-  let matches = readOne(tokens)
+function parseAnd(tokens: string[]): RuleMatch[] {
+  let matches = parseTerm(tokens)
   while (tokens[0] === '&&') {
     tokens.shift()
-    const others = readOne(tokens)
+    const others = parseTerm(tokens)
     if (matches.length * others.length > MATCHES_MAX) throw new RuleError('has too many combinations')
     matches = matches.flatMap(match => others.map(other => combine(match, other)))
   }
@@ -92,28 +92,28 @@ function combine(match: RuleMatch, other: RuleMatch): RuleMatch {
   return { ...match, ...other, except: [...(match.except ?? []), ...(other.except ?? [])] }
 }
 
-function readOne(tokens: string[]): RuleMatch[] {
+function parseTerm(tokens: string[]): RuleMatch[] {
   const name = tokens.shift()
   if (name === '!') {
-    const matches = readOne(tokens)
+    const matches = parseTerm(tokens)
     if (matches.some(({ host, path, except }) => host ?? except ?? !path))
       throw new RuleError('can use "!" only before Path and PathPrefix')
     return [{ except: matches.flatMap(({ path }) => path ?? []) }]
   }
   if (name === '(') {
-    const matches = readOr(tokens)
+    const matches = parseOr(tokens)
     if (tokens.shift() !== ')') throw new RuleError('is missing a )')
     return matches
   }
   if (name === undefined || !/^[a-z]/i.test(name))
     throw new RuleError(`has an unexpected ${name ?? 'end'}`)
-  const values = readValues(tokens)
+  const values = parseArguments(tokens)
   switch (name.toLowerCase()) {
     case 'host':
     case 'hostheader':
       return values.map(host => ({ host: host.toLowerCase() }))
     case 'hostregexp':
-      return values.map(host => ({ host: wildcardOf(host) }))
+      return values.map(host => ({ host: hostRegexpToWildcard(host) }))
     case 'path':
     case 'pathprefix':
       if (values.some(path => /[{}*$]/.test(path)))
@@ -127,7 +127,7 @@ function readOne(tokens: string[]): RuleMatch[] {
   }
 }
 
-function readValues(tokens: string[]): string[] {
+function parseArguments(tokens: string[]): string[] {
   const values: string[] = []
   let separator = tokens.shift()
   if (separator !== '(') throw new RuleError('is missing a (')
@@ -141,8 +141,8 @@ function readValues(tokens: string[]): string[] {
   return values
 }
 
-function wildcardOf(expression: string): string {
-  const domain = expression.replace(ANY_BELOW, '').replace(/\$$/, '').replaceAll('\\.', '.')
+function hostRegexpToWildcard(expression: string): string {
+  const domain = expression.replace(ANY_SUBDOMAIN, '').replace(/\$$/, '').replaceAll('\\.', '.')
   if (domain === expression || !/^(?:\.[\w-]+)+$/.test(domain))
     throw new RuleError(
       'contains an unsupported regular expression; use muster.host=*.example.org to match all subdomains',

@@ -1,24 +1,24 @@
 import {
-  CERTIFICATES,
+  CERTIFICATE_LABEL_MESSAGE,
   type ContainerFacts,
-  exposedPort,
-  Given,
-  type Harmless,
+  findDefaultPort,
+  LabelReader,
+  type HarmlessLabels,
   type LabeledRoute,
   type LabeledServer,
   type LabelProblem,
-  listOf,
-  NOTHING,
-  poolNameFor,
+  splitList,
+  EMPTY_PARSED_LABELS,
+  derivePoolName,
   type RankedRoute,
   type ParsedLabels,
-  refused,
-  toNumber,
-  whyPortIsNeeded,
-  withRest,
+  refuseContainer,
+  parseIntegerInRange,
+  explainMissingPort,
+  reportUnknownLabels,
 } from './reading.ts'
 import { routeKey, ruleKey } from '../route-group.ts'
-import { hostsIn, readRule, RuleError } from './traefik-rule.ts'
+import { extractRuleHosts, parseTraefikRule, RuleError } from './traefik-rule.ts'
 
 const ROUTERS = 'traefik.http.routers.'
 const SERVICES = 'traefik.http.services.'
@@ -41,17 +41,17 @@ const NOT_ENABLED =
   'is missing, so Traefik may have kept this container private. Add traefik.enable=true to make it public. ' +
   "If Traefik ran without exposedByDefault=false, set docker.exposed_by_default: true in the agent's configuration on this host"
 
-const OF_VERSION_1 =
+const VERSION_1_LABEL =
   /^traefik\.(?!http\.|tcp\.|udp\.)(?:[^.]+\.)?(?:frontend|backend|port|protocol|weight|domain)(?:\.|$)/
 
 /**
  * The Traefik labels that are safe to ignore. Muster refuses a container that has any other unknown
  * label under `traefik.http`. Traefik likewise ignores all routers of such a container.
  */
-const HARMLESS: Harmless = [
+const HARMLESS: HarmlessLabels = [
   [
     /^traefik\.http\.routers\.[^.]+\.tls(?:\.certresolver|\.domains\[\d+\]\.(?:main|sans))?$/,
-    CERTIFICATES,
+    CERTIFICATE_LABEL_MESSAGE,
   ],
   [/^traefik\.http\.routers\.[^.]+\.observability\./, 'has no effect'],
   // Defining a middleware is harmless by itself. Each router that uses one is checked separately, based
@@ -62,7 +62,7 @@ const HARMLESS: Harmless = [
     'has no effect',
   ],
   [/^traefik\.(?:tcp|udp)\./, 'is not supported; TCP needs a frontend in muster.yaml'],
-  [OF_VERSION_1, 'has no effect, because it is a Traefik 1 label'],
+  [VERSION_1_LABEL, 'has no effect, because it is a Traefik 1 label'],
   [/^traefik\.(?!http\.)/, 'has no effect'],
 ]
 
@@ -80,7 +80,7 @@ interface Router extends Pick<RankedRoute, 'router' | 'priority' | 'entryPoints'
   readonly routes: readonly LabeledRoute[]
   readonly onlyRedirects: boolean
   /** True if the router's rule couldn't be parsed. `routes` then only contains the rule's domains. */
-  readonly isUnread?: boolean
+  readonly hasUnparsedRule?: boolean
   /**
    * Set if the routes must not be used, because they could let requests through that Traefik would stop.
    */
@@ -88,14 +88,15 @@ interface Router extends Pick<RankedRoute, 'router' | 'priority' | 'entryPoints'
 }
 
 /** Parses the HTTP labels of Traefik 2 and 3. */
-export function readTraefik(container: ContainerFacts): ParsedLabels {
-  const given = new Given(container.labels, 'traefik.')
+export function parseTraefikLabels(container: ContainerFacts): ParsedLabels {
+  const given = new LabelReader(container.labels, 'traefik.')
   const enable = given.take('traefik.enable') ?? (container.isExposedByDefault ? 'true' : undefined)
-  if (flagOf(enable) === false) return { ...NOTHING, isOff: true }
+  if (parseGoBoolean(enable) === false) return { ...EMPTY_PARSED_LABELS, isOff: true }
   given.take('traefik.docker.network') // not needed: the agent can reach containers on every network
-  const old = given.rest().filter(label => OF_VERSION_1.test(label))
-  if (old.length > 0 && given.rest('traefik.http.').length === 0) return readVersion1(old, given)
-  const middlewares = middlewareTypes(given)
+  const old = given.rest().filter(label => VERSION_1_LABEL.test(label))
+  if (old.length > 0 && given.rest('traefik.http.').length === 0)
+    return refuseVersion1Labels(old, given)
+  const middlewares = collectMiddlewareTypes(given)
   const problems: LabelProblem[] = []
   const report = (label: string, problem: string, isRefusal = true) =>
     void problems.push({ label, problem, isRefusal })
@@ -108,7 +109,7 @@ export function readTraefik(container: ContainerFacts): ParsedLabels {
       return []
     }
   }
-  const automatic = automaticName(container)
+  const automatic = deriveDefaultName(container)
   const isTcpOnly =
     given.rest().some(label => /^traefik\.(?:tcp|udp)\./.test(label)) &&
     given.rest('traefik.http.').length === 0
@@ -116,32 +117,33 @@ export function readTraefik(container: ContainerFacts): ParsedLabels {
   const named = (names: string[]) => (names.length === 0 ? defaults : names)
   const serviceNames = named(given.namesAfter(SERVICES))
   const routerNames = named(given.namesAfter(ROUTERS))
-  const servers = serviceNames.flatMap(name => attempt(() => readService(name, given, container)))
+  const servers = serviceNames.flatMap(name => attempt(() => parseService(name, given, container)))
   const context = { automatic, serviceNames, middlewares, report }
-  const routers = routerNames.map(name => readRouter(name, given, context))
+  const routers = routerNames.map(name => parseRouter(name, given, context))
   problems.push(...routers.flatMap(({ refusal }) => refusal ?? []))
   const byPriority = routers.toSorted((a, b) => b.priority - a.priority)
-  const { ranked, ...sites } = routeGroupsOf(servers, byPriority)
-  if (flagOf(enable)) return { ...withRest({ ...sites, problems }, given.rest(), HARMLESS), ranked }
+  const { ranked, ...sites } = assignPools(servers, byPriority)
+  if (parseGoBoolean(enable))
+    return { ...reportUnknownLabels({ ...sites, problems }, given.rest(), HARMLESS), ranked }
   const problem = enable === undefined ? NOT_ENABLED : 'must be true or false'
   const all = [{ label: 'traefik.enable', problem, isRefusal: true }, ...problems]
-  return withRest(refused(sites.routes, all), given.rest(), HARMLESS)
+  return reportUnknownLabels(refuseContainer(sites.routes, all), given.rest(), HARMLESS)
 }
 
 /**
  * Refuses a container that has Traefik 1 labels, and only extracts its domains so that they can be
  * blocked. Traefik 1 isn't supported, because its rules are different and it has had no fixes since 2021.
  */
-function readVersion1(labels: readonly string[], given: Given): ParsedLabels {
+function refuseVersion1Labels(labels: readonly string[], given: LabelReader): ParsedLabels {
   const problem =
     'is a Traefik 1 label. Use muster.host and muster.port, or the labels of Traefik 2 and 3'
   const hosts = labels.flatMap(label => {
     const value = given.take(label) ?? ''
-    return label.endsWith('.frontend.rule') ? hostsIn(value) : []
+    return label.endsWith('.frontend.rule') ? extractRuleHosts(value) : []
   })
   const problems = labels.map(label => ({ label, problem, isRefusal: true }))
-  return withRest(
-    refused(
+  return reportUnknownLabels(
+    refuseContainer(
       hosts.map(host => ({ host })),
       problems,
     ),
@@ -154,7 +156,7 @@ function readVersion1(labels: readonly string[], given: Given): ParsedLabels {
  * Parses a boolean as Go does: `1`, `t`, `true`, `0`, `f` or `false`. Returns undefined for any other
  * string.
  */
-function flagOf(text: string | undefined): boolean | undefined {
+function parseGoBoolean(text: string | undefined): boolean | undefined {
   if (/^(?:1|t|true)$/i.test(text ?? '')) return true
   return /^(?:0|f|false)$/i.test(text ?? '') ? false : undefined
 }
@@ -163,11 +165,11 @@ function flagOf(text: string | undefined): boolean | undefined {
  * Makes a pool for each Traefik service that has allowed routes. The remaining routes get no pool, so
  * they are blocked.
  */
-function routeGroupsOf(services: readonly LabeledServer[], routers: readonly Router[]) {
-  const allowed = allowedRoutes(routers)
+function assignPools(services: readonly LabeledServer[], routers: readonly Router[]) {
+  const allowed = chooseSafeRoutes(routers)
   const sites = services.flatMap(service => {
     const routes = allowed.filter(({ pool }) => pool === service.pool)
-    const pool = poolNameFor(routes, service.pool)
+    const pool = derivePoolName(routes, service.pool)
     return routes.length === 0
       ? []
       : { server: { ...service, pool }, routes, pool, service: service.pool }
@@ -178,7 +180,7 @@ function routeGroupsOf(services: readonly LabeledServer[], routers: readonly Rou
     .filter(route => !served.some(other => routeKey(other) === routeKey(route)))
     .map(({ host, path }) => ({ host, path }))
   const ranked = routers
-    .filter(({ isUnread, onlyRedirects }) => !isUnread && !onlyRedirects)
+    .filter(({ hasUnparsedRule, onlyRedirects }) => !hasUnparsedRule && !onlyRedirects)
     .flatMap(({ routes, refusal, router, priority, entryPoints, isForHttps }) =>
       routes.map((route): RankedRoute => {
         const site = refusal ? undefined : sites.find(({ service }) => service === route.pool)
@@ -197,12 +199,16 @@ function routeGroupsOf(services: readonly LabeledServer[], routers: readonly Rou
  * doesn't protect those routes either. An HTTP router is not enough, because it often only redirects to
  * HTTPS.
  */
-function allowedRoutes(routers: readonly Router[]): LabeledRoute[] {
-  const allowed = routers.filter(({ refusal, isUnread }) => refusal === undefined && !isUnread)
+function chooseSafeRoutes(routers: readonly Router[]): LabeledRoute[] {
+  const allowed = routers.filter(
+    ({ refusal, hasUnparsedRule }) => refusal === undefined && !hasUnparsedRule,
+  )
   const open = allowed.filter(({ isForHttps }) => isForHttps).flatMap(({ routes }) => routes)
   const isOpen = (route: LabeledRoute) => open.some(other => ruleKey(other) === ruleKey(route))
   const guarded = routers.filter(({ refusal }) => refusal !== undefined)
-  const areHarmless = guarded.every(({ routes, isUnread }) => !isUnread && routes.every(isOpen))
+  const areHarmless = guarded.every(
+    ({ routes, hasUnparsedRule }) => !hasUnparsedRule && routes.every(isOpen),
+  )
   if (!areHarmless) return []
   // Muster uses the same routes for HTTP and HTTPS. If two routers ask for the same route, the HTTPS
   // router wins.
@@ -215,7 +221,7 @@ function allowedRoutes(routers: readonly Router[]): LabeledRoute[] {
  * `SERVICE-PROJECT`, so that all replicas of a Compose service share one pool. Otherwise, it is the
  * container's name.
  */
-function automaticName({ name, labels }: ContainerFacts): string {
+function deriveDefaultName({ name, labels }: ContainerFacts): string {
   const [service, project] = ['service', 'project'].map(key => labels[`com.docker.compose.${key}`])
   const whole = service && project ? `${service}-${project}` : name
   return whole.toLowerCase().replace(/[^a-z0-9]+/g, '-')
@@ -225,30 +231,30 @@ function automaticName({ name, labels }: ContainerFacts): string {
  * Parses the labels of one Traefik service. It consumes all of them before throwing, so that an error
  * in one label doesn't make the other labels look unknown.
  */
-function readService(name: string, given: Given, container: ContainerFacts): LabeledServer {
+function parseService(name: string, given: LabelReader, container: ContainerFacts): LabeledServer {
   const prefix = `${SERVICES}${name}.loadbalancer.`
   const errors: LabelError[] = []
   const fail = (key: string, problem: string) => void errors.push(new LabelError(prefix + key, problem))
-  const number = (key: string, min: number, max: number) => {
+  const takeNumber = (key: string, min: number, max: number) => {
     const text = given.take(prefix + key)
-    const value = text === undefined ? undefined : toNumber(text, min, max)
+    const value = text === undefined ? undefined : parseIntegerInRange(text, min, max)
     if (text !== undefined && value === undefined) fail(key, `must be between ${min} and ${max}`)
     return value
   }
-  const port = number('server.port', 1, 65535) ?? exposedPort(container)
-  const weight = number('server.weight', 0, 256)
+  const port = takeNumber('server.port', 1, 65535) ?? findDefaultPort(container)
+  const weight = takeNumber('server.weight', 0, 256)
   const scheme = given.take(`${prefix}server.scheme`) ?? 'http'
   if (scheme !== 'http' && scheme !== 'https')
     fail('server.scheme', `must be http or https, not ${scheme}`)
-  if (flagOf(given.take(`${prefix}passhostheader`) ?? 'true') !== true)
+  if (parseGoBoolean(given.take(`${prefix}passhostheader`) ?? 'true') !== true)
     fail(
       'passhostheader',
       "must be true, because Muster always forwards the request's Host header to the application",
     )
-  const sticky = stickyOf(`${prefix}sticky`, given)
-  const check = checkOf(`${prefix}healthcheck.`, given, number)
+  const sticky = parseStickyLabels(`${prefix}sticky`, given)
+  const check = parseHealthCheckLabels(`${prefix}healthcheck.`, given, takeNumber)
   if (errors[0] !== undefined) throw errors[0]
-  if (port === undefined) throw new LabelError(`${prefix}server.port`, whyPortIsNeeded(container))
+  if (port === undefined) throw new LabelError(`${prefix}server.port`, explainMissingPort(container))
   return {
     pool: name,
     port,
@@ -261,23 +267,23 @@ function readService(name: string, given: Given, container: ContainerFacts): Lab
   }
 }
 
-function stickyOf(prefix: string, given: Given): object | string | undefined {
+function parseStickyLabels(prefix: string, given: LabelReader): object | string | undefined {
   const hasSettings = given.rest(`${prefix}.cookie.`).length > 0
   const switches = [prefix, `${prefix}.cookie`].map(label =>
-    given.takeIf(label, text => flagOf(text) !== undefined),
+    given.takeIf(label, text => parseGoBoolean(text) !== undefined),
   )
   const cookie = given.take(`${prefix}.cookie.name`)
   // Accept `httponly=true` without doing anything, because HAProxy's cookie always has the HttpOnly
   // attribute.
-  given.takeIf(`${prefix}.cookie.httponly`, text => flagOf(text) === true)
+  given.takeIf(`${prefix}.cookie.httponly`, text => parseGoBoolean(text) === true)
   if (cookie !== undefined) return { cookie }
-  return hasSettings || switches.some(flagOf) ? 'cookie' : undefined
+  return hasSettings || switches.some(parseGoBoolean) ? 'cookie' : undefined
 }
 
-function checkOf(
+function parseHealthCheckLabels(
   prefix: string,
-  given: Given,
-  number: (key: string, min: number, max: number) => number | undefined,
+  given: LabelReader,
+  takeNumber: (key: string, min: number, max: number) => number | undefined,
 ): object | undefined {
   const http = given.take(`${prefix}path`)
   if (http === undefined) return undefined
@@ -286,8 +292,8 @@ function checkOf(
     const text = given.take(prefix + key)
     return /^\d+$/.test(text ?? '') ? `${text}s` : text
   })
-  const port = number('healthcheck.port', 1, 65535)
-  const expect = number('healthcheck.status', 100, 599)
+  const port = takeNumber('healthcheck.port', 1, 65535)
+  const expect = takeNumber('healthcheck.status', 100, 599)
   const check = { http, timeout, ...(interval && { interval }) }
   return { ...check, ...(host && { host }), ...(port && { port }), ...(expect && { expect }) }
 }
@@ -299,27 +305,32 @@ interface RouterContext {
   readonly report: (label: string, problem: string, isRefusal?: boolean) => void
 }
 
-function readRouter(name: string, given: Given, context: RouterContext): Router {
+function parseRouter(name: string, given: LabelReader, context: RouterContext): Router {
   const prefix = `${ROUTERS}${name}.`
-  const list = (key: string) => listOf(given.take(prefix + key) ?? '')
+  const list = (key: string) => splitList(given.take(prefix + key) ?? '')
   const entryPoints = list('entrypoints')
   const middlewares = list('middlewares').map(middleware => {
     return { name: middleware, type: context.middlewares.get(middleware.replace(/@docker$/, '')) ?? '' }
   })
   const isForHttps =
     entryPoints.length === 0 || entryPoints.some(entryPoint => HTTPS_ENTRY_POINT.test(entryPoint))
-  const refusal = refusalOf(prefix, entryPoints, middlewares, given.take(`${prefix}tls.options`))
+  const refusal = findRouterRefusal(
+    prefix,
+    entryPoints,
+    middlewares,
+    given.take(`${prefix}tls.options`),
+  )
   const rule = given.take(`${prefix}rule`) ?? `Host(\`${context.automatic}\`)`
   given.take(`${prefix}rulesyntax`) // the rule parser understands both the v2 and the v3 syntax
-  const pool = serviceOf(prefix, given, context)
+  const pool = chooseService(prefix, given, context)
   const onlyRedirects = !isForHttps && middlewares.some(({ type }) => type === 'redirectscheme')
   // As in Traefik, a router's priority defaults to the length of its rule.
   const written = given.takeIf(`${prefix}priority`, text => /^[+-]?\d{1,19}$/.test(text))
   const priority = Number(written) || rule.length
   const facts = { router: name, priority, entryPoints, isForHttps, onlyRedirects, refusal }
-  if (onlyRedirects) context.report(`${prefix}middlewares`, CERTIFICATES, false)
+  if (onlyRedirects) context.report(`${prefix}middlewares`, CERTIFICATE_LABEL_MESSAGE, false)
   if (entryPoints.length > 0 && entryPoints.every(name => HTTPS_ENTRY_POINT.test(name)))
-    context.report(`${prefix}entrypoints`, CERTIFICATES, false)
+    context.report(`${prefix}entrypoints`, CERTIFICATE_LABEL_MESSAGE, false)
   const unusual = entryPoints.filter(name => !isUsualEntryPoint(name))
   if (unusual.length > 0 && unusual.length < entryPoints.length)
     context.report(
@@ -328,7 +339,7 @@ function readRouter(name: string, given: Given, context: RouterContext): Router 
       false,
     )
   try {
-    const routes = readRule(rule).map(({ host, ...paths }) => {
+    const routes = parseTraefikRule(rule).map(({ host, ...paths }) => {
       if (host === undefined) throw new RuleError('needs a domain, such as Host(`example.org`)')
       return { host, ...paths, pool: onlyRedirects ? undefined : pool }
     })
@@ -336,13 +347,13 @@ function readRouter(name: string, given: Given, context: RouterContext): Router 
   } catch (failure) {
     if (!(failure instanceof RuleError)) throw failure
     context.report(`${prefix}rule`, `${failure.message}. This router gets no requests`)
-    return { routes: hostsIn(rule).map(host => ({ host })), isUnread: true, ...facts }
+    return { routes: extractRuleHosts(rule).map(host => ({ host })), hasUnparsedRule: true, ...facts }
   }
 }
 
-function serviceOf(
+function chooseService(
   prefix: string,
-  given: Given,
+  given: LabelReader,
   { serviceNames, report }: RouterContext,
 ): string | undefined {
   const named = (given.take(`${prefix}service`) ?? '').toLowerCase().replace(/@docker$/, '')
@@ -363,7 +374,7 @@ function isUsualEntryPoint(name: string): boolean {
  * has an unsupported entry point, middleware or TLS option that could block or change requests in
  * Traefik.
  */
-function refusalOf(
+function findRouterRefusal(
   prefix: string,
   entryPoints: readonly string[],
   middlewares: readonly { readonly name: string; readonly type: string }[],
@@ -405,7 +416,7 @@ function refusalOf(
 }
 
 /** Maps the names of the container's middlewares to their types, such as `basicauth`. */
-function middlewareTypes(given: Given): Map<string, string> {
+function collectMiddlewareTypes(given: LabelReader): Map<string, string> {
   const types = new Map<string, string>()
   for (const label of given.rest(MIDDLEWARES)) {
     const [name = '', type = ''] = label.slice(MIDDLEWARES.length).split('.')

@@ -7,7 +7,7 @@ import type { Keepalived } from './keepalived.ts'
 import * as network from './network.ts'
 import type { Election } from '../election.ts'
 import type { VrrpInstance } from '../files.ts'
-import { type HostAddress, isIpv6, type VipPlace } from '../place.ts'
+import { type HostAddress, isIpv6, type VipInterface } from '../place.ts'
 import type { AddressProblem, Obstacle } from '../status.ts'
 import type { AddressFacts, WantedVip } from '../view.ts'
 import { Watchdog } from '../watchdog.ts'
@@ -61,7 +61,7 @@ export class SharedAddress {
    * The interface and source IP that were last found for this virtual IP. They are kept while the
    * interface is down, because keepalived waits for it to come up again.
    */
-  place: VipPlace | undefined
+  place: VipInterface | undefined
   routerId = 0
   isPlaced = false
   readonly #deps: AddressDeps
@@ -69,7 +69,7 @@ export class SharedAddress {
   readonly #dueAtMs = new Map<Job, number>()
   #wanted: WantedVip | undefined
   /** The interface, other than `lo`, to which the virtual IP is currently assigned. */
-  #foundOn: string | undefined
+  #assignedInterface: string | undefined
   #hasSource = false
   #wasActive: boolean
   #isOnLoopback = false
@@ -97,22 +97,22 @@ export class SharedAddress {
   }
 
   get #hasAddress(): boolean {
-    return this.#foundOn !== undefined
+    return this.#assignedInterface !== undefined
   }
 
   /**
    * Returns the current state of the virtual IP on this host, as input for the election.
-   * @param all every IP address that is assigned to this host
+   * @param hostAddresses every IP address that is assigned to this host
    */
-  observe(all: readonly HostAddress[], nowMs: number): AddressFacts {
-    const own = all.filter(({ ip }) => ip === this.ip)
-    this.#foundOn = own.find(address => address.interface !== 'lo')?.interface
-    this.#isOnLoopback = own.some(address => address.interface === 'lo')
+  observe(hostAddresses: readonly HostAddress[], nowMs: number): AddressFacts {
+    const assignments = hostAddresses.filter(({ ip }) => ip === this.ip)
+    this.#assignedInterface = assignments.find(address => address.interface !== 'lo')?.interface
+    this.#isOnLoopback = assignments.some(address => address.interface === 'lo')
     const hadSource = this.#hasSource
-    this.#hasSource = all.some(({ ip }) => ip === this.place?.source)
+    this.#hasSource = hostAddresses.some(({ ip }) => ip === this.place?.source)
     if (this.#hasSource && !hadSource) this.#dueAtMs.delete('check')
     return {
-      vrrp: this.#deps.keepalived.instanceOf(this.ip),
+      vrrp: this.#deps.keepalived.findInstanceState(this.ip),
       hasAddress: this.#hasAddress,
       source: this.place?.source,
       hasSource: this.#hasSource,
@@ -133,18 +133,20 @@ export class SharedAddress {
     const { ip, place, election } = this
     const { isVerified, isDraining } = election.memory
     this.#wanted = wanted
-    if (this.#wasActive !== election.isActive) this.#noteChangeOfRole()
+    if (this.#wasActive !== election.isActive) this.#handleRoleChange()
     const isWatched = canWork && isVerified && this.isPlaced
-    const mustRemove = this.watchdog.look(facts, wanted, isWatched, nowMs)
+    const mustRemove = this.watchdog.compareWithInterface(facts, wanted, isWatched, nowMs)
     if (!canWork || place === undefined) return
-    this.#start('check', CHECK_EVERY_MS, () => this.#check(place))
+    this.#startJob('check', CHECK_EVERY_MS, () => this.#detectObstacle(place))
     if (!isVerified) return this.#probe(place)
-    this.#keepOnLoopback()
+    this.#reconcileLoopback()
     if (mustRemove)
-      this.#start('remove', 0, () => network.removeAddress(ip, this.#foundOn ?? place.interface))
-    this.#keepTable(wanted, place)
+      this.#startJob('remove', 0, () =>
+        network.removeAddress(ip, this.#assignedInterface ?? place.interface),
+      )
+    this.#reconcileForwardingTable(wanted, place)
     if (wanted.needsCount && this.#obstacle !== 'no-ss')
-      this.#start('count', COUNT_EVERY_MS, () => this.#count())
+      this.#startJob('count', COUNT_EVERY_MS, () => this.#countConnections())
     const clients = this.#counted?.clients ?? []
     if (isDraining && clients.length > 0) this.#helpDrain(clients)
   }
@@ -196,7 +198,7 @@ export class SharedAddress {
     if (this.election.memory.isVerified) await network.releaseAddress(this.ip)
   }
 
-  #noteChangeOfRole(): void {
+  #handleRoleChange(): void {
     this.#wasActive = this.election.isActive
     this.#counted = undefined
     this.#oldestSinceMs = undefined
@@ -204,44 +206,44 @@ export class SharedAddress {
     // Clear the sockets of closed connections. After a crash, such sockets would make clients hang
     // instead of receiving a reset.
     if (this.election.isActive && this.#obstacle !== 'no-ss')
-      this.#start('forget', 0, async () => void (await network.forgetEndedConnections(this.ip)))
+      this.#startJob('forget', 0, async () => void (await network.destroyTimeWaitSockets(this.ip)))
   }
 
   /** Sends an ARP probe to find out whether another machine is using the virtual IP. */
-  #probe(place: VipPlace): void {
+  #probe(place: VipInterface): void {
     if (this.#hasAddress || !this.isPlaced) this.#owner = undefined
     else
-      this.#start('probe', this.#owner?.mac === undefined ? 0 : PROBE_EVERY_MS, async () => {
-        this.#owner = { mac: await network.findOwner(this.ip, place, this.#deps.clock) }
+      this.#startJob('probe', this.#owner?.mac === undefined ? 0 : PROBE_EVERY_MS, async () => {
+        this.#owner = { mac: await network.findOwnerMac(this.ip, place, this.#deps.clock) }
       })
   }
 
-  #keepOnLoopback(): void {
+  #reconcileLoopback(): void {
     const { ip } = this
     // Keep the virtual IP on `lo` only if the ARP settings are correct. Otherwise every load balancer
     // would respond to ARP requests for it.
     const isSafe = isIpv6(ip) || network.ensureArpSettings()
     if (isSafe !== this.#isOnLoopback)
-      this.#start('loopback', 0, () =>
+      this.#startJob('loopback', 0, () =>
         isSafe ? network.addAddress(ip, 'lo') : network.removeAddress(ip, 'lo'),
       )
   }
 
-  #keepTable({ forwardTo }: WantedVip, place: VipPlace): void {
+  #reconcileForwardingTable({ forwardTo }: WantedVip, place: VipInterface): void {
     const { ip } = this
     const table = this.#table
     const via = forwardTo?.source
     if (forwardTo === undefined || via === undefined) {
       if (table === undefined || this.#running.has('table')) return
       this.#dueAtMs.delete('table')
-      return this.#start('table', 0, async () => {
+      return this.#startJob('table', 0, async () => {
         if (hasProgram('nft')) await network.setTable(ip, undefined).catch(() => undefined)
         this.#table = undefined
       })
     }
     const isSame = typeof table === 'object' && table.to === forwardTo.node && table.via === via
     if (!isSame) this.#dueAtMs.delete('table')
-    this.#start('table', TABLE_CHECK_EVERY_MS, async () => {
+    this.#startJob('table', TABLE_CHECK_EVERY_MS, async () => {
       // Check that the table still exists, because a firewall's `flush ruleset` deletes it.
       if (isSame && table.works && (await network.hasTable(ip))) return
       const works = await this.#loadTable({ interface: place.interface, source: via })
@@ -249,12 +251,12 @@ export class SharedAddress {
     })
   }
 
-  async #loadTable(via: VipPlace): Promise<boolean> {
+  async #loadTable(via: VipInterface): Promise<boolean> {
     const { clock, log } = this.#deps
     if (this.#obstacle === 'no-nft' || this.#obstacle === 'nft-refused') return false
     try {
       await network.setTable(this.ip, via)
-      const isClean = await network.forgetEndedConnections(this.ip)
+      const isClean = await network.destroyTimeWaitSockets(this.ip)
       this.#staleSocketsUntilMs = isClean ? 0 : clock.nowMs() + TIME_WAIT_MS
       return isClean
     } catch (failure) {
@@ -267,24 +269,24 @@ export class SharedAddress {
     }
   }
 
-  async #check(place: VipPlace): Promise<void> {
+  async #detectObstacle(place: VipInterface): Promise<void> {
     const { ip } = this
     const { isFrontend, keepalived } = this.#deps
-    const index = await network.indexOf(place.interface)
+    const index = await network.readInterfaceIndex(place.interface)
     if (index === undefined) return
-    keepalived.followInterface(place.interface, index)
+    keepalived.restartIfInterfaceRecreated(place.interface, index)
     const isKnownToLoad = this.#dueAtMs.has('check') && this.#obstacle === undefined
     if (!isIpv6(ip) && !network.ensureArpSettings()) this.#obstacle = 'arp-settings'
     else if (!hasProgram('ss')) this.#obstacle = 'no-ss'
     else if (!hasProgram('nft')) this.#obstacle = 'no-nft'
     else if (!isKnownToLoad && !(await network.canLoadTable(ip, place))) this.#obstacle = 'nft-refused'
     else
-      this.#obstacle = (await network.boundPorts(ip)).some(port => isFrontend({ ip, port }))
+      this.#obstacle = (await network.listBoundPorts(ip)).some(port => isFrontend({ ip, port }))
         ? 'bound'
         : undefined
   }
 
-  async #count(): Promise<void> {
+  async #countConnections(): Promise<void> {
     const atMs = this.#deps.clock.nowMs()
     this.#counted = { clients: await network.listClients(this.ip), atMs }
   }
@@ -296,15 +298,15 @@ export class SharedAddress {
   #helpDrain(clients: readonly string[]): void {
     const { clock, endKeepAlive, requestAges } = this.#deps
     if (this.#mustEndKeepAlive)
-      this.#start('keep-alive', CHECK_EVERY_MS, async () => {
+      this.#startJob('keep-alive', CHECK_EVERY_MS, async () => {
         this.#mustEndKeepAlive = !(await endKeepAlive())
         if (!this.#mustEndKeepAlive) this.#dueAtMs.delete('ages')
       })
     else this.#dueAtMs.delete('keep-alive')
-    this.#start('ages', 2_000, async () => {
+    this.#startJob('ages', 2_000, async () => {
       const all = clients.length > AGES_CONNECTIONS_MAX ? [] : await requestAges()
       const open = new Set(clients)
-      const ages = [...all].filter(([client]) => open.has(network.plainClient(client)))
+      const ages = [...all].filter(([client]) => open.has(network.normalizeClientAddress(client)))
       const oldestMs = Math.max(...ages.map(([, ageMs]) => ageMs))
       this.#oldestSinceMs = ages.length === 0 ? undefined : clock.nowMs() - oldestMs
     })
@@ -314,7 +316,7 @@ export class SharedAddress {
    * Starts a background job, unless the job is already running or isn't due yet. A job becomes due
    * `pauseMs` after its last run. If that run failed, the pause is at least `CHECK_EVERY_MS`.
    */
-  #start(job: Job, pauseMs: number, work: () => Promise<void>): void {
+  #startJob(job: Job, pauseMs: number, work: () => Promise<void>): void {
     const { clock, log, wake } = this.#deps
     if (this.#running.has(job) || clock.nowMs() < (this.#dueAtMs.get(job) ?? -Infinity)) return
     const failed = (failure: unknown) => {

@@ -2,19 +2,19 @@
  * Manages one address that `failover.hook` moves between load balancers: either a hosting provider's
  * floating IP, or the DNS records of the domains.
  */
-import { messageOf, stableIpv6s } from '../../../base/tools/index.ts'
+import { messageOf, listStableIpv6Addresses } from '../../../base/tools/index.ts'
 import type { Election } from '../election.ts'
 import { callHook } from '../hook.ts'
 import { HookFailover, type HookFailoverDeps } from '../hook-failover.ts'
 import { type HostAddress, isIpv6 } from '../place.ts'
 import { type AddressSettings, DNS } from '../schema.ts'
-import type { Split } from '../split.ts'
+import type { Partition } from '../split.ts'
 import type { AddressFacts, WantedVip } from '../view.ts'
 import * as network from './network.ts'
 
 export interface HookedAddressDeps extends Omit<HookFailoverDeps, 'call'> {
   readonly node: { readonly name: string; readonly ip: string }
-  readonly split: () => Split | undefined
+  readonly split: () => Partition | undefined
   readonly settings: () => AddressSettings
   /** Returns the domains of all pools. */
   readonly domains: () => readonly string[]
@@ -41,10 +41,10 @@ export class HookedAddress {
 
   /**
    * Returns the current state of the address on this host, as input for the election.
-   * @param all every IP address that is assigned to this host
+   * @param hostAddresses every IP address that is assigned to this host
    */
-  observe(all: readonly HostAddress[], nowMs: number): AddressFacts {
-    this.#addresses = all
+  observe(hostAddresses: readonly HostAddress[], nowMs: number): AddressFacts {
+    this.#addresses = hostAddresses
     return this.failover.observe(this.#publicIps()[0], this.#deps.settings().failover.drain, nowMs)
   }
 
@@ -55,7 +55,7 @@ export class HookedAddress {
   apply(wanted: WantedVip, _: AddressFacts, canWork: boolean, nowMs: number): void {
     const { settings, domains, node, split } = this.#deps
     const { ip } = this
-    if (canWork && ip !== DNS) this.#place(nowMs)
+    if (canWork && ip !== DNS) this.#reconcileInterfaces(nowMs)
     // `command` is null if the hook was removed from the configuration, in which case this address is
     // about to be removed too.
     const { hook: command, env } = settings().failover
@@ -85,7 +85,7 @@ export class HookedAddress {
    * to it. The active load balancer also assigns the floating IP to its external interface, because
    * some networks locate it with ARP.
    */
-  #place(nowMs: number): void {
+  #reconcileInterfaces(nowMs: number): void {
     const { clock, log, settings } = this.#deps
     const { ip } = this
     if (this.#placing !== undefined || nowMs < this.#placeAtMs) return
@@ -126,7 +126,7 @@ export class HookedAddress {
       ? public_ips
       : [
           ...public_ips,
-          ...stableIpv6s()
+          ...listStableIpv6Addresses()
             .filter(ip => ip !== this.ip)
             .slice(0, 1),
         ]

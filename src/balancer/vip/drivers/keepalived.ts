@@ -9,17 +9,23 @@ import { join } from 'node:path'
 import * as z from 'zod'
 import {
   type Clock,
-  groupMembers,
-  identify,
+  listProcessGroup,
+  identifyProcess,
   processIds,
   readRegularFile,
   runProgram,
   signalGroup,
   signalProcess,
-  systemProgram,
+  findSystemProgram,
 } from '../../../base/tools/index.ts'
 import { makeServiceSpec, type ServiceStatus, type Supervisor } from '../../../host/supervisor/index.ts'
-import { type VrrpInstance, checkText, keepalivedText, nameOf, priorityText } from '../files.ts'
+import {
+  type VrrpInstance,
+  processCheckScriptText,
+  keepalivedText,
+  toInstanceName,
+  priorityText,
+} from '../files.ts'
 import type { AddressFacts } from '../view.ts'
 import { writeNow } from './write-now.ts'
 
@@ -82,7 +88,7 @@ export class Keepalived {
     this.memory = saved ?? { text: '', interfaces: {}, instances: {} }
     this.#deps = deps
     this.#onChange = onChange
-    this.#haproxyCheck = commandFor(this.#path(CHECK_FILE))
+    this.#haproxyCheck = buildScriptCommand(this.#path(CHECK_FILE))
     this.#startedAtMs = deps.clock.nowMs()
   }
 
@@ -105,16 +111,16 @@ export class Keepalived {
    * Returns the state of the VRRP instance for a virtual IP. Returns undefined if keepalived isn't
    * running or has no such instance.
    */
-  instanceOf(ip: string): AddressFacts['vrrp'] {
+  findInstanceState(ip: string): AddressFacts['vrrp'] {
     const pid = this.#pid()
-    const instance = this.memory.instances[nameOf(ip)]
+    const instance = this.memory.instances[toInstanceName(ip)]
     if (pid === undefined || instance === undefined) return undefined
-    const sinceMs = this.#changedAtMs.get(nameOf(ip)) ?? this.#startedAtMs
+    const sinceMs = this.#changedAtMs.get(toInstanceName(ip)) ?? this.#startedAtMs
     return { state: instance.state, isArmed: instance.isArmed, sinceMs }
   }
 
   /** Records keepalived's current PID. If keepalived has exited, also clears the saved VRRP states. */
-  followProcess(): void {
+  syncProcessState(): void {
     const pid = this.#pid()
     if (pid === undefined && this.memory.pid !== undefined)
       for (const instance of Object.values(this.memory.instances)) instance.state = undefined
@@ -126,10 +132,10 @@ export class Keepalived {
    * Restarts keepalived if an interface was deleted and recreated, which changes the interface's index.
    * Without a restart, keepalived would keep using its old sockets, and could neither send nor receive.
    */
-  followInterface(name: string, index: number): void {
-    const known = this.memory.interfaces[name]
+  restartIfInterfaceRecreated(name: string, index: number): void {
+    const previousIndex = this.memory.interfaces[name]
     this.memory.interfaces[name] = index
-    if (typeof known === 'number' && known !== index) this.kill()
+    if (typeof previousIndex === 'number' && previousIndex !== index) this.kill()
   }
 
   /**
@@ -138,7 +144,7 @@ export class Keepalived {
    */
   setPriority(ip: string, priority: number): void {
     if (this.#priorities.get(ip) === priority) return
-    writeNow(this.#path(`${nameOf(ip)}.priority`), priorityText(priority))
+    writeNow(this.#path(`${toInstanceName(ip)}.priority`), priorityText(priority))
     this.#priorities.set(ip, priority)
   }
 
@@ -150,7 +156,7 @@ export class Keepalived {
    */
   async configure(instances: readonly VrrpInstance[], intervalMs: number): Promise<void> {
     if (instances.length === 0) return this.#isSupervised ? await this.stop() : undefined
-    this.#followHaproxy()
+    this.#updateHaproxyCheckScript()
     const text = keepalivedText({
       directory: this.#directory,
       user: userInfo().username,
@@ -166,19 +172,19 @@ export class Keepalived {
     await runProgram('keepalived', '--config-test', '--use-file', `${path}.next`)
     writeNow(path, text)
     if (this.#isSupervised && !this.#reload()) return // keepalived is still starting; retry on the next pass
-    this.#noteActive(text, instances)
+    this.#recordActiveConfig(text, instances)
     if (!this.#isSupervised) await this.#start()
   }
 
   /** Returns true if one of keepalived's processes was suspended by a signal or a debugger. */
   isFrozen(): boolean {
     const pid = this.#pid()
-    return pid !== undefined && groupMembers(pid).some(({ state }) => state.toUpperCase() === 'T')
+    return pid !== undefined && listProcessGroup(pid).some(({ state }) => state.toUpperCase() === 'T')
   }
 
   /** Kills keepalived. The supervisor then restarts it. */
   kill(): void {
-    const identity = identify(this.#pid() ?? 0)
+    const identity = identifyProcess(this.#pid() ?? 0)
     if (identity !== undefined) signalGroup(identity, 'SIGKILL')
   }
 
@@ -202,9 +208,9 @@ export class Keepalived {
    * Finds the VRRP router IDs that other keepalived processes in this network namespace use.
    * @returns the path of the configuration file for each router ID
    */
-  async foreignRouterIds(): Promise<Map<number, string>> {
+  async findForeignRouterIds(): Promise<Map<number, string>> {
     const ids = new Map<number, string>()
-    for (const file of new Set(processIds().flatMap(fileOfKeepalived))) {
+    for (const file of new Set(processIds().flatMap(findKeepalivedConfigFile))) {
       if (file.startsWith(this.#directory)) continue
       const text = await readRegularFile(file, 2 ** 20).catch(() => '')
       for (const [, id] of text.matchAll(/^[ \t]*virtual_router_id[ \t]+(\d+)/gm))
@@ -222,20 +228,20 @@ export class Keepalived {
     return join(this.#directory, name)
   }
 
-  #followHaproxy(): void {
+  #updateHaproxyCheckScript(): void {
     const pid = this.#deps.supervisor.services().find(({ owner }) => owner === 'balancer')?.pid
     if (pid === this.#checkedPid && existsSync(this.#path(CHECK_FILE))) return
-    const identity = identify(pid ?? 0)
-    if (identity !== undefined) writeNow(this.#path(CHECK_FILE), checkText(identity))
+    const identity = identifyProcess(pid ?? 0)
+    if (identity !== undefined) writeNow(this.#path(CHECK_FILE), processCheckScriptText(identity))
     this.#checkedPid = pid
   }
 
-  #noteActive(text: string, instances: readonly VrrpInstance[]): void {
+  #recordActiveConfig(text: string, instances: readonly VrrpInstance[]): void {
     const before = this.memory.instances
     this.memory.text = text
     this.memory.instances = {}
     for (const instance of instances) {
-      const [name, json] = [nameOf(instance.ip), JSON.stringify(instance)]
+      const [name, json] = [toInstanceName(instance.ip), JSON.stringify(instance)]
       this.memory.instances[name] = { isArmed: instance.isArmed, state: before[name]?.state }
       if (this.#instanceJson.get(name) !== json) this.#changedAtMs.set(name, this.#deps.clock.nowMs())
       this.#instanceJson.set(name, json)
@@ -248,11 +254,13 @@ export class Keepalived {
    *   lost
    */
   #reload(): boolean {
-    const identity = identify(this.#pid() ?? 0)
-    const hasSpoken = Object.values(this.memory.instances).some(({ state }) => state !== undefined)
+    const identity = identifyProcess(this.#pid() ?? 0)
+    const hasReportedState = Object.values(this.memory.instances).some(
+      ({ state }) => state !== undefined,
+    )
     const isOld = this.#deps.clock.wallMs() - (this.status()?.since ?? 0) > 2_000
     if (identity === undefined) return true // not running; keepalived reads the new file when it starts
-    return (hasSpoken || isOld) && signalProcess(identity, 'SIGHUP')
+    return (hasReportedState || isOld) && signalProcess(identity, 'SIGHUP')
   }
 
   async #start(): Promise<void> {
@@ -270,7 +278,7 @@ export class Keepalived {
       '/bin/sh',
       '-c',
       script,
-      systemProgram('keepalived'),
+      findSystemProgram('keepalived'),
       `${file}`,
       `${parent}`,
       `${child}`,
@@ -299,12 +307,12 @@ export class Keepalived {
     this.#fifo.on('data', (text: string) => {
       const lines = (rest + text).split('\n')
       rest = (lines.pop() ?? '').slice(0, 1_000)
-      for (const line of lines) this.#noteState(line)
+      for (const line of lines) this.#handleStateLine(line)
       this.#onChange()
     })
   }
 
-  #noteState(line: string): void {
+  #handleStateLine(line: string): void {
     const [, name = '', state] = STATE_LINE.exec(line) ?? []
     const instance = Object.hasOwn(this.memory.instances, name)
       ? this.memory.instances[name]
@@ -320,7 +328,7 @@ export class Keepalived {
  * @returns undefined if root does not own `/bin/sh`, as in a user namespace, because keepalived would
  *   refuse to run the command
  */
-function commandFor(script: string): string | undefined {
+function buildScriptCommand(script: string): string | undefined {
   return statSync('/bin/sh').uid === 0 ? `/bin/sh '${script}'` : undefined
 }
 
@@ -328,20 +336,21 @@ function commandFor(script: string): string | undefined {
  * Returns a one-element list with the path of a process's configuration file, if the process is
  * keepalived and runs as root in this network namespace. Returns an empty list otherwise.
  */
-function fileOfKeepalived(pid: number): string[] {
-  const read = (name: string) => orEmpty(() => readFileSync(`/proc/${pid}/${name}`, 'utf8'))
-  const networkOf = (process: number | string) => orEmpty(() => readlinkSync(`/proc/${process}/ns/net`))
+function findKeepalivedConfigFile(pid: number): string[] {
+  const read = (name: string) => readOrEmpty(() => readFileSync(`/proc/${pid}/${name}`, 'utf8'))
+  const readNetworkNamespace = (process: number | string) =>
+    readOrEmpty(() => readlinkSync(`/proc/${process}/ns/net`))
   if (!isKeepalived(pid) || !/^Uid:\s0\s/m.test(read('status'))) return []
-  if (networkOf(pid) !== networkOf('self')) return []
+  if (readNetworkNamespace(pid) !== readNetworkNamespace('self')) return []
   const file = /\0(?:-f\0?|--use-file[\0=])([^\0]+)/.exec(read('cmdline'))?.[1]
   return [file ?? '/etc/keepalived/keepalived.conf']
 }
 
 function isKeepalived(pid: number): boolean {
-  return orEmpty(() => readFileSync(`/proc/${pid}/comm`, 'utf8')) === 'keepalived\n'
+  return readOrEmpty(() => readFileSync(`/proc/${pid}/comm`, 'utf8')) === 'keepalived\n'
 }
 
-function orEmpty(read: () => string): string {
+function readOrEmpty(read: () => string): string {
   try {
     return read()
   } catch {

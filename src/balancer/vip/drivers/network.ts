@@ -3,8 +3,8 @@ import { createSocket } from 'node:dgram'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
 import { type Clock, probePort, runProgram, sleep } from '../../../base/tools/index.ts'
-import { hostPrefixOf, noTableText, tableOf, tableText } from '../files.ts'
-import { type HostAddress, isIpv6, type VipPlace } from '../place.ts'
+import { toHostCidr, deleteTableText, toNftTableName, forwardingTableText } from '../files.ts'
+import { type HostAddress, isIpv6, type VipInterface } from '../place.ts'
 import type { Probes } from '../split.ts'
 
 const NET_ADMIN = 1n << 12n
@@ -18,10 +18,10 @@ const ARP_SETTINGS = { arp_ignore: ['1', '2'], arp_announce: ['2'] } as const
  * The pauses between checks for an ARP reply. The kernel repeats an unanswered ARP request after one
  * second.
  */
-const NEIGHBOUR_WAITS_MS = [100, 400, 700]
+const NEIGHBOR_WAITS_MS = [100, 400, 700]
 const DISCARD_PORT = 9
 
-export function hasNetworkRights(): boolean {
+export function hasNetworkCapabilities(): boolean {
   const bits = /^CapEff:\s*(\w+)/m.exec(readFileSync('/proc/self/status', 'utf8'))?.[1] ?? '0'
   return (BigInt(`0x${bits}`) & (NET_ADMIN | NET_RAW)) === (NET_ADMIN | NET_RAW)
 }
@@ -30,7 +30,7 @@ export function hasNetworkRights(): boolean {
  * Lists the IP addresses of all interfaces that are up and have a link.
  * @throws if the process has run out of file descriptors
  */
-export function hostAddresses(): HostAddress[] {
+export function listHostAddresses(): HostAddress[] {
   return Object.entries(networkInterfaces()).flatMap(([label, addresses = []]) =>
     addresses.map(({ address, cidr }) => ({
       interface: label.replace(/:.*/, ''), // turns an alias such as `eth0:1` into `eth0`
@@ -44,7 +44,7 @@ export function hostAddresses(): HostAddress[] {
  * Returns the kernel's index of an interface, or undefined if the interface does not exist. The index
  * changes when the interface is deleted and created again.
  */
-export async function indexOf(name: string): Promise<number | undefined> {
+export async function readInterfaceIndex(name: string): Promise<number | undefined> {
   const line = await runProgram('ip', '-oneline', 'link', 'show', 'dev', name).catch(() => '')
   return Number.parseInt(line, 10) || undefined
 }
@@ -71,23 +71,23 @@ export function ensureArpSettings(): boolean {
  * of new connections. Assigning the virtual IP to `lo` lets this host keep serving its open connections
  * while another load balancer is active.
  */
-export async function addAddress(ip: string, to: string): Promise<void> {
-  const scope = to === 'lo' ? ['scope', 'host'] : []
+export async function addAddress(ip: string, interfaceName: string): Promise<void> {
+  const scope = interfaceName === 'lo' ? ['scope', 'host'] : []
   const options = isIpv6(ip) ? ['nodad', 'preferred_lft', '0'] : scope
-  await runProgram('ip', 'address', 'replace', hostPrefixOf(ip), 'dev', to, ...options)
+  await runProgram('ip', 'address', 'replace', toHostCidr(ip), 'dev', interfaceName, ...options)
 }
 
 /** The timeout of a port probe. It allows for one lost SYN packet, which is retransmitted after 1 s. */
 const PROBE_MS = 1_500
 
 export const PROBES: Probes = {
-  answersVisitors: async address => (await probePort(address, true, PROBE_MS)) === 'answers',
+  isHaproxyResponding: async address => (await probePort(address, true, PROBE_MS)) === 'answers',
   isOpen: async (address, isHttp) => (await probePort(address, isHttp, PROBE_MS)) !== 'closed',
 }
 
 /** Removes an IP address from an interface. Does nothing if the interface doesn't have that address. */
-export async function removeAddress(ip: string, from: string): Promise<void> {
-  await runProgram('ip', 'address', 'flush', 'dev', from, 'to', hostPrefixOf(ip))
+export async function removeAddress(ip: string, interfaceName: string): Promise<void> {
+  await runProgram('ip', 'address', 'flush', 'dev', interfaceName, 'to', toHostCidr(ip))
 }
 
 /**
@@ -95,9 +95,9 @@ export async function removeAddress(ip: string, from: string): Promise<void> {
  * makes the kernel resolve it with ARP or IPv6 neighbor discovery.
  * @returns the MAC address of that machine, or undefined if no machine responded
  */
-export async function findOwner(
+export async function findOwnerMac(
   ip: string,
-  place: VipPlace,
+  place: VipInterface,
   clock: Clock,
 ): Promise<string | undefined> {
   const entry = ['to', ip, 'dev', place.interface]
@@ -105,7 +105,7 @@ export async function findOwner(
   const socket = createSocket(isIpv6(ip) ? 'udp6' : 'udp4').on('error', () => undefined)
   try {
     socket.send('', DISCARD_PORT, ip, () => undefined)
-    for (const waitMs of NEIGHBOUR_WAITS_MS) {
+    for (const waitMs of NEIGHBOR_WAITS_MS) {
       await sleep(clock, waitMs)
       const mac = /lladdr (\S+)/.exec(await runProgram('ip', 'neighbour', 'show', ...entry))?.[1]
       if (mac !== undefined) return mac
@@ -133,7 +133,7 @@ export async function listClients(ip: string): Promise<string[]> {
  * address. Such a socket would receive the packets that must be forwarded to the previously active load
  * balancer.
  */
-export async function boundPorts(ip: string): Promise<number[]> {
+export async function listBoundPorts(ip: string): Promise<number[]> {
   return (await listSockets(ip, 'listening')).map(({ port }) => port)
 }
 
@@ -143,7 +143,7 @@ export async function boundPorts(ip: string): Promise<number[]> {
  * connection.
  * @returns false if the kernel cannot destroy sockets
  */
-export async function forgetEndedConnections(ip: string): Promise<boolean> {
+export async function destroyTimeWaitSockets(ip: string): Promise<boolean> {
   const list = async () =>
     (await listSockets(ip, 'connected')).filter(({ state }) => state === 'TIME-WAIT')
   const before = new Set((await list()).map(({ client }) => client))
@@ -172,7 +172,7 @@ export async function releaseAddress(ip: string): Promise<void> {
   await resetConnections(ip)
   // Remove the virtual IP before the table. If this host had the virtual IP but no table, it would
   // reset the connections that belong to the previously active load balancer.
-  await succeeds(runProgram('ip', 'address', 'flush', 'to', hostPrefixOf(ip)))
+  await succeeds(runProgram('ip', 'address', 'flush', 'to', toHostCidr(ip)))
   await succeeds(setTable(ip, undefined))
 }
 
@@ -180,20 +180,20 @@ export async function releaseAddress(ip: string): Promise<void> {
  * Atomically replaces the nftables forwarding table of a virtual IP.
  * @param via where the table forwards packets to. If it is undefined, the table is deleted
  */
-export async function setTable(ip: string, via: VipPlace | undefined): Promise<void> {
-  await runProgram('nft', via === undefined ? noTableText(ip) : tableText(ip, via))
+export async function setTable(ip: string, via: VipInterface | undefined): Promise<void> {
+  await runProgram('nft', via === undefined ? deleteTableText(ip) : forwardingTableText(ip, via))
 }
 
 export function hasTable(ip: string): Promise<boolean> {
-  return succeeds(runProgram('nft', `list chain ${tableOf(ip)} first`))
+  return succeeds(runProgram('nft', `list chain ${toNftTableName(ip)} first`))
 }
 
 /**
  * Returns true if the kernel would accept the nftables forwarding table of a virtual IP. The table is
  * not loaded.
  */
-export function canLoadTable(ip: string, via: VipPlace): Promise<boolean> {
-  return succeeds(runProgram('nft', '--check', tableText(ip, via)))
+export function canLoadTable(ip: string, via: VipInterface): Promise<boolean> {
+  return succeeds(runProgram('nft', '--check', forwardingTableText(ip, via)))
 }
 
 async function destroySockets(ip: string, state: string): Promise<void> {
@@ -211,7 +211,7 @@ async function listSockets(ip: string, states: 'connected' | 'listening') {
     const [state = '', , , local = '', peer] = line.trim().split(/\s+/)
     return peer === undefined
       ? []
-      : { state, port: Number(local.split(':').at(-1)), client: plainClient(peer) }
+      : { state, port: Number(local.split(':').at(-1)), client: normalizeClientAddress(peer) }
   })
 }
 
@@ -219,7 +219,7 @@ async function listSockets(ip: string, states: 'connected' | 'listening') {
  * Removes the brackets, the zone and the `::ffff:` prefix from a client's `ip:port`, so that addresses
  * from `ss` and HAProxy can be compared.
  */
-export function plainClient(text: string): string {
+export function normalizeClientAddress(text: string): string {
   return text.replaceAll(/[[\]]|%[^:]*/g, '').replace(/^::ffff:(?=\d+\.)/, '')
 }
 

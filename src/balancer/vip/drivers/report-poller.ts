@@ -31,7 +31,7 @@ const RETRY_MS = 250
  * member without the balancer key cannot keep this agent busy.
  */
 const UNTRUSTED_RETRY_MS = 1_000
-const UNTRUSTED_AT_ONCE = 8
+const UNTRUSTED_CONCURRENCY_MAX = 8
 
 interface Failure {
   readonly sinceMs: number
@@ -45,7 +45,7 @@ export class ReportPoller {
   readonly #clock: Clock
   readonly #onReport: OnReport
   readonly #failures = new Map<string, Failure>()
-  readonly #asked = new Set<string>()
+  readonly #pollingNodes = new Set<string>()
   #abort = new AbortController()
 
   constructor(others: OtherBalancers, ask: AskForReport, clock: Clock, onReport: OnReport) {
@@ -62,14 +62,14 @@ export class ReportPoller {
     const known = new Set(this.#others.reports().map(({ node }) => node))
     for (const node of this.#failures.keys()) if (!members.has(node)) this.#failures.delete(node)
     const failedAtMs = (node: string) => this.#failures.get(node)?.atMs ?? -Infinity
-    const due = [...members.keys()].filter(node => !this.#asked.has(node))
+    const due = [...members.keys()].filter(node => !this.#pollingNodes.has(node))
     for (const node of due.sort((a, b) => Number(failedAtMs(a) > failedAtMs(b)) - 0.5)) {
       const isKnown = known.has(node)
-      const hasRoom = isKnown || this.#asked.size < known.size + UNTRUSTED_AT_ONCE
+      const hasRoom = isKnown || this.#pollingNodes.size < known.size + UNTRUSTED_CONCURRENCY_MAX
       const isAlive = members.get(node) === 'alive'
       const retryMs = isKnown && isAlive ? RETRY_MS : UNTRUSTED_RETRY_MS
       if (hasRoom && (isKnown || isAlive) && nowMs - failedAtMs(node) >= retryMs)
-        void this.#follow(node)
+        void this.#pollUntilFailure(node)
     }
   }
 
@@ -86,9 +86,9 @@ export class ReportPoller {
       .map(([balancer, { detail }]) => ({ code: 'vip-balancer-silent', balancer, detail }))
   }
 
-  async #follow(node: string): Promise<void> {
+  async #pollUntilFailure(node: string): Promise<void> {
     const { signal } = this.#abort
-    this.#asked.add(node)
+    this.#pollingNodes.add(node)
     try {
       for (let since: number | undefined; ; ) {
         const response = report.safeParse(await this.#ask(node, since, signal))
@@ -98,7 +98,7 @@ export class ReportPoller {
         // Check the name, because a member could impersonate a load balancer by relaying the connection
         // to a real one.
         if (response.data.node !== node) throw new Error('a different load balancer answered')
-        const isNew = this.#others.takeReport(response.data, this.#clock.nowMs())
+        const isNew = this.#others.receiveReport(response.data, this.#clock.nowMs())
         this.#failures.delete(node)
         await this.#onReport(response.data, isNew, signal)
         since = response.data.version
@@ -110,7 +110,7 @@ export class ReportPoller {
       const sinceMs = (this.#isAlive(node) ? this.#failures.get(node)?.sinceMs : undefined) ?? atMs
       if (!signal.aborted) this.#failures.set(node, { sinceMs, atMs, detail: messageOf(failure) })
     } finally {
-      this.#asked.delete(node)
+      this.#pollingNodes.delete(node)
     }
   }
 

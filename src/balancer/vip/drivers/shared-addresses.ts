@@ -18,21 +18,21 @@ import type { ServiceStatus } from '../../../host/supervisor/index.ts'
 import { type AddressDeps, SharedAddress } from './address.ts'
 import { HookedAddress, type HookedAddressDeps } from './hooked-address.ts'
 import { Keepalived, type KeepalivedDeps, keepalivedMemory, OWNER } from './keepalived.ts'
-import { hasNetworkRights, hostAddresses, PROBES, releaseAddress } from './network.ts'
+import { hasNetworkCapabilities, listHostAddresses, PROBES, releaseAddress } from './network.ts'
 import { type AskForReport, REPORT_WAIT_MS, ReportPoller } from './report-poller.ts'
 import { writeNow } from './write-now.ts'
 import { type Election, memory } from '../election.ts'
 import { ANY_SUCCESSOR_MS } from '../planned-move.ts'
 import { FAULT } from '../priority.ts'
 import type { HealthFacts } from '../health.ts'
-import { SPREAD_MS } from '../hook-failover.ts'
-import { type GossipClaim, LocalBalancer, withoutDurations } from '../local-balancer.ts'
+import { PROPAGATION_MS } from '../hook-failover.ts'
+import { type GossipClaim, LocalBalancer, toJsonWithoutDurations } from '../local-balancer.ts'
 import type { BalancerMembers } from '../other-balancers.ts'
-import { type HostAddress, placeOf, routerIdsOf } from '../place.ts'
+import { type HostAddress, chooseInterface, assignRouterIds } from '../place.ts'
 import { PortChecks } from '../port-checks.ts'
 import { type Report, report } from '../report.ts'
-import { type AddressSettings, DNS, electedAddressesOf } from '../schema.ts'
-import { type Split, type SplitDeps, SplitDetector } from '../split.ts'
+import { type AddressSettings, DNS, listElectedAddresses } from '../schema.ts'
+import { type Partition, type PartitionDetectorDeps, PartitionDetector } from '../split.ts'
 import {
   type AddressProblem,
   type AddressStatus,
@@ -54,23 +54,23 @@ export interface BalancerCluster {
   isJoining(): boolean
   readonly ask: AskForReport
   /**
-   * Pushes this load balancer's report to another load balancer, which passes it to `takeReport`. Never
+   * Pushes this load balancer's report to another load balancer, which passes it to `receiveReport`. Never
    * rejects.
    */
-  tell(node: string, report: Report, signal: AbortSignal): Promise<unknown>
+  sendReport(node: string, report: Report, signal: AbortSignal): Promise<unknown>
   /**
    * Announces through gossip that this load balancer is active. The other load balancers pass the claim
-   * to `takeGossipClaim`.
+   * to `receiveGossipClaim`.
    */
   gossip(claim: GossipClaim): void
 }
 
-export interface SharingDeps
+export interface VirtualIpControllerDeps
   extends Omit<Deps, 'random'>,
     KeepalivedDeps,
     Pick<AddressDeps, 'isFrontend' | 'endKeepAlive' | 'requestAges'>,
     Pick<HookedAddressDeps, 'node' | 'settings' | 'domains'>,
-    Pick<SplitDeps, 'hosts' | 'pools' | 'ports'> {
+    Pick<PartitionDetectorDeps, 'hosts' | 'pools' | 'ports'> {
   /** The directory inside `run_dir` that holds keepalived's files and the saved state. */
   readonly directory: string
   readonly cluster: BalancerCluster
@@ -94,19 +94,19 @@ const HOST_CHECK_EVERY_MS = 1_000
 const FOREIGN_CHECK_EVERY_MS = 10_000
 const FAILURE_SHOWN_MS = 60_000
 /** The extra time that a stopping load balancer allows for its successor's hook to run. */
-const HOOK_MS = 30_000
+const SUCCESSOR_HOOK_WAIT_MS = 30_000
 /**
  * How long an operator's move request waits for this host's hook. It must be under 9 s, because the
  * request may have been forwarded by another agent, which times out after 9 s.
  */
-const OWN_HOOK_MS = 8_000
+const LOCAL_HOOK_WAIT_MS = 8_000
 
 /**
  * Cleans up a host that is no longer a load balancer: stops keepalived, and removes the virtual IPs and
  * their nftables tables. Does nothing if the host has no virtual IPs in its saved state.
  */
 export async function releaseLeftovers(directory: string, deps: KeepalivedDeps): Promise<void> {
-  const former = await readSaved(directory)
+  const former = await readSavedState(directory)
   if (former === undefined || former.addresses.length === 0) return
   await new Keepalived(directory, undefined, deps, () => undefined).stop()
   for (const { ip } of former.addresses.filter(address => address.memory.isVerified))
@@ -114,21 +114,21 @@ export async function releaseLeftovers(directory: string, deps: KeepalivedDeps):
   writeNow(join(directory, STATE_FILE), '{}')
 }
 
-export class Sharing implements SharedAddresses, AsyncDisposable {
-  readonly #deps: SharingDeps
+export class VirtualIpController implements SharedAddresses, AsyncDisposable {
+  readonly #deps: VirtualIpControllerDeps
   readonly #addresses = new Map<string, SharedAddress | HookedAddress>()
   readonly #keepalived: Keepalived
   readonly #balancer: LocalBalancer
   readonly #poller: ReportPoller
   readonly #moves: Listeners<Move>
   readonly #arrivals: Listeners<Arrival>
-  readonly #detector: SplitDetector
+  readonly #detector: PartitionDetector
   readonly #portChecks: PortChecks
   readonly #passes: Listeners
   readonly #stopReports: () => void
   readonly #releases = new Set<Promise<void>>()
   #state: 'adopting' | 'running' | 'stopped' | 'ended' = 'adopting'
-  #split: Split | undefined
+  #partition: Partition | undefined
   #version: number
   #versionJson = ''
   #savedJson = ''
@@ -144,18 +144,21 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
    * Starts the control loop, and adopts the previous agent's keepalived process and virtual IPs. A
    * failure doesn't stop the agent, but is reported by `problems`.
    */
-  static async start(deps: SharingDeps): Promise<Sharing> {
-    const found = await readSaved(deps.directory)
-    const sharing = new Sharing(deps, found?.bootId === bootId() ? found : undefined)
-    await sharing.#keepalived
+  static async start(deps: VirtualIpControllerDeps): Promise<VirtualIpController> {
+    const savedState = await readSavedState(deps.directory)
+    const controller = new VirtualIpController(
+      deps,
+      savedState?.bootId === bootId() ? savedState : undefined,
+    )
+    await controller.#keepalived
       .adopt()
-      .catch((failure: unknown) => sharing.#noteFailure(messageOf(failure)))
-    sharing.#state = 'running'
-    sharing.wake()
-    return sharing
+      .catch((failure: unknown) => controller.#recordFailure(messageOf(failure)))
+    controller.#state = 'running'
+    controller.wake()
+    return controller
   }
 
-  private constructor(deps: SharingDeps, former: z.output<typeof saved> | undefined) {
+  private constructor(deps: VirtualIpControllerDeps, former: z.output<typeof saved> | undefined) {
     const { clock, log, node } = deps
     this.#deps = deps
     this.#version = Math.floor(clock.wallMs()) // differs from the previous agent's version
@@ -168,13 +171,14 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     this.#poller = new ReportPoller(others, deps.cluster.ask, clock, async (theirs, isNew, signal) => {
       if (isNew) this.wake()
       if (theirs.reached?.includes(node.name) === false && theirs.addresses.length > 0)
-        await deps.cluster.tell(theirs.node, await this.report(undefined), signal)
+        await deps.cluster.sendReport(theirs.node, await this.report(undefined), signal)
     })
-    this.#detector = new SplitDetector(others, { ...deps, probes: PROBES, wake: this.wake })
+    this.#detector = new PartitionDetector(others, { ...deps, probes: PROBES, wake: this.wake })
     this.#portChecks = new PortChecks(others, { ...deps, probes: PROBES })
     // Check that the virtual IP is still assigned, because a restarted container keeps its files but
     // gets a new network.
-    const isStillHere = (ip: string) => ip === DNS || hostAddresses().some(address => address.ip === ip)
+    const isStillHere = (ip: string) =>
+      ip === DNS || listHostAddresses().some(address => address.ip === ip)
     for (const { ip, routerId, memory } of former?.addresses ?? []) {
       const election = this.#balancer.add(ip, isStillHere(ip) ? memory : undefined, clock.nowMs())
       const address = this.#add(election)
@@ -190,7 +194,7 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     try {
       this.#pass(this.#deps.clock.nowMs())
     } catch (failure) {
-      this.#noteFailure(messageOf(failure))
+      this.#recordFailure(messageOf(failure))
     }
     if (this.#addresses.size + this.#releases.size > 0)
       this.#timer = this.#deps.clock.after(PASS_EVERY_MS, this.wake)
@@ -217,12 +221,12 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
    * Accepts a report that another load balancer pushed to this one. The report is ignored while polling
    * that load balancer works, because it could be older than the polled report.
    */
-  takeReport(given: unknown): void {
+  receiveReport(body: unknown): void {
     const [{ others }, nowMs] = [this.#balancer, this.#deps.clock.nowMs()]
-    const { data } = report.safeParse(given)
+    const { data } = report.safeParse(body)
     if (data === undefined || [this.#deps.node.name, ...others.reached(nowMs)].includes(data.node))
       return
-    if (others.takeReport(data, nowMs, true)) this.wake()
+    if (others.receiveReport(data, nowMs, true)) this.wake()
   }
 
   /**
@@ -231,15 +235,15 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
    */
   async report(since: number | undefined): Promise<Report> {
     await this.#waitUntil(() => this.#version !== since, REPORT_WAIT_MS)
-    return { ...this.#ownReport(), version: this.#version }
+    return { ...this.#buildLocalReport(), version: this.#version }
   }
 
   /**
    * Records another load balancer's claim that it is active for the given virtual IPs. The claim
    * arrived through gossip, so any member could have forged it.
    */
-  takeGossipClaim(node: string, ips: readonly string[]): void {
-    this.#balancer.others.takeGossipClaim(node, ips, this.#deps.clock.nowMs())
+  receiveGossipClaim(node: string, ips: readonly string[]): void {
+    this.#balancer.others.receiveGossipClaim(node, ips, this.#deps.clock.nowMs())
   }
 
   status(): AddressStatus[] {
@@ -250,33 +254,33 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     if (this.#addresses.size === 0 || this.#state !== 'running') return []
     const nowMs = this.#deps.clock.nowMs()
     return [
-      ...this.#ofKeepalived().flatMap(address => this.#problemsOf(address, nowMs)),
+      ...this.#listKeepalivedAddresses().flatMap(address => this.#listAddressProblems(address, nowMs)),
       // With a hook, both sides of a network partition keep serving, so two active load balancers
       // aren't a problem.
-      ...this.#ofHook()
-        .flatMap(({ election }) => this.#balancer.problemsOf(election, [], nowMs))
+      ...this.#listHookedAddresses()
+        .flatMap(({ election }) => this.#balancer.listProblems(election, [], nowMs))
         .filter(({ code }) => code !== 'vip-two-active'),
       ...this.#host.problems,
       ...this.#keepalivedProblems(nowMs),
       ...this.#poller.problems(nowMs),
-      ...this.#balancer.obstacles(nowMs),
+      ...this.#balancer.listMoveObstacles(nowMs),
       ...this.#balancer.portProblems(nowMs),
     ]
   }
 
   hookAlerts(): HookAlert[] {
-    return this.#ofHook().flatMap(({ failover }) => failover.alerts())
+    return this.#listHookedAddresses().flatMap(({ failover }) => failover.alerts())
   }
 
   checkMove(request: MoveRequest): MoveTarget | MoveRefusal {
-    if (request.to === this.#deps.node.name) return this.#checkTake(request)
+    if (request.to === this.#deps.node.name) return this.#checkMoveToSelf(request)
     const { ip } = request
     const election = this.#addresses.get(ip)?.election
     return election?.checkMove(request) ?? { code: 'move-not-active', ip, active: [] }
   }
 
   async move(request: MoveRequest): Promise<MoveTarget> {
-    if (request.to === this.#deps.node.name) return await this.#take(request)
+    if (request.to === this.#deps.node.name) return await this.#moveToSelf(request)
     const { ip } = request
     const election = this.#addresses.get(ip)?.election
     if (election === undefined) throw new MoveRefusedError({ code: 'move-not-active', ip, active: [] })
@@ -306,7 +310,7 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     this.#balancer.leave()
     this.wake()
     await this.#waitUntil(isDone, Infinity, graceOver)
-    this.#balancer.hurry()
+    this.#balancer.acceptAnySuccessor()
     this.wake()
     await this.#waitUntil(isDone)
     this.#movedAwayAtMs ??= clock.nowMs()
@@ -322,9 +326,11 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     const { clock, settings } = this.#deps
     const waitedMs = clock.nowMs() - (this.#movedAwayAtMs ?? clock.nowMs())
     const draining = () =>
-      [...this.#addresses.values()].filter(({ election }) => election.isFinishing(clock.nowMs()))
+      [...this.#addresses.values()].filter(({ election }) =>
+        election.isFinishingConnections(clock.nowMs()),
+      )
     const { drain, hook } = settings().failover
-    const maxMs = drain + (hook === null ? 0 : HOOK_MS + SPREAD_MS)
+    const maxMs = drain + (hook === null ? 0 : SUCCESSOR_HOOK_WAIT_MS + PROPAGATION_MS)
     await this.#waitUntil(() => draining().length === 0, maxMs - waitedMs, signal)
     return sumOf(draining(), ({ election }) => election.report(clock.nowMs()).connections ?? 0)
   }
@@ -336,7 +342,7 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
   async stop(): Promise<void> {
     if (this.#state !== 'running') return
     this.#state = 'stopped'
-    for (const address of this.#ofKeepalived()) await address.resetOldConnections()
+    for (const address of this.#listKeepalivedAddresses()) await address.resetOldConnections()
     await this.#configuring
     await this.#keepalived.stop()
     this.wake()
@@ -361,7 +367,7 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     this.#save()
   }
 
-  #checkTake({ ip, isForced }: MoveRequest): MoveTarget | MoveRefusal {
+  #checkMoveToSelf({ ip, isForced }: MoveRequest): MoveTarget | MoveRefusal {
     const [address, to] = [this.#addresses.get(ip), this.#deps.node.name]
     const notActive = {
       code: 'move-not-active',
@@ -369,9 +375,9 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
       active: address?.election.active.names ?? [],
     } as const
     if (!(address instanceof HookedAddress)) return address?.election.isActive ? { to } : notActive
-    const others = this.#balancer.others.of(ip, this.#deps.clock.nowMs())
+    const others = this.#balancer.others.listForAddress(ip, this.#deps.clock.nowMs())
     if (others.some(({ isFresh, role }) => isFresh && role === 'active')) return notActive
-    const left = address.failover.leftBy(isForced)
+    const left = address.failover.listNamesLeftBehind(isForced)
     const health = this.#balancer.isUnreachable ? 'unreachable' : 'all-pools-empty'
     return left === undefined ? { code: 'move-to-worse', ip, to, health } : { to, left }
   }
@@ -381,16 +387,16 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
    * this load balancer is already active, because only the hosting provider knows where the traffic
    * actually goes.
    */
-  async #take(request: MoveRequest): Promise<MoveTarget> {
+  async #moveToSelf(request: MoveRequest): Promise<MoveTarget> {
     const { ip, isForced } = request
-    const [address, target] = [this.#addresses.get(ip), this.#checkTake(request)]
+    const [address, target] = [this.#addresses.get(ip), this.#checkMoveToSelf(request)]
     if ('code' in target) throw new MoveRefusedError(target)
     if (!(address instanceof HookedAddress)) return target
     const { hook } = address.failover
     const before = hook.activations
-    address.failover.take(isForced)
+    address.failover.takeOver(isForced)
     this.wake()
-    await this.#waitUntil(() => hook.activations > before, OWN_HOOK_MS)
+    await this.#waitUntil(() => hook.activations > before, LOCAL_HOOK_WAIT_MS)
     if (!address.election.isActive)
       throw new MoveRefusedError({ code: 'move-not-taken', ip, ...target })
     if (hook.activations > before && hook.problem === undefined) return target
@@ -400,16 +406,16 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
   #pass(nowMs: number): void {
     const { cluster, settings, health, learningFrom } = this.#deps
     const { failover } = settings()
-    const configured = electedAddressesOf(settings())
+    const configured = listElectedAddresses(settings())
     this.#addConfigured(configured, failover, nowMs)
     if (this.#addresses.size === 0) {
       this.#poller.pause()
-      return this.#configure(nowMs)
+      return this.#configureKeepalived(nowMs)
     }
     const addresses = this.#observe(nowMs)
     const inCluster = { members: cluster.balancers(), isJoining: cluster.isJoining() }
-    this.#split = failover.hook === null ? undefined : this.#detector.follow(nowMs)
-    const probed = { split: this.#split, ports: this.#portChecks.follow(nowMs) }
+    this.#partition = failover.hook === null ? undefined : this.#detector.update(nowMs)
+    const probed = { split: this.#partition, ports: this.#portChecks.update(nowMs) }
     const decided = this.#balancer.decide(
       {
         ...inCluster,
@@ -428,15 +434,15 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
       if (wanted === undefined || facts === undefined) this.#remove(address)
       else address.apply(wanted, facts, canWork, nowMs)
     }
-    for (const { ip } of this.#ofKeepalived())
+    for (const { ip } of this.#listKeepalivedAddresses())
       this.#keepalived.setPriority(ip, decided.get(ip)?.priority ?? FAULT)
     this.#poller.refresh()
-    this.#configure(nowMs)
+    this.#configureKeepalived(nowMs)
     this.#publish(nowMs)
-    for (const { move } of decided.values()) if (move !== undefined) this.#tellOf(move)
+    for (const { move } of decided.values()) if (move !== undefined) this.#notifyMove(move)
   }
 
-  #tellOf(move: Move): void {
+  #notifyMove(move: Move): void {
     const { ip, from, to } = move
     this.#moves.notify(move)
     if (
@@ -448,10 +454,10 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
   }
 
   #observe(nowMs: number): Map<string, AddressFacts> {
-    this.#keepalived.followProcess()
-    this.#checkHost(nowMs)
-    const all = hostAddresses()
-    for (const address of this.#ofKeepalived()) this.#place(address, all)
+    this.#keepalived.syncProcessState()
+    this.#monitorHost(nowMs)
+    const all = listHostAddresses()
+    for (const address of this.#listKeepalivedAddresses()) this.#assignInterface(address, all)
     return new Map([...this.#addresses].map(([ip, address]) => [ip, address.observe(all, nowMs)]))
   }
 
@@ -461,12 +467,13 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
    */
   #addConfigured(ips: readonly string[], failover: AddressSettings['failover'], nowMs: number): void {
     for (const ip of ips) {
-      const known = this.#addresses.get(ip)
-      if (known !== undefined && known instanceof HookedAddress === (failover.hook !== null)) continue
-      void known?.detach()
-      this.#add(known?.election ?? this.#balancer.add(ip, undefined, nowMs))
+      const existing = this.#addresses.get(ip)
+      if (existing !== undefined && existing instanceof HookedAddress === (failover.hook !== null))
+        continue
+      void existing?.detach()
+      this.#add(existing?.election ?? this.#balancer.add(ip, undefined, nowMs))
     }
-    for (const [ip, routerId] of routerIdsOf(ips, failover.router_id)) {
+    for (const [ip, routerId] of assignRouterIds(ips, failover.router_id)) {
       const address = this.#addresses.get(ip)
       if (address instanceof SharedAddress) address.routerId = routerId
     }
@@ -478,7 +485,7 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
       keepalived: this.#keepalived,
       balancer: this.#balancer,
       wake: this.wake,
-      split: () => this.#split,
+      split: () => this.#partition,
       onArrival: (arrival: Arrival) => this.#arrivals.notify(arrival),
     }
     const hasHook = election.ip === DNS || deps.settings().failover.hook !== null
@@ -487,11 +494,11 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     return address
   }
 
-  #ofKeepalived(): SharedAddress[] {
+  #listKeepalivedAddresses(): SharedAddress[] {
     return [...this.#addresses.values()].filter(address => address instanceof SharedAddress)
   }
 
-  #ofHook(): HookedAddress[] {
+  #listHookedAddresses(): HookedAddress[] {
     return [...this.#addresses.values()].filter(address => address instanceof HookedAddress)
   }
 
@@ -502,15 +509,18 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
   }
 
   async #release(address: SharedAddress | HookedAddress): Promise<void> {
-    await this.#waitUntil(() => this.#keepalived.instanceOf(address.ip) === undefined, ANY_SUCCESSOR_MS)
+    await this.#waitUntil(
+      () => this.#keepalived.findInstanceState(address.ip) === undefined,
+      ANY_SUCCESSOR_MS,
+    )
     await (this.#addresses.has(address.ip) ? address.detach() : address.release())
     this.#save()
   }
 
-  #place(address: SharedAddress, all: readonly HostAddress[]): void {
+  #assignInterface(address: SharedAddress, all: readonly HostAddress[]): void {
     const own = all.filter(({ ip, interface: name }) => name !== 'lo' && !this.#addresses.has(ip))
     const options = { clusterIp: this.#deps.node.ip, former: address.place }
-    const place = placeOf(address.ip, own, this.#deps.settings().failover.interface, options)
+    const place = chooseInterface(address.ip, own, this.#deps.settings().failover.interface, options)
     address.isPlaced = place !== undefined
     address.place = place ?? address.place
   }
@@ -519,44 +529,50 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
    * Checks the host for missing programs and privileges, and for router IDs that other keepalived
    * processes use. Also restarts keepalived if it is frozen or stuck.
    */
-  #checkHost(nowMs: number): void {
+  #monitorHost(nowMs: number): void {
     if (nowMs - this.#host.atMs < HOST_CHECK_EVERY_MS) return
     const changesNetwork = [...this.#addresses.keys()].some(ip => ip !== DNS)
-    const needed = [this.#ofKeepalived().length > 0 && 'keepalived', changesNetwork && 'ip']
+    const needed = [this.#listKeepalivedAddresses().length > 0 && 'keepalived', changesNetwork && 'ip']
     const missing = needed.filter(name => name !== false).filter(name => !hasProgram(name))
     const problems: AddressProblem[] = missing.map(program => ({
       code: 'vip-program-missing',
       program,
     }))
-    if (changesNetwork && !hasNetworkRights()) problems.push({ code: 'vip-no-rights' })
+    if (changesNetwork && !hasNetworkCapabilities()) problems.push({ code: 'vip-no-rights' })
     const isFrozen = this.#keepalived.isFrozen()
-    const isStuck = this.#ofKeepalived().some(({ watchdog }) => watchdog.isKeepalivedStuck(nowMs))
+    const isStuck = this.#listKeepalivedAddresses().some(({ watchdog }) =>
+      watchdog.isKeepalivedStuck(nowMs),
+    )
     if (isStuck || (isFrozen && this.#host.wasFrozen)) {
-      this.#noteFailure(
+      this.#recordFailure(
         `it ${isFrozen ? 'was frozen' : 'reported a state that did not match the addresses on the network interface'}, so Muster restarted it`,
       )
       this.#keepalived.kill()
     }
     this.#host = { atMs: nowMs, problems, wasFrozen: isFrozen }
-    if (nowMs - this.#foreign.atMs < FOREIGN_CHECK_EVERY_MS || this.#ofKeepalived().length === 0) return
+    if (
+      nowMs - this.#foreign.atMs < FOREIGN_CHECK_EVERY_MS ||
+      this.#listKeepalivedAddresses().length === 0
+    )
+      return
     this.#foreign.atMs = nowMs
-    this.#keepalived.foreignRouterIds().then(
+    this.#keepalived.findForeignRouterIds().then(
       ids => (this.#foreign.ids = ids),
       () => undefined, // out of file descriptors
     )
   }
 
-  #configure(nowMs: number): void {
+  #configureKeepalived(nowMs: number): void {
     if (this.#configuring !== undefined || this.#state !== 'running' || nowMs < this.#configureAtMs)
       return
     // Leave a running keepalived unchanged.
     if (this.#host.problems.length > 0 && this.#addresses.size > 0) return
-    const instances = this.#ofKeepalived().flatMap(address => address.instance() ?? [])
+    const instances = this.#listKeepalivedAddresses().flatMap(address => address.instance() ?? [])
     const before = this.#keepalived.memory.text
     this.#configuring = this.#keepalived
       .configure(instances, this.#deps.settings().failover.interval)
       .catch((failure: unknown) => {
-        this.#noteFailure(messageOf(failure))
+        this.#recordFailure(messageOf(failure))
         this.#configureAtMs = this.#deps.clock.nowMs() + HOST_CHECK_EVERY_MS
       })
       .finally(() => {
@@ -565,17 +581,18 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
       })
   }
 
-  #ownReport(): Omit<Report, 'version'> {
+  #buildLocalReport(): Omit<Report, 'version'> {
     const own = this.#balancer.report(this.#deps.clock.nowMs())
     // Keep reporting the addresses during a handover, because keepalived keeps running. A hook has no
     // running process, but the traffic still arrives at this host, so the same applies.
     const isKept =
-      this.#keepalived.memory.text !== '' || (this.#state !== 'stopped' && this.#ofHook().length > 0)
+      this.#keepalived.memory.text !== '' ||
+      (this.#state !== 'stopped' && this.#listHookedAddresses().length > 0)
     return this.#state !== 'running' && !isKept ? { ...own, addresses: [] } : own
   }
 
   #publish(nowMs: number): void {
-    const json = withoutDurations(this.#ownReport())
+    const json = toJsonWithoutDurations(this.#buildLocalReport())
     if (json !== this.#versionJson) this.#version++
     this.#versionJson = json
     const claim = this.#balancer.nextGossipClaim(nowMs)
@@ -594,19 +611,19 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
       })),
       others: this.#addresses.size === 0 ? [] : this.#balancer.others.reports(),
     }
-    const json = withoutDurations(state)
+    const json = toJsonWithoutDurations(state)
     if (json === this.#savedJson) return
     this.#savedJson = json
     try {
       writeNow(join(this.#deps.directory, STATE_FILE), JSON.stringify({ ...state, bootId: bootId() }))
     } catch (failure) {
-      this.#noteFailure(messageOf(failure))
+      this.#recordFailure(messageOf(failure))
     }
   }
 
-  #problemsOf(address: SharedAddress, nowMs: number): AddressProblem[] {
+  #listAddressProblems(address: SharedAddress, nowMs: number): AddressProblem[] {
     const { ip, election, routerId } = address
-    const problems = this.#balancer.problemsOf(election, address.problems(nowMs), nowMs)
+    const problems = this.#balancer.listProblems(election, address.problems(nowMs), nowMs)
     const chosen = this.#deps.settings().failover.interface ?? undefined
     if (!address.isPlaced) problems.push({ code: 'vip-no-interface', ip, interface: chosen })
     const file = this.#foreign.ids.get(routerId)
@@ -619,7 +636,9 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     const isFailing = status !== undefined && status.state !== 'ready' && (status.failures ?? 0) > 1
     const recent =
       nowMs - (this.#failure?.atMs ?? -Infinity) < FAILURE_SHOWN_MS ? this.#failure : undefined
-    const faulty = this.#ofKeepalived().find(({ watchdog }) => watchdog.isFaultUnexplained(nowMs))
+    const faulty = this.#listKeepalivedAddresses().find(({ watchdog }) =>
+      watchdog.isFaultUnexplained(nowMs),
+    )
     const fault =
       faulty &&
       `it is stuck in the FAULT state for ${faulty.ip}; it may be unable to detect HAProxy or the network interface`
@@ -629,7 +648,7 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
       : [{ code: 'vip-keepalived-fails', detail, hasLog: status !== undefined }]
   }
 
-  #noteFailure(detail: string): void {
+  #recordFailure(detail: string): void {
     this.#failure = { detail, atMs: this.#deps.clock.nowMs() }
   }
 
@@ -655,6 +674,6 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
 /**
  * Reads the state that the previous agent saved. Returns undefined if the file is missing or invalid.
  */
-function readSaved(directory: string): Promise<z.output<typeof saved> | undefined> {
+function readSavedState(directory: string): Promise<z.output<typeof saved> | undefined> {
   return new StateFile(join(directory, STATE_FILE), saved).read().catch(() => undefined)
 }

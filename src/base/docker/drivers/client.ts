@@ -2,7 +2,7 @@ import { type IncomingMessage, request } from 'node:http'
 import { pipeline, Readable } from 'node:stream'
 import * as z from 'zod'
 import { hasCode, JobQueue, messageOf } from '../../tools/index.ts'
-import { EngineError, EngineUnreachableError } from '../errors.ts'
+import { DockerError, DockerUnreachableError } from '../errors.ts'
 
 /**
  * The API version of Docker 20.10. Newer versions of Docker either accept it, or report a higher
@@ -70,9 +70,9 @@ export class DockerClient {
   /**
    * Sends a request, and parses the JSON response with `schema`.
    * @param path the path without the API version, for example `/containers/json`
-   * @throws EngineError, EngineUnreachableError
+   * @throws DockerError, DockerUnreachableError
    */
-  async ask<T>(
+  async requestJson<T>(
     method: string,
     path: string,
     schema: z.ZodType<T>,
@@ -83,18 +83,18 @@ export class DockerClient {
 
   /**
    * Sends a request, waits for it to complete, and discards the response body.
-   * @throws EngineError, EngineUnreachableError
+   * @throws DockerError, DockerUnreachableError
    */
-  async tell(method: string, path: string, options: RequestOptions = {}): Promise<void> {
+  async execute(method: string, path: string, options: RequestOptions = {}): Promise<void> {
     await this.#read(await this.stream(method, path, options))
   }
 
   /**
    * Sends a request, and yields each line of the response as a parsed JSON object. Docker uses this
    * format for events and for the progress of a pull.
-   * @throws EngineError, EngineUnreachableError
+   * @throws DockerError, DockerUnreachableError
    */
-  async *lines<T>(
+  async *streamJsonLines<T>(
     method: string,
     path: string,
     schema: z.ZodType<T>,
@@ -110,13 +110,13 @@ export class DockerClient {
         for (const line of lines) if (line.trim() !== '') yield this.#parse(line, schema, path)
       }
     } catch (failure) {
-      throw this.#unreachable(failure)
+      throw this.#toUnreachableError(failure)
     }
   }
 
   /**
    * Sends a request, and returns the response as a stream for the caller to read.
-   * @throws EngineError, EngineUnreachableError
+   * @throws DockerError, DockerUnreachableError
    */
   async stream(method: string, path: string, options: RequestOptions = {}): Promise<IncomingMessage> {
     this.#version ??= this.#chooseVersion()
@@ -138,10 +138,10 @@ export class DockerClient {
     path: string,
     { query = {}, body, headers = {}, signal, timeoutMs = RESPONSE_MS_MAX }: RequestOptions,
   ): Promise<IncomingMessage> {
-    const given = Object.entries(query).flatMap(([key, value]) =>
+    const queryEntries = Object.entries(query).flatMap(([key, value]) =>
       value === undefined ? [] : [[key, String(value)] as [string, string]],
     )
-    const parameters = new URLSearchParams(given).toString()
+    const parameters = new URLSearchParams(queryEntries).toString()
     const content = body === undefined || body instanceof Readable ? undefined : JSON.stringify(body)
     return new Promise((resolve, reject) => {
       const sent = request({
@@ -154,12 +154,15 @@ export class DockerClient {
         ...(signal !== undefined && { signal }),
       })
       sent.on('timeout', () => sent.destroy(new Error('it does not answer')))
-      sent.on('error', failure => reject(this.#unreachable(failure)))
+      sent.on('error', failure => reject(this.#toUnreachableError(failure)))
       sent.on('response', response => {
         response.on('error', () => undefined) // the code that reads the response also gets the error
         const { statusCode = 0 } = response
         if (statusCode < 400) return resolve(response)
-        this.#read(response).then(text => reject(new EngineError(statusCode, messageIn(text))), reject)
+        this.#read(response).then(
+          text => reject(new DockerError(statusCode, parseErrorMessage(text))),
+          reject,
+        )
       })
       if (body instanceof Readable) pipeline(body, sent, () => undefined)
       else sent.end(content)
@@ -176,7 +179,7 @@ export class DockerClient {
         if (bytes > RESPONSE_BYTES_MAX) throw new Error('its response is too long')
       }
     } catch (failure) {
-      throw this.#unreachable(failure)
+      throw this.#toUnreachableError(failure)
     }
     return Buffer.concat(chunks).toString()
   }
@@ -186,29 +189,29 @@ export class DockerClient {
       return schema.parse(JSON.parse(text))
     } catch (cause) {
       const problem = `its response to ${path} does not match the Docker API. Check Docker and the setting docker.socket`
-      throw this.#unreachable(new Error(problem, { cause }))
+      throw this.#toUnreachableError(new Error(problem, { cause }))
     }
   }
 
-  #unreachable(cause: unknown): EngineUnreachableError {
-    if (cause instanceof EngineUnreachableError) return cause
+  #toUnreachableError(cause: unknown): DockerUnreachableError {
+    if (cause instanceof DockerUnreachableError) return cause
     const path = this.#socketPath
     if (hasCode(cause, 'ENOENT') || hasCode(cause, 'ECONNREFUSED'))
-      return new EngineUnreachableError(`cannot connect to Docker at ${path}. Is Docker running?`, {
+      return new DockerUnreachableError(`cannot connect to Docker at ${path}. Is Docker running?`, {
         cause,
       })
     if (hasCode(cause, 'EACCES'))
-      return new EngineUnreachableError(
+      return new DockerUnreachableError(
         `this user is not allowed to use ${path}. Add the user to the docker group, or run the agent as root`,
         { cause },
       )
-    return new EngineUnreachableError(`the request to Docker at ${path} failed: ${messageOf(cause)}`, {
+    return new DockerUnreachableError(`the request to Docker at ${path} failed: ${messageOf(cause)}`, {
       cause,
     })
   }
 }
 
-function messageIn(text: string): string {
+function parseErrorMessage(text: string): string {
   try {
     return String((JSON.parse(text) as { message?: unknown }).message ?? text)
   } catch {

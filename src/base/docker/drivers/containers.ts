@@ -1,28 +1,28 @@
-import { EngineError } from '../errors.ts'
+import { DockerError } from '../errors.ts'
 import { Created, InspectedContainer } from '../responses.ts'
 import type { DockerClient } from './client.ts'
 
 /**
  * Lists the containers that match any of the filters, including stopped ones. The most recently started
  * container comes first.
- * @throws EngineError, EngineUnreachableError
+ * @throws DockerError, DockerUnreachableError
  */
 export async function listContainers(
   docker: DockerClient,
   ...filters: readonly Record<string, readonly string[]>[]
 ): Promise<InspectedContainer[]> {
   const lists = filters.map(filter =>
-    docker.ask('GET', '/containers/json', Created.array(), {
+    docker.requestJson('GET', '/containers/json', Created.array(), {
       query: { all: 1, filters: JSON.stringify(filter) },
     }),
   )
   const ids = (await Promise.all(lists)).flat()
-  const all = await Promise.all(ids.map(({ Id }) => inspect(docker, Id).catch(ignoreMissing)))
+  const all = await Promise.all(ids.map(({ Id }) => inspectContainer(docker, Id).catch(ignoreMissing)))
   return all.filter(found => found !== undefined).sort((a, b) => startedAtMs(b) - startedAtMs(a))
 }
 
-export function inspect(docker: DockerClient, id: string): Promise<InspectedContainer> {
-  return docker.ask('GET', `/containers/${id}/json`, InspectedContainer)
+export function inspectContainer(docker: DockerClient, id: string): Promise<InspectedContainer> {
+  return docker.requestJson('GET', `/containers/${id}/json`, InspectedContainer)
 }
 
 /**
@@ -34,7 +34,7 @@ export function startedAtMs({ State }: InspectedContainer): number {
 }
 
 export function isMissing(failure: unknown): boolean {
-  return failure instanceof EngineError && failure.status === 404
+  return failure instanceof DockerError && failure.status === 404
 }
 
 /**

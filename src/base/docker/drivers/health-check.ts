@@ -16,10 +16,10 @@ const CANNOT_RUN =
  * `['CMD-SHELL', 'true']`.
  * @returns the exit code and the end of the output. `ExitCode` is -1 if the check exceeded the output
  *   limit and is still running
- * @throws EngineError, EngineUnreachableError
+ * @throws DockerError, DockerUnreachableError
  */
 export async function runHealthCheck(
-  engine: DockerClient,
+  docker: DockerClient,
   id: string,
   [kind, ...command]: readonly string[],
   signal: AbortSignal,
@@ -27,16 +27,16 @@ export async function runHealthCheck(
   const Cmd = kind === 'CMD-SHELL' ? ['/bin/sh', '-c', ...command] : command
   // With `Tty`, Docker doesn't split the output into frames.
   const body = { Cmd, AttachStdout: true, AttachStderr: true, Tty: true }
-  const { Id } = await engine.ask('POST', `/containers/${id}/exec`, Created, { body, signal })
+  const { Id } = await docker.requestJson('POST', `/containers/${id}/exec`, Created, { body, signal })
   const options = { body: { Tty: true }, signal, timeoutMs: 0 }
   let output = ''
   let bytes = 0
-  for await (const chunk of await engine.stream('POST', `/exec/${Id}/start`, options)) {
+  for await (const chunk of await docker.stream('POST', `/exec/${Id}/start`, options)) {
     output = (output + String(chunk)).slice(-OUTPUT_CHARS_MAX)
     bytes += String(chunk).length
     if (bytes > READ_BYTES_MAX) break
   }
-  const { ExitCode } = await engine.ask('GET', `/exec/${Id}/json`, InspectedExec, { signal })
+  const { ExitCode } = await docker.requestJson('GET', `/exec/${Id}/json`, InspectedExec, { signal })
   return { ExitCode: ExitCode ?? -1, Output: output }
 }
 
@@ -44,7 +44,7 @@ export async function runHealthCheck(
  * Analyzes a failed health check. Returns the last line of its output, and whether its command could
  * not be run at all.
  */
-export function checkFailureOf({ ExitCode, Output = '' }: Partial<CheckResult>) {
+export function analyzeHealthCheckFailure({ ExitCode, Output = '' }: Partial<CheckResult>) {
   const lastLine = Output.split(/[\r\n]+/).findLast(text => text.trim() !== '')
   // A shell exits with 126 or 127 if it cannot run a command. Only the last line is matched, so that a
   // check with a working fallback such as `|| wget` isn't reported as unable to run.

@@ -3,7 +3,7 @@ import { homedir } from 'node:os'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { shell } from '../../tools/index.ts'
-import { EngineError } from '../errors.ts'
+import { DockerError } from '../errors.ts'
 import type { DockerClient } from './client.ts'
 
 const Progress = z.object({ error: z.string().optional() })
@@ -13,35 +13,35 @@ const Progress = z.object({ error: z.string().optional() })
  * @param isAlwaysPulled if true, pulls the image even if Docker has it, in case the registry has a
  *   newer one with the same name
  * @param signal cancels the pull
- * @throws EngineError, EngineUnreachableError
+ * @throws DockerError, DockerUnreachableError
  */
 export async function pullImage(
-  engine: DockerClient,
+  docker: DockerClient,
   image: string,
   isAlwaysPulled: boolean,
   signal: AbortSignal,
 ): Promise<void> {
-  const hasImage = await engine
-    .tell('GET', `/images/${encodeURIComponent(image)}/json`)
+  const hasImage = await docker
+    .execute('GET', `/images/${encodeURIComponent(image)}/json`)
     .then(() => true)
     .catch((failure: unknown) => {
-      if (failure instanceof EngineError && failure.status === 404) return false
+      if (failure instanceof DockerError && failure.status === 404) return false
       throw failure
     })
   if (hasImage && !isAlwaysPulled) return
   const hasTag = /:[^/]*$/.test(image) // also true for `name@sha256:…`
   // Without a tag, Docker would pull all tags.
   const query = { fromImage: image, ...(!hasTag && { tag: 'latest' }) }
-  const registry = registryOf(image)
-  const credentials = credentialsFor(registry)
+  const registry = parseRegistry(image)
+  const credentials = readRegistryCredentials(registry)
   const headers = credentials === undefined ? {} : { 'X-Registry-Auth': credentials }
   const options = { query, headers, signal, timeoutMs: 0 }
   let problem: string | undefined
   try {
-    for await (const { error } of engine.lines('POST', '/images/create', Progress, options))
+    for await (const { error } of docker.streamJsonLines('POST', '/images/create', Progress, options))
       problem ??= error
   } catch (failure) {
-    if (!(failure instanceof EngineError)) throw failure
+    if (!(failure instanceof DockerError)) throw failure
     problem = failure.message
   }
   if (problem === undefined) return
@@ -49,14 +49,14 @@ export async function pullImage(
     credentials === undefined
       ? ''
       : `. If your registry login has expired, run: ${shell`docker login ${registry}`}`
-  throw new EngineError(500, `cannot pull the image ${image}: ${problem}${advice}`)
+  throw new DockerError(500, `cannot pull the image ${image}: ${problem}${advice}`)
 }
 
 /** Docker Hub's key in `config.json`, the file in which `docker login` saves credentials. */
 const DOCKER_HUB = 'https://index.docker.io/v1/'
 
 /** Returns the host name of an image's registry, or `DOCKER_HUB` if the image names no registry. */
-function registryOf(image: string): string {
+function parseRegistry(image: string): string {
   const [first = '', ...rest] = image.split('/')
   return rest.length > 0 && /[.:]|^localhost$/.test(first) ? first : DOCKER_HUB
 }
@@ -65,10 +65,10 @@ function registryOf(image: string): string {
  * Reads the credentials that `docker login` saved for a registry, and encodes them for the
  * `X-Registry-Auth` header. Returns undefined if there are none. Credential helpers are not supported.
  */
-function credentialsFor(registry: string): string | undefined {
-  const folder = process.env['DOCKER_CONFIG'] ?? join(homedir(), '.docker')
+function readRegistryCredentials(registry: string): string | undefined {
+  const directory = process.env['DOCKER_CONFIG'] ?? join(homedir(), '.docker')
   try {
-    const file = JSON.parse(readFileSync(join(folder, 'config.json'), 'utf8')) as {
+    const file = JSON.parse(readFileSync(join(directory, 'config.json'), 'utf8')) as {
       auths?: Record<string, { auth?: string; identitytoken?: string }>
     }
     const { auth = '', identitytoken } = file.auths?.[registry] ?? {}

@@ -286,7 +286,7 @@ export class EventLog implements AsyncDisposable {
       const first = this.#queue[0] as QueuedRecord
       if (this.#writer.needsNewSegment(first.line.length)) await this.#startSegment(first.record.index)
       batch = this.#takeBatch().filter(
-        ({ record: { kind }, line }) => kind === 'agent' || this.#quota.take(kind, line.length),
+        ({ record: { kind }, line }) => kind === 'agent' || this.#quota.tryConsume(kind, line.length),
       )
       if (batch.length === 0) return // the queue may also have been dropped while the segment was being started
       const times = batch.map(({ record }) => record.at)

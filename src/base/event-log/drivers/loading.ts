@@ -1,8 +1,8 @@
 import { makeDirectory, messageOf } from '../../tools/index.ts'
 import { decodeLine, readHead } from '../line.ts'
 import { Pools } from '../pools.ts'
-import { changesPools, firstSnapshot, replay } from './reading.ts'
-import { linesIn, listSegments, type Segment } from './segments.ts'
+import { changesPools, readFirstSnapshot, replay } from './reading.ts'
+import { readLines, listSegments, type Segment } from './segments.ts'
 
 interface NewestSegment {
   /** The pools after the last record of the segment. */
@@ -40,11 +40,11 @@ export async function loadEventLog(directory: string): Promise<LoadedEventLog> {
   for (const [i, segment] of segments.slice(0, -1).entries()) {
     // The time range of `segment` is stored in the next segment's snapshot. If that snapshot can't be
     // read, the range stays unknown, and every query by time has to read `segment`.
-    const next = await firstSnapshot(segments[i + 1]?.path as string).catch(() => undefined)
+    const next = await readFirstSnapshot(segments[i + 1]?.path as string).catch(() => undefined)
     if (next?.previous !== undefined) Object.assign(segment, next.previous)
   }
   const newest = await loadNewest(segments.at(-1))
-  return { ...newest, segments, pools: await completePools(newest.pools, segments) }
+  return { ...newest, segments, pools: await rebuildPoolsIfIncomplete(newest.pools, segments) }
 }
 
 const EMPTY = { lastIndex: 0, lastAt: 0, snapshotBytes: 0, damagedLines: 0, incompleteBytes: 0 }
@@ -64,7 +64,7 @@ async function readNewest(segment: Segment): Promise<NewestSegment> {
   const result = { ...EMPTY, lastIndex: segment.firstIndex - 1 }
   let [minAt, maxAt] = [Number.POSITIVE_INFINITY, Number.NEGATIVE_INFINITY]
   let completeBytes = 0
-  for await (const lines of linesIn(segment.path))
+  for await (const lines of readLines(segment.path))
     for (const { bytes, endOffset, isIncomplete } of lines) {
       if (isIncomplete) continue
       completeBytes = endOffset
@@ -87,7 +87,7 @@ async function readNewest(segment: Segment): Promise<NewestSegment> {
 }
 
 /** Rebuilds the pools from older segments if the snapshot of the newest one is damaged. */
-async function completePools(newest: Pools, segments: readonly Segment[]): Promise<Pools> {
+async function rebuildPoolsIfIncomplete(newest: Pools, segments: readonly Segment[]): Promise<Pools> {
   let pools = newest
   for (let first = segments.length - 2; first >= 0 && !pools.isComplete; first--) {
     pools = new Pools()

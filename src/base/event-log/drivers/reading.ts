@@ -3,7 +3,7 @@ import { decodeLine, readHead } from '../line.ts'
 import { Pools } from '../pools.ts'
 import { type EventLogPage, type EventLogQuery, PageBuilder } from '../query.ts'
 import type { LastAgentEvent, AnyRecord, PoolServer, SnapshotRecord } from '../records.ts'
-import { linesIn, type Segment } from './segments.ts'
+import { readLines, type Segment } from './segments.ts'
 
 /** The servers of all pools at an earlier time, rebuilt from the event log. */
 export interface PastPools {
@@ -39,7 +39,7 @@ export async function readPage(
 }
 
 async function readInto(builder: PageBuilder, path: string): Promise<void> {
-  for await (const lines of linesIn(path)) {
+  for await (const lines of readLines(path)) {
     for (const { bytes, isIncomplete } of lines) {
       const head = readHead(bytes)
       if (head !== undefined) builder.add(bytes, head)
@@ -113,7 +113,7 @@ export async function replay(
   // them, the clock must have been set back, so they actually happened earlier and are applied after
   // all.
   let pending: AnyRecord[] = []
-  for await (const lines of linesIn(path))
+  for await (const lines of readLines(path))
     for (const { bytes } of lines) {
       const head = readHead(bytes)
       if (head === undefined || !changesPools(head.kind)) continue
@@ -135,8 +135,8 @@ export function changesPools(kind: string): boolean {
  * Reads the first part of the snapshot at the start of a segment. Returns undefined if that record is
  * damaged.
  */
-export async function firstSnapshot(path: string): Promise<SnapshotRecord | undefined> {
-  for await (const lines of linesIn(path)) {
+export async function readFirstSnapshot(path: string): Promise<SnapshotRecord | undefined> {
+  for await (const lines of readLines(path)) {
     const bytes = lines[0]?.bytes
     if (bytes === undefined) continue
     const record = readHead(bytes)?.kind === 'snapshot' ? decodeLine(bytes) : undefined

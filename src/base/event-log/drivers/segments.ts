@@ -57,7 +57,7 @@ export interface SegmentLine {
  * Reads a file in chunks, and yields the lines of each chunk as an array.
  * @throws if the file cannot be read
  */
-export async function* linesIn(path: string): AsyncGenerator<SegmentLine[]> {
+export async function* readLines(path: string): AsyncGenerator<SegmentLine[]> {
   const file = await open(path, 'r')
   try {
     let rest: Buffer = Buffer.alloc(0) // the start of a line that ends in a later chunk

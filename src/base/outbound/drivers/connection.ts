@@ -5,7 +5,7 @@
  */
 import { isIP } from 'node:net'
 import { hasCode, messageOf, parseHostPort, quoteLine, readRegularFile } from '../../tools/index.ts'
-import type { Secret } from './local-port.ts'
+import type { SecretRecipients } from './local-port.ts'
 import type { TlsFiles } from '../schema.ts'
 
 const FILE_BYTES_MAX = 2 ** 20
@@ -43,7 +43,7 @@ export interface Connection {
    * Restricts which local users may receive the credentials. Set this if requests carry a token or a
    * password.
    */
-  readonly secret?: Secret | undefined
+  readonly secret?: SecretRecipients | undefined
 }
 
 /**
@@ -54,7 +54,7 @@ export interface Connection {
  * @param usesTls whether to use TLS if the address doesn't start with `http://` or `https://`
  * @throws an error with a message for the operator if the address is invalid
  */
-export function toEndpoint(address: string, port: number, usesTls: boolean): RemoteAddress {
+export function parseRemoteAddress(address: string, port: number, usesTls: boolean): RemoteAddress {
   const [, scheme = 'tcp', authority = '', path = ''] =
     /^(?:(\w+):\/\/)?([^/]*)(\/[!-~]*)?$/.exec(address.trim()) ?? []
   if (scheme === 'unix' && authority === '' && path !== '')
@@ -76,7 +76,7 @@ export function toEndpoint(address: string, port: number, usesTls: boolean): Rem
 }
 
 /** Returns true if any TLS setting is present, in which case addresses without a scheme use TLS. */
-export function asksForTls({ ca_file, cert_file, server_name }: TlsFiles): boolean {
+export function hasTlsSettings({ ca_file, cert_file, server_name }: TlsFiles): boolean {
   return [ca_file, cert_file, server_name].some(value => value !== undefined)
 }
 
@@ -95,13 +95,16 @@ export async function readTls({ ca_file, cert_file, key_file, server_name }: Tls
 }
 
 /**
- * Reads a token from the file at `path`, or uses `given` if there is no path. Surrounding whitespace is
+ * Reads a token from the file at `path`, or uses `fallbackToken` if there is no path. Surrounding whitespace is
  * trimmed. Returns undefined if there is no token.
  * @throws an error with a message for the operator if the file is unreadable or empty, or if the token
  *   isn't one line of ASCII. The message never contains the token
  */
-export async function readToken(path: string | undefined, given?: string): Promise<string | undefined> {
-  const token = (path === undefined ? given : await readSmallFile(path))?.trim()
+export async function readToken(
+  path: string | undefined,
+  fallbackToken?: string,
+): Promise<string | undefined> {
+  const token = (path === undefined ? fallbackToken : await readSmallFile(path))?.trim()
   if (path !== undefined && token === '') throw new Error(`${path} is empty`)
   if (token !== undefined && /[^ -~]/.test(token))
     throw new Error(`the token${path === undefined ? '' : ` in ${path}`} is not one line of ASCII`)
@@ -113,7 +116,7 @@ export async function readToken(path: string | undefined, given?: string): Promi
  * @returns undefined if the environment variable is not set
  * @throws if the value is not a boolean
  */
-export function readFlag(
+export function readBooleanEnv(
   env: Readonly<Record<string, string | undefined>>,
   name: string,
 ): boolean | undefined {
@@ -136,9 +139,9 @@ export interface Credentials {
  * @throws an error with a message for the operator if the file is unreadable or empty
  */
 export async function readLogin(
-  given: { readonly user?: string | undefined; readonly password_file?: string | undefined } = {},
+  settings: { readonly user?: string | undefined; readonly password_file?: string | undefined } = {},
 ): Promise<Credentials | undefined> {
-  const { user, password_file } = given
+  const { user, password_file } = settings
   if (user === undefined || password_file === undefined) return undefined
   const password = (await readSmallFile(password_file)).replace(/\r?\n$/, '')
   if (password === '') throw new Error(`${password_file} is empty`)
@@ -159,7 +162,7 @@ export async function readSmallFile(path: string): Promise<string> {
 }
 
 /** Converts a connection's TLS settings to options for `node:tls` and `node:https`. */
-export function tlsOptionsOf({ tls }: Pick<Connection, 'tls'>) {
+export function toTlsOptions({ tls }: Pick<Connection, 'tls'>) {
   const { ca, cert, key, serverName: servername, skipsVerify } = tls
   return { ca, cert, key, ...(servername && { servername }), rejectUnauthorized: skipsVerify !== true }
 }
@@ -182,7 +185,7 @@ const NETWORK_PROBLEMS: Readonly<Record<string, string>> = {
  * Describes a socket error with a phrase such as `refused the connection`. The caller puts the server's
  * address in front of the phrase.
  */
-export function networkProblem(failure: unknown): string {
+export function describeNetworkError(failure: unknown): string {
   const { code = '' } = failure as NodeJS.ErrnoException
   if (code.startsWith('HPE_'))
     return 'did not send an HTTP response; try an address that starts with https://'

@@ -5,7 +5,7 @@ import type { AddressInfo } from 'node:net'
 import { expect, onTestFinished, test } from 'vitest'
 import * as z from 'zod'
 import { systemClock } from '../../tools/index.ts'
-import { readToken, toEndpoint } from './connection.ts'
+import { readToken, parseRemoteAddress } from './connection.ts'
 import { HttpClient } from './http-client.ts'
 
 const Names = z.array(z.string())
@@ -22,7 +22,7 @@ async function serve(listener: RequestListener): Promise<string> {
 }
 
 function clientOf(...addresses: string[]): HttpClient {
-  const endpoints = addresses.map(address => toEndpoint(address, 80, false))
+  const endpoints = addresses.map(address => parseRemoteAddress(address, 80, false))
   return new HttpClient(systemClock, () => Promise.resolve({ endpoints, tls: {}, headers: {} }))
 }
 
@@ -81,14 +81,14 @@ test.each<[string, RequestListener, RegExp]>([
   '%s produces a one-sentence error, and the next request goes to the next address',
   async (_, listener, problem) => {
     const client = clientOf(await serve(listener), await serve((_, response) => response.end('["a"]')))
-    await expect(client.ask({ path: '/', signal }, Names)).rejects.toThrow(problem)
-    expect((await client.ask({ path: '/', signal }, Names)).value).toEqual(['a'])
+    await expect(client.requestJson({ path: '/', signal }, Names)).rejects.toThrow(problem)
+    expect((await client.requestJson({ path: '/', signal }, Names)).value).toEqual(['a'])
   },
 )
 
 test('a server that stays silent on an open connection times out, even in the middle of a stream', async () => {
   const silent = clientOf(await serve(() => undefined))
-  await expect(silent.ask({ path: '/', signal, timeoutMs: 50 }, Names)).rejects.toThrow(
+  await expect(silent.requestJson({ path: '/', signal, timeoutMs: 50 }, Names)).rejects.toThrow(
     /did not answer within/,
   )
   const stream = clientOf(await serve((_, response) => response.write('["a"]\n["b')))
@@ -105,13 +105,13 @@ test('an endless line in a stream is rejected at the size limit', async () => {
 
 test('an address that refuses connections is skipped at once, and a redirect is not followed', async () => {
   const address = await serve((_, response) => response.writeHead(307, { location: '/a' }).end())
-  await expect(clientOf('127.0.0.1:1', address).ask({ path: '/', signal }, Names)).rejects.toThrow(
-    `${address} answered 307`,
-  )
+  await expect(
+    clientOf('127.0.0.1:1', address).requestJson({ path: '/', signal }, Names),
+  ).rejects.toThrow(`${address} answered 307`)
 })
 
 test("errors about an invalid address or token don't reveal secrets", async () => {
-  expect(() => toEndpoint('https://me:s3cret@example.org', 80, false)).toThrow(
+  expect(() => parseRemoteAddress('https://me:s3cret@example.org', 80, false)).toThrow(
     /^"https:..\*\*\*@example.org" is not an address/,
   )
   await expect(readToken(undefined, 's3cret\nx: y')).rejects.toThrow(
@@ -124,15 +124,17 @@ test('tokens and passwords that an error response echoes are masked in the error
     response.writeHead(401).end(`${headers.authorization} ${String(headers['x-key'])} pass:word`),
   )
   const headers = { authorization: `Basic ${btoa('me:pass:word')}`, 'x-key': 'a-token' }
-  const endpoints = [toEndpoint(address, 80, false)]
+  const endpoints = [parseRemoteAddress(address, 80, false)]
   const client = new HttpClient(systemClock, () => Promise.resolve({ endpoints, tls: {}, headers }))
-  await expect(client.ask({ path: '/', signal }, Names)).rejects.toThrow('401: "Basic *** *** ***"')
+  await expect(client.requestJson({ path: '/', signal }, Names)).rejects.toThrow(
+    '401: "Basic *** *** ***"',
+  )
 })
 
 test('a login password that an error response echoes is masked in the error message', async () => {
   const address = await serve((_, response) => response.writeHead(400).end('wrong: pass-word'))
   const request = { path: '/', signal, password: 'pass-word' }
-  await expect(clientOf(address).ask(request, Names)).rejects.toThrow('400: "wrong: ***"')
+  await expect(clientOf(address).requestJson(request, Names)).rejects.toThrow('400: "wrong: ***"')
 })
 
 test('a token that a successful response echoes can be masked, and a request can set a lower size limit', async () => {
@@ -140,17 +142,17 @@ test('a token that a successful response echoes can be masked, and a request can
     response.end(JSON.stringify([url === '/' ? headers.authorization : 'x'.repeat(2 ** 21)])),
   )
   const connection = {
-    endpoints: [toEndpoint(address, 80, false)],
+    endpoints: [parseRemoteAddress(address, 80, false)],
     tls: {},
     headers: { authorization: 'Bearer s3cret-token' },
   }
   const client = new HttpClient(systemClock, () => Promise.resolve(connection))
-  expect((await client.ask({ path: '/', signal, hidesSecrets: true }, Names)).value).toEqual([
+  expect((await client.requestJson({ path: '/', signal, hidesSecrets: true }, Names)).value).toEqual([
     'Bearer ***',
   ])
-  await expect(client.ask({ path: '/long', signal, responseBytesMax: 2 ** 20 }, Names)).rejects.toThrow(
-    /more than 1 MiB$/,
-  )
+  await expect(
+    client.requestJson({ path: '/long', signal, responseBytesMax: 2 ** 20 }, Names),
+  ).rejects.toThrow(/more than 1 MiB$/)
 })
 
 test('a secret is masked even inside JSON, and even if another header contains part of it', async () => {
@@ -158,9 +160,9 @@ test('a secret is masked even inside JSON, and even if another header contains p
     response.writeHead(Number(url?.slice(1))).end(JSON.stringify({ message: 'tenant-1:pass"word' })),
   )
   const headers = { 'x-scope-orgid': 'tenant-1', authorization: 'Bearer tenant-1:pass"word' }
-  const endpoints = [toEndpoint(address, 80, false)]
+  const endpoints = [parseRemoteAddress(address, 80, false)]
   const client = new HttpClient(systemClock, () => Promise.resolve({ endpoints, tls: {}, headers }))
-  const ask = (path: string) => client.ask({ path, signal, hidesSecrets: true }, z.unknown())
+  const ask = (path: string) => client.requestJson({ path, signal, hidesSecrets: true }, z.unknown())
   await expect(ask('/401')).rejects.toThrow('401: "***"')
   expect((await ask('/200')).value).toEqual({ message: '***' })
 })

@@ -6,8 +6,13 @@ import { type IncomingHttpHeaders, type IncomingMessage, request as plainRequest
 import type { Socket } from 'node:net'
 import type * as z from 'zod'
 import { type Clock, formatAge, messageOf, quoteLine } from '../../tools/index.ts'
-import { type Connection, type RemoteAddress, networkProblem, tlsOptionsOf } from './connection.ts'
-import { localPortProblem } from './local-port.ts'
+import {
+  type Connection,
+  type RemoteAddress,
+  describeNetworkError,
+  toTlsOptions,
+} from './connection.ts'
+import { findLocalPortProblem } from './local-port.ts'
 
 /**
  * The default size limit of a response. For comparison, Consul's response for 5,000 instances is about
@@ -63,7 +68,7 @@ export interface HttpRequest {
   readonly headers?: Readonly<Record<string, string>>
   /** The time limit for the whole response, even if it is a stream. Default: 10 s. */
   readonly timeoutMs?: number
-  /** The size limit of the response. Only `ask` uses it. Default: 32 MiB. */
+  /** The size limit of the response. Only `requestJson` uses it. Default: 32 MiB. */
   readonly responseBytesMax?: number
   /**
    * If true, the request's token or password is redacted from successful responses too, not only from
@@ -95,7 +100,7 @@ export class StatusError extends Error {
 
   constructor(endpoint: string, response: IncomingMessage, body: string, secrets: readonly string[]) {
     const status = response.statusCode ?? 0
-    const words = quoteLine(messageIn(withoutSecrets(body, secrets)))
+    const words = quoteLine(parseErrorMessage(withoutSecrets(body, secrets)))
     super(`${endpoint} answered ${status}${words === undefined ? '' : `: ${words}`}`)
     this.status = status
     this.headers = response.headers
@@ -123,7 +128,7 @@ export class StatusError extends Error {
 export class HttpClient {
   readonly #clock: Clock
   readonly #connect: () => Promise<Connection>
-  #turn = 0
+  #addressIndex = 0
 
   /**
    * @param connect called for every request, so that a new token or certificate takes effect
@@ -140,14 +145,14 @@ export class HttpClient {
    * @throws StatusError for a status of 300 or higher, and an Error for a network failure or an invalid
    *   response
    */
-  async ask<T>(request: HttpRequest, schema: z.ZodType<T>): Promise<HttpResponse<T>> {
+  async requestJson<T>(request: HttpRequest, schema: z.ZodType<T>): Promise<HttpResponse<T>> {
     using exchange = await this.#open(request)
     try {
       const { response, endpoint, connection } = exchange
       const { responseBytesMax = RESPONSE_BYTES_MAX, hidesSecrets = false } = request
       const read = await readUpTo(response, responseBytesMax)
-      if (!read.isWhole) throw tooLong(endpoint, responseBytesMax)
-      const text = hidesSecrets ? withoutSecrets(read.text, secretsOf(connection)) : read.text
+      if (!read.isWhole) throw createTooLongError(endpoint, responseBytesMax)
+      const text = hidesSecrets ? withoutSecrets(read.text, listSecrets(connection)) : read.text
       return {
         value: parse(text, schema, endpoint),
         text,
@@ -160,7 +165,7 @@ export class HttpClient {
   }
 
   /**
-   * Works like `ask`, but for a streamed response with one JSON document per line. Documents that
+   * Works like `requestJson`, but for a streamed response with one JSON document per line. Documents that
    * arrive together are yielded as one batch.
    */
   async *watch<T>(request: HttpRequest, schema: z.ZodType<T>): AsyncGenerator<T[]> {
@@ -174,7 +179,7 @@ export class HttpClient {
         const lines = chunk.split('\n')
         lines[0] = rest + lines[0]
         rest = lines.pop() ?? ''
-        if (rest.length > RESPONSE_BYTES_MAX) throw tooLong(endpoint)
+        if (rest.length > RESPONSE_BYTES_MAX) throw createTooLongError(endpoint)
         if (lines.length > 0) yield parseAll(lines)
       }
       if (rest.trim() !== '') yield parseAll([rest])
@@ -188,7 +193,7 @@ export class HttpClient {
    * reports an error.
    */
   useNextAddress(): void {
-    this.#turn++
+    this.#addressIndex++
   }
 
   /**
@@ -209,15 +214,15 @@ export class HttpClient {
   async #exchange(connection: Connection, request: HttpRequest) {
     const { signal, timeoutMs = RESPONSE_MS_MAX } = request
     signal.throwIfAborted()
-    const turn = this.#turn
+    const turn = this.#addressIndex
     const target = connection.endpoints[turn % connection.endpoints.length] as RemoteAddress
     const endpoint = target.name
-    const { sent, content } = await prepare(target, connection, request)
+    const { sent, content } = await createRequest(target, connection, request)
     let isConnected = false
-    let lateMs: number | undefined
+    let timedOutAfterMs: number | undefined
     const giveUpAfter = (ms: number) =>
       this.#clock.after(ms, () => {
-        lateMs = ms
+        timedOutAfterMs = ms
         sent.destroy()
       })
     const [connecting, answering] = [giveUpAfter(CONNECT_MS_MAX), giveUpAfter(timeoutMs)]
@@ -231,11 +236,13 @@ export class HttpClient {
     const failed = (failure: unknown): unknown => {
       if (signal.aborted) return signal.reason
       if (failure instanceof StatusError && failure.status < 500) return failure
-      if (this.#turn === turn) this.#turn++
-      if ([StatusError, GarbageError, NotConnectedError].some(Kind => failure instanceof Kind))
+      if (this.#addressIndex === turn) this.#addressIndex++
+      if ([StatusError, InvalidResponseError, NotConnectedError].some(Kind => failure instanceof Kind))
         return failure
       const problem =
-        lateMs === undefined ? networkProblem(failure) : `did not answer within ${formatAge(lateMs)}`
+        timedOutAfterMs === undefined
+          ? describeNetworkError(failure)
+          : `did not answer within ${formatAge(timedOutAfterMs)}`
       const Kind = isConnected ? Error : NotConnectedError
       return new Kind(`${endpoint} ${problem}`, { cause: failure })
     }
@@ -245,9 +252,10 @@ export class HttpClient {
       connecting.cancel()
       socket.setKeepAlive(true, KEEP_ALIVE_MS)
       const { secret, tls } = connection
-      const isProven = 'socketPath' in target.socket || (target.usesTls && tls.skipsVerify !== true)
+      const isPeerVerified =
+        'socketPath' in target.socket || (target.usesTls && tls.skipsVerify !== true)
       const problem =
-        secret === undefined || isProven ? undefined : await localPortProblem(socket, secret)
+        secret === undefined || isPeerVerified ? undefined : await findLocalPortProblem(socket, secret)
       if (problem !== undefined) throw new NotConnectedError(`${endpoint} ${problem}`)
       isConnected = true
       sent.end(content)
@@ -268,7 +276,7 @@ export class HttpClient {
       const { statusCode = 0 } = response
       if (statusCode >= 300) {
         const { text } = await readUpTo(response, ERROR_BYTES_MAX)
-        throw new StatusError(endpoint, response, text, secretsOf(connection, request.password))
+        throw new StatusError(endpoint, response, text, listSecrets(connection, request.password))
       }
       return { response, endpoint, connection, failed, [Symbol.dispose]: close }
     } catch (failure) {
@@ -279,10 +287,10 @@ export class HttpClient {
 }
 
 class NotConnectedError extends Error {}
-class GarbageError extends Error {}
+class InvalidResponseError extends Error {}
 
 /** Creates the request and starts connecting. Nothing is sent until the caller calls `sent.end`. */
-async function prepare(endpoint: RemoteAddress, connection: Connection, request: HttpRequest) {
+async function createRequest(endpoint: RemoteAddress, connection: Connection, request: HttpRequest) {
   const { method = 'GET', path, query = {}, body } = request
   const parameters = new URLSearchParams(
     Object.entries(query).flatMap(([key, values]) =>
@@ -305,7 +313,7 @@ async function prepare(endpoint: RemoteAddress, connection: Connection, request:
   if (!endpoint.usesTls) return { sent: plainRequest(options), content }
   const https = await import('node:https')
   try {
-    return { sent: https.request({ ...options, ...tlsOptionsOf(connection) }), content }
+    return { sent: https.request({ ...options, ...toTlsOptions(connection) }), content }
   } catch (failure) {
     throw new Error(`the TLS files cannot be used: ${messageOf(failure)}`, { cause: failure })
   }
@@ -322,27 +330,28 @@ async function readUpTo(response: IncomingMessage, bytesMax: number) {
   return { text: Buffer.concat(chunks).toString(), isWhole: true }
 }
 
-function tooLong(endpoint: string, bytesMax = RESPONSE_BYTES_MAX): Error {
-  return new GarbageError(`${endpoint} returned more than ${bytesMax / 2 ** 20} MiB`)
+function createTooLongError(endpoint: string, bytesMax = RESPONSE_BYTES_MAX): Error {
+  return new InvalidResponseError(`${endpoint} returned more than ${bytesMax / 2 ** 20} MiB`)
 }
 
 function parse<T>(text: string, schema: z.ZodType<T>, endpoint: string): T {
   if (hasTooManyBrackets(text))
-    throw new GarbageError(`${endpoint} returned more than ${BRACKETS_MAX} items`)
+    throw new InvalidResponseError(`${endpoint} returned more than ${BRACKETS_MAX} items`)
   let json: unknown
   try {
     json = text.trim() === '' ? undefined : JSON.parse(text)
   } catch {
-    throw new GarbageError(
+    throw new InvalidResponseError(
       `${endpoint} returned a response that is not JSON: ${quoteLine(text.slice(0, 200))}`,
     )
   }
-  const limit = exceededLimit(json)
-  if (limit !== undefined) throw new GarbageError(`${endpoint} returned more than ${limit} items`)
+  const limit = findExceededItemLimit(json)
+  if (limit !== undefined)
+    throw new InvalidResponseError(`${endpoint} returned more than ${limit} items`)
   const parsed = schema.safeParse(json)
   if (parsed.success) return parsed.data
   const place = quoteLine(parsed.error.issues[0]?.path.join('.'))
-  throw new GarbageError(
+  throw new InvalidResponseError(
     `${endpoint} returned JSON in an unexpected format${place ? `, at ${place}` : ''}`,
   )
 }
@@ -357,7 +366,7 @@ function hasTooManyBrackets(text: string): boolean {
  * Checks the number of items at every depth of a parsed JSON value. Returns the limit that is exceeded,
  * or undefined if none is.
  */
-function exceededLimit(json: unknown): number | undefined {
+function findExceededItemLimit(json: unknown): number | undefined {
   let allItems = 0
   for (const open = [json]; open.length > 0; ) {
     const value = open.pop()
@@ -375,7 +384,7 @@ function exceededLimit(json: unknown): number | undefined {
  * Extracts the error message from a response body. Kubernetes, Docker, etcd and Elasticsearch all wrap
  * the message in JSON.
  */
-function messageIn(body: string): string {
+function parseErrorMessage(body: string): string {
   try {
     const { message, error } = JSON.parse(body) as { message?: unknown; error?: { reason?: unknown } }
     return [message, error, error?.reason].find(words => typeof words === 'string') ?? body
@@ -397,7 +406,7 @@ function withoutSecrets(text: string, secrets: readonly string[]): string {
  * first, because redacting a shorter secret that is part of a longer one would leave the rest of the
  * longer one visible.
  */
-function secretsOf({ headers }: Connection, password = ''): string[] {
+function listSecrets({ headers }: Connection, password = ''): string[] {
   const secrets = Object.values(headers).flatMap(value => {
     const [, scheme, secret = value] = /^(Basic|Bearer|ApiKey) (.*)/.exec(value) ?? []
     if (scheme === undefined || scheme === 'Bearer') return [secret]

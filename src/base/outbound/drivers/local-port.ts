@@ -5,13 +5,13 @@
 import { stat } from 'node:fs/promises'
 import type { Socket } from 'node:net'
 import { networkInterfaces } from 'node:os'
-import { canonicalIp, findAccount, listenersBehind } from '../../tools/index.ts'
+import { canonicalIp, findAccount, findListenerUids } from '../../tools/index.ts'
 
 /**
  * Specifies which local users may receive a token or password. Root and the agent's own user are always
  * allowed.
  */
-export interface Secret {
+export interface SecretRecipients {
   /** The system users under which the server usually runs, such as `consul`. */
   readonly users: readonly string[]
   /**
@@ -31,13 +31,16 @@ const namesByUid = new Map<number, string | undefined>()
  * @returns the reason why it may not, as a phrase that follows the peer's address in a message.
  *   Undefined if the peer is trusted or is on another host
  */
-export async function localPortProblem(socket: Socket, secret: Secret): Promise<string | undefined> {
+export async function findLocalPortProblem(
+  socket: Socket,
+  secret: SecretRecipients,
+): Promise<string | undefined> {
   const { remoteAddress: ip, remotePort: port, localAddress, localPort } = socket
   if (ip === undefined || port === undefined || localPort === undefined) return 'closed the connection'
   if (!mayBeThisHost(ip, localAddress ?? ip)) return undefined
-  for (const uid of await listenersBehind({ ip, port }, localPort)) {
+  for (const uid of await findListenerUids({ ip, port }, localPort)) {
     if (uid === 'unknown') return 'has stopped listening'
-    if (uid === 0 || uid === process.geteuid?.() || uid === (await ownerOf(secret.file))) continue
+    if (uid === 0 || uid === process.geteuid?.() || uid === (await readOwnerUid(secret.file))) continue
     if (!namesByUid.has(uid)) namesByUid.set(uid, findAccount(String(uid))?.name)
     const user = namesByUid.get(uid) ?? String(uid)
     if (secret.users.includes(user)) continue
@@ -47,18 +50,18 @@ export async function localPortProblem(socket: Socket, secret: Secret): Promise<
   return undefined
 }
 
-function mayBeThisHost(farIp: string, nearIp: string): boolean {
+function mayBeThisHost(remoteIp: string, localIp: string): boolean {
   const plain = (ip: string) => canonicalIp(ip.replace(/%.*/, '')) ?? ip
-  const [far, near] = [plain(farIp), plain(nearIp)]
-  if (far === near || /^127\.|^::1$/.test(far)) return true
-  const own = Object.values(networkInterfaces()).flatMap((all = []) =>
+  const [remote, local] = [plain(remoteIp), plain(localIp)]
+  if (remote === local || /^127\.|^::1$/.test(remote)) return true
+  const hostIps = Object.values(networkInterfaces()).flatMap((all = []) =>
     all.map(({ address }) => plain(address)),
   )
   // `networkInterfaces` omits interfaces that have no carrier. If the socket's local address is missing
   // from the list, it belongs to such an interface, so the connection cannot have left this host.
-  return own.includes(far) || !own.includes(near)
+  return hostIps.includes(remote) || !hostIps.includes(local)
 }
 
-async function ownerOf(file: string | undefined): Promise<number | undefined> {
+async function readOwnerUid(file: string | undefined): Promise<number | undefined> {
   return file === undefined ? undefined : (await stat(file).catch(() => undefined))?.uid
 }

@@ -31,7 +31,7 @@ export interface PathEntry {
 }
 
 const SYSTEM_DIRECTORIES = ['/usr/bin', '/bin', '/usr/sbin', '/sbin', '/run/current-system/sw/bin']
-const LOOKUP_MS = 10_000
+const LOOKUP_TIMEOUT_MS = 10_000
 /** The maximum number of symbolic links in one path, as in the kernel. */
 const LINKS_MAX = 40
 const STICKY = 0o1000
@@ -40,7 +40,7 @@ const STICKY = 0o1000
  * Returns the absolute path of a system program. It doesn't search PATH, because PATH can include
  * directories that an application controls.
  */
-export function systemProgram(name: string): string {
+export function findSystemProgram(name: string): string {
   const paths = SYSTEM_DIRECTORIES.map(directory => `${directory}/${name}`)
   return paths.find(path => existsSync(path)) ?? `/usr/bin/${name}`
 }
@@ -51,11 +51,15 @@ export function systemProgram(name: string): string {
  * @throws if the host lacks the resources to start the lookup (EAGAIN or ENOMEM)
  */
 export function findAccount(user: string): Account | undefined {
-  const outputOf = (program: string, ...args: string[]) =>
-    execFileSync(systemProgram(program), args, { encoding: 'utf8', timeout: LOOKUP_MS, stdio: 'pipe' })
+  const runProgram = (program: string, ...args: string[]) =>
+    execFileSync(findSystemProgram(program), args, {
+      encoding: 'utf8',
+      timeout: LOOKUP_TIMEOUT_MS,
+      stdio: 'pipe',
+    })
   try {
-    const [name = '', , uid, gid, , home = '/'] = outputOf('getent', 'passwd', '--', user).split(':')
-    const groups = outputOf('id', '-G', '--', name).trim().split(' ').map(Number)
+    const [name = '', , uid, gid, , home = '/'] = runProgram('getent', 'passwd', '--', user).split(':')
+    const groups = runProgram('id', '-G', '--', name).trim().split(' ').map(Number)
     return { name, uid: Number(uid), gid: Number(gid), groups, home }
   } catch (failure) {
     if (hasCode(failure, 'EAGAIN') || hasCode(failure, 'ENOMEM')) throw failure
@@ -67,19 +71,19 @@ export function findAccount(user: string): Account | undefined {
  * Returns a `setpriv` command prefix that runs a command as the given user. `setpriv` itself runs as
  * root, so it must not receive an application's environment variables.
  */
-export function commandAs(
+export function buildRunAsPrefix(
   { uid, gid, groups }: Pick<Account, 'uid' | 'gid' | 'groups'>,
   { noNewPrivileges = true } = {},
 ): [string, ...string[]] {
   const ids = [`--reuid=${uid}`, `--regid=${gid}`, `--groups=${groups.join(',')}`]
-  return [systemProgram('setpriv'), ...ids, ...(noNewPrivileges ? ['--no-new-privs'] : []), '--']
+  return [findSystemProgram('setpriv'), ...ids, ...(noNewPrivileges ? ['--no-new-privs'] : []), '--']
 }
 
 /**
  * Returns the components of a path that a user other than root can modify, following symlinks. If the
  * path doesn't exist, the result shows who can create it.
  */
-export function foreignEntriesOf(path: string): PathEntry[] {
+export function listNonRootWritableEntries(path: string): PathEntry[] {
   const entries: PathEntry[] = []
   const names = (isAbsolute(path) ? path : `${process.cwd()}/${path}`).split('/')
   let current = '/'
@@ -88,19 +92,20 @@ export function foreignEntriesOf(path: string): PathEntry[] {
     if (name === '..') current = dirname(current)
     if (['', '.', '..'].includes(name)) continue
     const next = join(current, name)
-    const stats = statsOf(next)
-    if (stats === undefined) return [...entries, ...missingIn(current)].filter(isForeign)
-    entries.push(...entryOf(current, { isPassed: true }))
+    const stats = tryLstat(next)
+    if (stats === undefined)
+      return [...entries, ...readParentOfMissingPath(current)].filter(isNonRootWritable)
+    entries.push(...readPathEntry(current, { isPassed: true }))
     if (stats.isSymbolicLink()) {
       links++
-      entries.push(...entryOf(next))
+      entries.push(...readPathEntry(next))
       const target = readlinkSync(next)
       names.unshift(...target.split('/'))
       if (isAbsolute(target)) current = '/'
     } else current = next
   }
-  entries.push(...entryOf(current))
-  return entries.filter(isForeign)
+  entries.push(...readPathEntry(current))
+  return entries.filter(isNonRootWritable)
 }
 
 /** Returns true if the user owns the file or directory, or has permission to write to it. */
@@ -109,13 +114,13 @@ export function canChange(account: Account, { uid, gid, sharedWith }: PathEntry)
   return sharedWith === 'group' && account.groups.includes(gid)
 }
 
-function isForeign({ uid, sharedWith }: PathEntry): boolean {
+function isNonRootWritable({ uid, sharedWith }: PathEntry): boolean {
   return uid !== 0 || sharedWith !== 'nobody'
 }
 
-function missingIn(directory: string): PathEntry[] {
-  const canOnlyCreate = !entryOf(directory, { isPassed: true }).some(isForeign)
-  return entryOf(directory).map(entry => ({ ...entry, canOnlyCreate }))
+function readParentOfMissingPath(directory: string): PathEntry[] {
+  const canOnlyCreate = !readPathEntry(directory, { isPassed: true }).some(isNonRootWritable)
+  return readPathEntry(directory).map(entry => ({ ...entry, canOnlyCreate }))
 }
 
 /**
@@ -124,8 +129,8 @@ function missingIn(directory: string): PathEntry[] {
  * @param options.isPassed true if the path is a directory that is only traversed on the way to an
  *   existing entry
  */
-function entryOf(path: string, { isPassed = false } = {}): PathEntry[] {
-  const stats = statsOf(path)
+function readPathEntry(path: string, { isPassed = false } = {}): PathEntry[] {
+  const stats = tryLstat(path)
   if (stats === undefined) return []
   const { uid, gid } = stats
   // In a sticky directory such as /tmp, only the owner of an entry can replace it.
@@ -134,7 +139,7 @@ function entryOf(path: string, { isPassed = false } = {}): PathEntry[] {
   return [{ path, uid, gid, sharedWith: mode & 0o002 ? 'all' : mode & 0o020 ? 'group' : 'nobody' }]
 }
 
-function statsOf(path: string): Stats | undefined {
+function tryLstat(path: string): Stats | undefined {
   try {
     return lstatSync(path)
   } catch {

@@ -27,7 +27,7 @@ export async function replaceFile(
   mode = 0o600,
 ): Promise<void> {
   await removeLeftoverTemporariesOnce(path)
-  const temporary = temporaryFor(path)
+  const temporary = reserveTemporaryPath(path)
   try {
     await writeSynced(temporary, content, mode)
     await rename(temporary, path)
@@ -44,7 +44,7 @@ export async function replaceFile(
 /** The names of the temporary files in use. Two concurrent writes to one path need different names. */
 const temporaries = new Set<string>()
 
-function temporaryFor(path: string): string {
+function reserveTemporaryPath(path: string): string {
   let name = `${path}.${process.pid}.tmp`
   for (let i = 2; temporaries.has(name); i++) name = `${path}.${process.pid}-${i}.tmp`
   temporaries.add(name)
@@ -76,7 +76,7 @@ const TEMPORARY_PATTERN = /^\.([1-9]\d{0,6})(-\d{1,6})?\.tmp$/
  * throws.
  */
 export async function removeLeftoverTemporaries(path: string): Promise<void> {
-  for (const name of await namesStartingWith(path)) {
+  for (const name of await listNamesWithPrefix(path)) {
     const pid = TEMPORARY_PATTERN.exec(name.slice(basename(path).length))?.[1]
     if (pid === undefined) continue
     const temporary = join(dirname(path), name)
@@ -85,7 +85,7 @@ export async function removeLeftoverTemporaries(path: string): Promise<void> {
   }
 }
 
-async function namesStartingWith(path: string): Promise<string[]> {
+async function listNamesWithPrefix(path: string): Promise<string[]> {
   const names: string[] = []
   let count = 0
   try {

@@ -3,8 +3,8 @@ import { groupBy } from '../group-by.ts'
 import { unmappedIp } from '../address.ts'
 
 const PER_ADDRESS_MAX = 64
-const OF_UNTRUSTED_MAX = 128
-const OF_MEMBERS_MAX = 256
+const UNTRUSTED_CONNECTIONS_MAX = 128
+const MEMBER_CONNECTIONS_MAX = 256
 
 /**
  * Limits the number of connections that haven't authenticated yet. There are three limits: one per IP
@@ -21,28 +21,30 @@ export function limitConnections(
   isMember: (ip: string) => boolean,
 ): (socket: Socket) => void {
   /** Maps each connection to its peer's IP address, with the oldest connection first. */
-  const ofUntrusted = new Map<Socket, string>()
-  const ofMembers = new Map<Socket, string>()
+  const untrustedConnections = new Map<Socket, string>()
+  const memberConnections = new Map<Socket, string>()
   server.on('connection', (socket: Socket) => {
     const ip = ipOf(socket)
-    const open = isMember(ip) ? ofMembers : ofUntrusted
+    const open = isMember(ip) ? memberConnections : untrustedConnections
     open.set(socket, ip)
     socket.once('close', () => open.delete(socket))
     if (open.size <= PER_ADDRESS_MAX) return
     const byAddress = [...groupBy(open.keys(), connection => open.get(connection)).values()]
-    const most = byAddress.reduce((a, b) => (b.length > a.length ? b : a))
-    const isFull = open.size > (open === ofMembers ? OF_MEMBERS_MAX : OF_UNTRUSTED_MAX)
-    const [oldest] = most
-    if (oldest === undefined || (!isFull && most.length <= PER_ADDRESS_MAX)) return
+    const largestGroup = byAddress.reduce((a, b) => (b.length > a.length ? b : a))
+    const isFull =
+      open.size > (open === memberConnections ? MEMBER_CONNECTIONS_MAX : UNTRUSTED_CONNECTIONS_MAX)
+    const [oldest] = largestGroup
+    if (oldest === undefined || (!isFull && largestGroup.length <= PER_ADDRESS_MAX)) return
     open.delete(oldest)
     oldest.destroy()
   })
   // TLS wraps a connection in a different socket object, so find the original by its remote address and
   // port.
-  return shown => {
-    for (const open of [ofUntrusted, ofMembers])
+  return authenticated => {
+    for (const open of [untrustedConnections, memberConnections])
       for (const [socket, ip] of open)
-        if (ip === ipOf(shown) && socket.remotePort === shown.remotePort) open.delete(socket)
+        if (ip === ipOf(authenticated) && socket.remotePort === authenticated.remotePort)
+          open.delete(socket)
   }
 }
 

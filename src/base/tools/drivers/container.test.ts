@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { temporaryStorageOf, uniqueHostName } from './container.ts'
+import { detectTemporaryStorage, uniqueHostName } from './container.ts'
 
 const ID = '3f2a'.padEnd(64, '0')
 const mounts = (path: string) => `612 600 254:0 ${path} /etc/hostname rw,relatime - ext4 /dev/vda rw\n`
@@ -24,7 +24,8 @@ test('a directory counts as temporary on tmpfs, in a container without a volume,
     mount('/', '/', 'overlay'),
     mount(`/docker/containers/${id}/hostname`, '/etc/hostname', 'ext4'),
   ]
-  const storageWith = (...mounts: string[]) => temporaryStorageOf('/var/lib/muster', mounts.join('\n'))
+  const storageWith = (...mounts: string[]) =>
+    detectTemporaryStorage('/var/lib/muster', mounts.join('\n'))
   expect([
     storageWith(mount('/', '/', 'ext4'), mount('/', '/var/lib/must', 'tmpfs')),
     storageWith(mount('/', '/', 'ext4'), mount('/', '/var', 'tmpfs')),

@@ -15,7 +15,7 @@ const CONTAINER_ID = /\/([0-9a-f]{64})\/(?:userdata\/)?hostname /
  * Returns true if this is the main process of a container, which means that the container stops when
  * this process exits.
  */
-export function isMainOfContainer(): boolean {
+export function isContainerMainProcess(): boolean {
   return process.pid === 1 || INIT.test(readText(`/proc/${process.ppid}/comm`).trim())
 }
 
@@ -33,7 +33,7 @@ export function uniqueHostName(hostName: string, mounts = readText('/proc/self/m
 }
 
 /** True if `uniqueHostName` could have made `name` from `hostName`, such as `s2-e8ec` from `s2`. */
-export function hasHostName(name: string, hostName: string): boolean {
+export function isDerivedFromHostName(name: string, hostName: string): boolean {
   return name.startsWith(hostName) && /^-[0-9a-f]{4}$/.test(name.slice(hostName.length))
 }
 
@@ -47,11 +47,11 @@ export type TemporaryStorage = 'memory' | 'container' | 'anonymous-volume'
  * Returns the kind of temporary storage that a directory is on. See proc_pid_mountinfo(5).
  * @returns undefined if the storage is permanent, or if its kind is not known
  */
-export function temporaryStorageOf(
+export function detectTemporaryStorage(
   directory: string,
   mounts = readText('/proc/self/mountinfo'),
 ): TemporaryStorage | undefined {
-  const around = mounts
+  const enclosingMounts = mounts
     .split('\n')
     .map(line => {
       const [, , , root = '', point = '?'] = line.split(' ')
@@ -60,7 +60,7 @@ export function temporaryStorageOf(
     .filter(({ point }) => point === '/' || `${directory}/`.startsWith(`${point}/`))
   // The innermost mount applies. If two mounts have the same mount point, the later one hides the
   // earlier one.
-  const mount = around.toSorted((a, b) => a.point.length - b.point.length).at(-1)
+  const mount = enclosingMounts.toSorted((a, b) => a.point.length - b.point.length).at(-1)
   if (mount?.type === 'tmpfs' || mount?.type === 'ramfs') return 'memory'
   if (/\/volumes\/[0-9a-f]{64}\/_data$/.test(mount?.root ?? '')) return 'anonymous-volume'
   return mount?.point === '/' && CONTAINER_ID.test(mounts) ? 'container' : undefined

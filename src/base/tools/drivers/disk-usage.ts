@@ -1,22 +1,22 @@
 import { execFile } from 'node:child_process'
-import { systemProgram } from './account.ts'
+import { findSystemProgram } from './account.ts'
 
-const COUNT_MS_MAX = 30_000
+const DU_TIMEOUT_MS = 30_000
 
 /**
  * Returns the disk usage of a directory, or Infinity if it has too many files to count. For an application's files, use
  * `measure` in `host/volumes`.
  */
-export function diskUsageOf(
+export function measureDiskUsage(
   path: string,
   unit: 'bytes' | 'inodes',
   signal?: AbortSignal,
 ): Promise<number> {
-  const du = [systemProgram('du'), '-sxH', unit === 'bytes' ? '--block-size=1' : '--inodes', path]
+  const du = [findSystemProgram('du'), '-sxH', unit === 'bytes' ? '--block-size=1' : '--inodes', path]
   return new Promise(resolve => {
     // Ignore errors if there is output, because `du` still prints a total when files disappear while it
     // counts.
-    execFile(systemProgram('nice'), du, { timeout: COUNT_MS_MAX, signal }, (error, output) =>
+    execFile(findSystemProgram('nice'), du, { timeout: DU_TIMEOUT_MS, signal }, (error, output) =>
       resolve(Number.parseInt(output, 10) || (error?.killed ? Infinity : 0)),
     )
   })

@@ -1,7 +1,7 @@
 import type { Clock } from '../clock.ts'
 import { messageOf } from '../errors.ts'
 import { formatAge, quoteLine } from '../format.ts'
-import { hideSecrets, hideValues } from '../secrets.ts'
+import { hideSecrets, hideKnownSecrets } from '../secrets.ts'
 import { OUTPUT_BYTES_MAX, runScript } from './script.ts'
 
 /** One run of a command line from the configuration, such as `failover.hook`. */
@@ -61,7 +61,7 @@ export async function runHook(call: HookCall, clock: Clock): Promise<string | un
     // Truncated output can start in the middle of a secret, which redaction would miss, so drop the
     // first line.
     if (result.output.length >= OUTPUT_BYTES_MAX) lines.shift()
-    const lastLine = hideValues(lines.at(-1) ?? '', call.secrets)
+    const lastLine = hideKnownSecrets(lines.at(-1) ?? '', call.secrets)
     return [how, quoteLine(hideSecrets(lastLine))].filter(Boolean).join(': ')
   } catch (failure) {
     return messageOf(failure)

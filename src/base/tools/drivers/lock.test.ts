@@ -4,8 +4,14 @@ import { existsSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
-import { lockFile, lockHolders } from './lock.ts'
-import { identify, isAlive, readProcess, signalGroup, signalProcess } from './process-identity.ts'
+import { lockFile, findLockHolders } from './lock.ts'
+import {
+  identifyProcess,
+  isAlive,
+  readProcess,
+  signalGroup,
+  signalProcess,
+} from './process-identity.ts'
 
 let directory: string
 let children: ChildProcess[]
@@ -46,7 +52,7 @@ test('a child process that inherits a lock holds it until it exits, and is liste
   const child = started(['sleep', '60'], lock?.fd)
   lock?.release()
   expect(await lockFile(path)).toBeUndefined()
-  expect(lockHolders(path)).toEqual([child.pid])
+  expect(findLockHolders(path)).toEqual([child.pid])
   child.kill('SIGKILL')
   await once(child, 'exit')
   const free = await lockFile(path)
@@ -56,7 +62,7 @@ test('a child process that inherits a lock holds it until it exits, and is liste
 
 test('a process keeps its identity after `exec`, as HAProxy’s master does when it reloads', async () => {
   const child = started(['sh', '-c', 'echo one; exec sh -c "echo two; exec sleep 60"'])
-  const identity = identify(child.pid as number)
+  const identity = identifyProcess(child.pid as number)
   expect(identity).toBeDefined()
   expect(identity && isAlive(identity)).toBe(true)
   const before = readProcess(child.pid as number)?.startTime
@@ -70,7 +76,7 @@ test('a process keeps its identity after `exec`, as HAProxy’s master does when
 
 test('a process with a different start time or boot ID is not signaled', async () => {
   const child = started(['sleep', '60'])
-  const identity = identify(child.pid as number)
+  const identity = identifyProcess(child.pid as number)
   if (identity === undefined) throw new Error('the child is not there')
   for (const other of [
     { ...identity, startTime: '1' },
@@ -82,7 +88,7 @@ test('a process with a different start time or boot ID is not signaled', async (
   }
   expect(signalProcess(identity, 'SIGTERM')).toBe(true)
   expect(await once(child, 'exit')).toEqual([null, 'SIGTERM'])
-  expect(identify(identity.pid)).toBeUndefined()
+  expect(identifyProcess(identity.pid)).toBeUndefined()
 })
 
 test('a zombie counts as dead, although kill(pid, 0) succeeds', async () => {
@@ -94,14 +100,14 @@ test('a zombie counts as dead, although kill(pid, 0) succeeds', async () => {
   const pid = Number(line.toString())
   while (readProcess(pid)?.state !== 'Z') await new Promise(resolve => setImmediate(resolve))
   expect(process.kill(pid, 0)).toBe(true)
-  expect(identify(pid)).toBeUndefined()
+  expect(identifyProcess(pid)).toBeUndefined()
 })
 
 test('the members of a process group can be signaled after their leader has died', async () => {
   const leader = started(['sh', '-c', 'sleep 60 & echo $!; read never <&3; sleep 60'])
-  const identity = identify(leader.pid as number)
+  const identity = identifyProcess(leader.pid as number)
   const [line] = (await once(leader.stdout as NodeJS.ReadableStream, 'data')) as [Buffer]
-  const member = identify(Number(line.toString()))
+  const member = identifyProcess(Number(line.toString()))
   if (identity === undefined || member === undefined) throw new Error('they are not there')
   leader.kill('SIGKILL')
   await once(leader, 'exit')
@@ -119,5 +125,5 @@ test('a process with another file at the same path holds no lock', { tags: 'root
   const other = spawn('unshare', ['--mount', 'sh', '-c', script, directory, path])
   children.push(other)
   await once(other.stdout, 'data')
-  expect(lockHolders(path)).toEqual([])
+  expect(findLockHolders(path)).toEqual([])
 })

@@ -14,7 +14,7 @@ import {
 import { basename } from 'node:path'
 import { type Clock, sleep } from '../clock.ts'
 import { MusterError } from '../errors.ts'
-import { processIds, readProc } from './process-identity.ts'
+import { processIds, tryProcAccess } from './process-identity.ts'
 
 /** Locking failed, for example because `flock` is missing. Nothing is locked. */
 class LockError extends MusterError {
@@ -91,7 +91,7 @@ export async function waitForLock(
  * missing from the result. Files are compared by device and inode, because the same path can refer to a
  * different file in another mount namespace.
  */
-export function lockHolders(path: string): number[] {
+export function findLockHolders(path: string): number[] {
   const [name, { dev, ino }] = [basename(realpathSync(path)), statSync(path)]
   const isFile = (link: string) => {
     // Compare names first, because `stat` can hang on a network file system.
@@ -100,8 +100,8 @@ export function lockHolders(path: string): number[] {
     return file.dev === dev && file.ino === ino
   }
   const holds = (pid: number) =>
-    readProc([], () => readdirSync(`/proc/${pid}/fd`)).some(fd =>
-      readProc(false, () => isFile(`/proc/${pid}/fd/${fd}`)),
+    tryProcAccess([], () => readdirSync(`/proc/${pid}/fd`)).some(fd =>
+      tryProcAccess(false, () => isFile(`/proc/${pid}/fd/${fd}`)),
     )
   return processIds().filter(pid => pid !== process.pid && holds(pid))
 }

@@ -2,8 +2,8 @@
 import { spawnSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { hasCode } from '../errors.ts'
-import { systemProgram } from './account.ts'
-import { readProc } from './process-identity.ts'
+import { findSystemProgram } from './account.ts'
+import { tryProcAccess } from './process-identity.ts'
 
 /**
  * The `oom_score_adj` value for each kind of process; see proc(5). The kernel adds this value to the
@@ -12,15 +12,15 @@ import { readProc } from './process-identity.ts'
  */
 export const OOM_SCORES = { build: 1_000, replica: 700, hook: 700, data: 400 } as const
 
-const results = new Map<string, boolean>()
+const workingPrefixCache = new Map<string, boolean>()
 
 /**
  * Returns a command prefix that raises the OOM score of a command and all its children. The prefix is
  * empty if `choom` doesn't work on this host. It never lowers the score, because that requires a
  * capability.
  */
-export function withOomScore(score: number): string[] {
-  const prefixFor = (value: number) => [systemProgram('choom'), '-n', String(value), '--']
+export function buildOomScorePrefix(score: number): string[] {
+  const prefixFor = (value: number) => [findSystemProgram('choom'), '-n', String(value), '--']
   if (!isWorkingPrefix(prefixFor(OOM_SCORES.build))) return []
   return prefixFor(Math.max(score, Number(readFileSync('/proc/self/oom_score_adj', 'latin1'))))
 }
@@ -28,7 +28,7 @@ export function withOomScore(score: number): string[] {
 /** Sets the OOM score of running processes, skipping those that this user isn't allowed to change. */
 export function setOomScore(pids: readonly number[], score: number): void {
   for (const pid of pids)
-    readProc(undefined, () => writeFileSync(`/proc/${pid}/oom_score_adj`, String(score)))
+    tryProcAccess(undefined, () => writeFileSync(`/proc/${pid}/oom_score_adj`, String(score)))
 }
 
 /**
@@ -36,12 +36,12 @@ export function setOomScore(pids: readonly number[], score: number): void {
  * for each program.
  */
 export function isWorkingPrefix([program = '', ...args]: readonly string[]): boolean {
-  if (results.has(program)) return results.get(program) === true
+  if (workingPrefixCache.has(program)) return workingPrefixCache.get(program) === true
   const { status, signal, error } = spawnSync(program, [...args, '/bin/sh', '-c', ':'], {
     stdio: 'ignore',
   })
   // Don't cache a failure that may be temporary, such as running out of memory or processes.
   if (signal === null && (error === undefined || hasCode(error, 'ENOENT')))
-    results.set(program, status === 0)
+    workingPrefixCache.set(program, status === 0)
   return status === 0
 }

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { stableIpv6s } from './own-address.ts'
+import { listStableIpv6Addresses } from './own-address.ts'
 
 test("temporary and deprecated IPv6 addresses aren't considered stable enough for DNS", () => {
   const table = [
@@ -9,5 +9,5 @@ test("temporary and deprecated IPv6 addresses aren't considered stable enough fo
     '20010db8000200000000000000000050 01 80 00 80       lo',
     'fe800000000000000000000000000001 02 40 20 80     eth0',
   ]
-  expect(stableIpv6s(`${table.join('\n')}\n`)).toEqual(['2001:db8:2::12'])
+  expect(listStableIpv6Addresses(`${table.join('\n')}\n`)).toEqual(['2001:db8:2::12'])
 })

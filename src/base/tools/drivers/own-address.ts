@@ -10,7 +10,7 @@ const WATCH_INTERVAL_MS = 2_000
 const LINK_LOCAL = /^(fe80:|169\.254\.)/i
 
 /** Formats this host's IP addresses for a message, such as `10.0.0.5 (eth0), 172.17.0.1 (docker0)`. */
-export function ownAddressesText(): string {
+export function formatLocalAddresses(): string {
   const texts = Object.entries(networkInterfaces()).flatMap(([name, addresses = []]) =>
     addresses
       .filter(({ address, internal }) => !internal && !LINK_LOCAL.test(address))
@@ -22,28 +22,28 @@ export function ownAddressesText(): string {
 /**
  * Watches the network interface that has `ip`, to detect when another address replaces `ip`. An
  * interface that has no address or no link is not reported as changed.
- * @param onLook called after each check with the addresses that have replaced `ip`, which is usually an
+ * @param onCheck called after each check with the addresses that have replaced `ip`, which is usually an
  *   empty list
  */
 export function watchAddress(
   ip: string,
-  onLook: (present: readonly string[]) => void,
+  onCheck: (present: readonly string[]) => void,
   clock: Clock,
   scope: Scope,
 ): void {
-  const name = Object.keys(networkInterfaces()).find(key => ipsOf(key).includes(ip))
+  const name = Object.keys(networkInterfaces()).find(key => readInterfaceIps(key).includes(ip))
   if (name === undefined) return // `ip` isn't local, such as a NAT address in `advertise`
   scope.run(async signal => {
     for (;;) {
       await sleep(clock, WATCH_INTERVAL_MS, signal).catch(() => undefined)
       if (signal.aborted) return
-      const ips = ipsOf(name).filter(own => isIP(own) === isIP(ip))
-      onLook(ips.includes(ip) ? [] : ips.filter(own => !LINK_LOCAL.test(own)))
+      const ips = readInterfaceIps(name).filter(own => isIP(own) === isIP(ip))
+      onCheck(ips.includes(ip) ? [] : ips.filter(own => !LINK_LOCAL.test(own)))
     }
   })
 }
 
-function ipsOf(name: string): string[] {
+function readInterfaceIps(name: string): string[] {
   try {
     return networkInterfaces()[name]?.map(({ address }) => address) ?? []
   } catch {
@@ -60,7 +60,7 @@ const UNSTABLE = 0x01 | 0x08 | 0x20 | 0x40
  * addresses are excluded, as are addresses on `lo` and on Docker's bridges.
  * @param table the contents of `/proc/net/if_inet6`
  */
-export function stableIpv6s(
+export function listStableIpv6Addresses(
   table = existsSync(IPV6_TABLE) ? readFileSync(IPV6_TABLE, 'utf8') : '',
 ): string[] {
   return table.split('\n').flatMap(row => {
@@ -73,6 +73,6 @@ export function stableIpv6s(
 /**
  * Returns the IP addresses of all network interfaces. In a container, this includes overlay networks.
  */
-export function interfaceIps(): string[] {
+export function listAllInterfaceIps(): string[] {
   return Object.values(networkInterfaces()).flatMap((all = []) => all.map(({ address }) => address))
 }

@@ -3,21 +3,21 @@ import { readFile } from 'node:fs/promises'
 import { createServer, isIPv4 } from 'node:net'
 import { type Address, canonicalIp, ipFromBytes, isWildcard } from '../address.ts'
 import type { Random } from '../random.ts'
-import { familyOf, openFiles, processIds, readProc } from './process-identity.ts'
+import { listProcessTree, listOpenFiles, processIds, tryProcAccess } from './process-identity.ts'
 
 /**
  * Describes the process that listens on a TCP address of this machine, for use in error messages.
  * @returns a string such as `nginx (pid 812)`, or undefined if nothing listens on the address
  */
-export function portHolder(address: Address): string | undefined {
+export function describePortHolder(address: Address): string | undefined {
   const socket = listeningSockets('/proc/net').find(
     ({ ip, port }) => port === address.port && isConflicting(ip, address.ip),
   )
   return (
     socket &&
-    holderText(
+    describeSocketOwner(
       socket,
-      processIds().find(pid => openFiles(pid).includes(socket.name)),
+      processIds().find(pid => listOpenFiles(pid).includes(socket.name)),
     )
   )
 }
@@ -27,16 +27,16 @@ export function portHolder(address: Address): string | undefined {
  * @param pid the owning process, or undefined if it is unknown. Only root can see the sockets of other
  *   users' processes
  */
-export function holderText({ uid }: ListeningSocket, pid: number | undefined): string {
+export function describeSocketOwner({ uid }: ListeningSocket, pid: number | undefined): string {
   return pid === undefined
     ? `a process owned by user ${uid}`
     : `${processName(pid) || 'a process'} (pid ${pid})`
 }
 
 /** Explains why listening on a TCP address failed, for example `nginx (pid 812) uses it`. */
-export function listenProblem(failure: NodeJS.ErrnoException, address: Address): string {
+export function describeListenFailure(failure: NodeJS.ErrnoException, address: Address): string {
   const { code = '', message } = failure
-  if (code === 'EADDRINUSE') return `${portHolder(address) ?? 'another process'} uses it`
+  if (code === 'EADDRINUSE') return `${describePortHolder(address) ?? 'another process'} uses it`
   if (code === 'EADDRNOTAVAIL') return 'this machine does not have that address'
   return code === 'EACCES' ? 'listening on a port below 1024 needs privileges' : message
 }
@@ -45,10 +45,12 @@ export function listenProblem(failure: NodeJS.ErrnoException, address: Address):
  * Maps each listening TCP port of this host, on any address, to the process that listens on it. The
  * value is undefined if the process belongs to another user.
  */
-export function portHolders(
+export function listPortHolders(
   directory = '/proc/net',
 ): ReadonlyMap<number, { name: string; pid: number } | undefined> {
-  const owners = new Map(processIds().flatMap(pid => openFiles(pid).map(file => [file, pid] as const)))
+  const owners = new Map(
+    processIds().flatMap(pid => listOpenFiles(pid).map(file => [file, pid] as const)),
+  )
   const holderOf = (socket: string) => {
     const pid = owners.get(socket)
     return pid === undefined ? undefined : { name: processName(pid), pid }
@@ -61,7 +63,7 @@ export function portHolders(
  * @returns undefined if the process has exited or belongs to another user
  */
 export function listeningPorts(pid: number): number[] | undefined {
-  const files = new Set(familyOf(pid).flatMap(openFiles))
+  const files = new Set(listProcessTree(pid).flatMap(listOpenFiles))
   if (files.size === 0) return undefined
   const sockets = listeningSockets(`/proc/${pid}/net`).filter(({ name }) => files.has(name))
   return [...new Set(sockets.map(({ port }) => port))].sort((a, b) => a - b)
@@ -69,26 +71,28 @@ export function listeningPorts(pid: number): number[] | undefined {
 
 /**
  * Finds out which users could have accepted a TCP connection whose ends are both on this host.
- * @param far the server's end of the connection
- * @param nearPort the client's port
+ * @param serverAddress the server's end of the connection
+ * @param clientPort the client's port
  * @returns one of the following:
- * - the uids of the users who listen on `far`
+ * - the uids of the users who listen on `serverAddress`
  * - `['unknown']` if the listener has closed in the meantime
  * - an empty list if the kernel forwarded the connection, for example to a container
  */
-export async function listenersBehind(
-  far: Address,
-  nearPort: number,
+export async function findListenerUids(
+  serverAddress: Address,
+  clientPort: number,
 ): Promise<readonly (number | 'unknown')[]> {
-  const ip = canonicalIp(far.ip.replace(/%.*/, '')) ?? ''
-  const onPort = listeningSockets('/proc/net').filter(({ port }) => port === far.port)
+  const ip = canonicalIp(serverAddress.ip.replace(/%.*/, '')) ?? ''
+  const onPort = listeningSockets('/proc/net').filter(({ port }) => port === serverAddress.port)
   // The kernel picks the listener with the most specific address, so search in that order. Any user can
   // add a less specific listener on the same port, such as an IPv6-only one on [::].
-  for (const fitting of isIPv4(ip) ? [ip, '0.0.0.0', '::'] : [ip, '::']) {
-    const listeners = onPort.filter(socket => socket.ip === fitting)
+  for (const candidateIp of isIPv4(ip) ? [ip, '0.0.0.0', '::'] : [ip, '::']) {
+    const listeners = onPort.filter(socket => socket.ip === candidateIp)
     if (listeners.length > 0) return listeners.map(({ uid }) => uid)
   }
-  const [farHex, nearHex] = [far.port, nearPort].map(port => port.toString(16).padStart(4, '0'))
+  const [farHex, nearHex] = [serverAddress.port, clientPort].map(port =>
+    port.toString(16).padStart(4, '0'),
+  )
   const farEnd = new RegExp(`:${farHex} [0-9a-f]+:${nearHex} `, 'i')
   const tables = ['tcp', 'tcp6'].map(table => readFile(`/proc/net/${table}`, 'latin1').catch(() => ''))
   return (await Promise.all(tables)).some(table => farEnd.test(table)) ? ['unknown'] : []
@@ -107,9 +111,12 @@ let lastAutoPort: number | undefined
  * isn't: a new service may not be listening on it yet, or load balancers may still be sending requests
  * to it.
  */
-export function freePort(random: Random): number {
-  const taken = { has: isHeld }
-  lastAutoPort = portAfter(lastAutoPort ?? AUTO_PORTS.first + random.below(AUTO_PORTS.count), taken)
+export function allocateFreePort(random: Random): number {
+  const taken = { has: isPortInUse }
+  lastAutoPort = findNextFreePort(
+    lastAutoPort ?? AUTO_PORTS.first + random.below(AUTO_PORTS.count),
+    taken,
+  )
   return lastAutoPort
 }
 
@@ -117,7 +124,7 @@ export function freePort(random: Random): number {
  * Tests whether a port is in use by binding to it on all addresses. Reading /proc isn't enough, because
  * it omits sockets that are bound but not listening yet.
  */
-function isHeld(port: number): boolean {
+function isPortInUse(port: number): boolean {
   const server = createServer().on('error', () => undefined)
   const { listening } = server.listen({ port, exclusive: true }) // without a host, Node binds synchronously
   server.close()
@@ -125,7 +132,7 @@ function isHeld(port: number): boolean {
 }
 
 /** Returns the first port after `last` that isn't taken, wrapping around from 29999 to 20000. */
-export function portAfter(last: number, taken: Pick<ReadonlySet<number>, 'has'>): number {
+export function findNextFreePort(last: number, taken: Pick<ReadonlySet<number>, 'has'>): number {
   const { first, count } = AUTO_PORTS
   let port = last
   // If every port is taken, return one anyway. The service then fails to start, and the error names the
@@ -166,7 +173,7 @@ export function listeningSockets(
   protocol: 'tcp' | 'udp' = 'tcp',
 ): ListeningSocket[] {
   const tables = [protocol, `${protocol}6`].map(table =>
-    readProc([], () => listeningRows(`${directory}/${table}`, protocol)),
+    tryProcAccess([], () => readListeningRows(`${directory}/${table}`, protocol)),
   )
   if (!tables.every(rows => rows !== undefined)) return []
   return tables.flat().map(columns => {
@@ -186,7 +193,7 @@ export function listeningSockets(
  * busy host would block the agent.
  * @returns undefined if a UDP table has more than `UDP_ROWS_MAX` rows
  */
-function listeningRows(path: string, protocol: 'tcp' | 'udp'): string[][] | undefined {
+function readListeningRows(path: string, protocol: 'tcp' | 'udp'): string[][] | undefined {
   const file = openSync(path, 'r')
   const buffer = Buffer.alloc(4_096)
   const rows: string[][] = []
@@ -223,5 +230,5 @@ export function processName(pid: number): string {
 }
 
 function readText(path: string): string {
-  return readProc('', () => readFileSync(path, 'utf8'))
+  return tryProcAccess('', () => readFileSync(path, 'utf8'))
 }

@@ -78,7 +78,7 @@ type OnResult = (result: ProbeResult) => void
 function probeTcp(target: ProbeTarget & { kind: 'tcp' }, onResult: OnResult): () => void {
   const socket = connect(target.port, target.ip)
   socket.once('connect', () => onResult({}))
-  socket.on('error', error => onResult(failureOf(error, target)))
+  socket.on('error', error => onResult(toProbeFailure(error, target)))
   return () => socket.destroy()
 }
 
@@ -108,7 +108,7 @@ function probeHttp(
     })
     response.on('close', () => onResult({ ...result, body }))
   })
-  httpRequest.on('error', error => onResult(failureOf(error, target)))
+  httpRequest.on('error', error => onResult(toProbeFailure(error, target)))
   httpRequest.end()
   return () => httpRequest.destroy()
 }
@@ -118,7 +118,7 @@ function probeHttp(
  */
 const SETTINGS_FRAME = 4
 
-function failureOf(
+function toProbeFailure(
   error: NodeJS.ErrnoException & { rawPacket?: Buffer },
   target: ProbeTarget,
 ): ProbeResult {

@@ -31,7 +31,7 @@ export interface ProcessStat {
  * Returns the identity of the process with this pid, or undefined if the process has exited or is a
  * zombie.
  */
-export function identify(pid: number): ProcessIdentity | undefined {
+export function identifyProcess(pid: number): ProcessIdentity | undefined {
   const stat = readProcess(pid)
   return stat === undefined || isDead(stat)
     ? undefined
@@ -40,7 +40,7 @@ export function identify(pid: number): ProcessIdentity | undefined {
 
 /** True if the identified process still runs. False if another process has reused its pid. */
 export function isAlive(identity: ProcessIdentity): boolean {
-  const current = identify(identity.pid)
+  const current = identifyProcess(identity.pid)
   return current?.startTime === identity.startTime && current.bootId === identity.bootId
 }
 
@@ -69,7 +69,7 @@ export function signalGroup(leader: ProcessIdentity, signal: NodeJS.Signals): bo
  * Returns the live processes of a process group. This only works if the group's leader is also a
  * session leader.
  */
-export function groupMembers(group: number): ProcessStat[] {
+export function listProcessGroup(group: number): ProcessStat[] {
   if (!sendSignal(-group, 0)) return [] // avoid reading all of /proc if the group is empty
   return processIds()
     .map(readProcess)
@@ -77,12 +77,12 @@ export function groupMembers(group: number): ProcessStat[] {
     .filter(stat => stat.group === group && stat.session === group && !isDead(stat))
 }
 
-/** Returns a process and its descendants. Unlike `groupMembers`, it does not read all of /proc. */
-export function familyOf(pid: number): number[] {
+/** Returns a process and its descendants. Unlike `listProcessGroup`, it does not read all of /proc. */
+export function listProcessTree(pid: number): number[] {
   const family = new Set([pid])
   for (const parent of family)
-    for (const thread of readProc([], () => readdirSync(`/proc/${parent}/task`))) {
-      const children = readProc('', () =>
+    for (const thread of tryProcAccess([], () => readdirSync(`/proc/${parent}/task`))) {
+      const children = tryProcAccess('', () =>
         readFileSync(`/proc/${parent}/task/${thread}/children`, 'utf8'),
       )
       for (const child of children.match(/\d+/g) ?? []) family.add(Number(child))
@@ -99,17 +99,17 @@ export function processIds(): number[] {
 /**
  * Returns the open files and sockets of a process, as far as the current user is allowed to see them.
  */
-export function openFiles(pid: number): string[] {
+export function listOpenFiles(pid: number): string[] {
   const directory = `/proc/${pid}/fd`
-  const names = readProc([], () => readdirSync(directory))
-  return names.map(name => readProc('', () => readlinkSync(`${directory}/${name}`)))
+  const names = tryProcAccess([], () => readdirSync(directory))
+  return names.map(name => tryProcAccess('', () => readlinkSync(`${directory}/${name}`)))
 }
 
 /**
  * Calls `read`, which accesses a process's files in /proc. Returns `fallback` if the process has exited
  * or belongs to another user.
  */
-export function readProc<T>(fallback: T, read: () => T): T {
+export function tryProcAccess<T>(fallback: T, read: () => T): T {
   try {
     return read()
   } catch (failure) {
@@ -123,7 +123,7 @@ export function readProc<T>(fallback: T, read: () => T): T {
  * pid.
  */
 export function readProcess(pid: number): ProcessStat | undefined {
-  const text = readProc('', () => readFileSync(`/proc/${pid}/stat`, 'utf8'))
+  const text = tryProcAccess('', () => readFileSync(`/proc/${pid}/stat`, 'utf8'))
   // The command in field 2 can contain spaces and `)`, so `fields` starts after it, with field
   // 3.
   const fields = text.slice(text.lastIndexOf(')') + 2).split(' ')

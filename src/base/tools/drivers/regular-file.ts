@@ -14,9 +14,9 @@ export async function readRegularFile(path: string, bytesMax: number): Promise<s
     if (!stats.isFile()) throw new Error(`${path} is not a regular file`)
     if (stats.size > bytesMax)
       throw new Error(`${path} is ${stats.size} bytes long, but the limit is ${bytesMax} bytes`)
-    if (stats.size > 0) return (await readStart(file, stats.size)).toString()
+    if (stats.size > 0) return (await readFirstBytes(file, stats.size)).toString()
     // Files in /proc report a size of 0 and can be endless, so limit how much is read.
-    const bytes = await readStart(file, Math.min(bytesMax, UNSIZED_BYTES_MAX) + 1)
+    const bytes = await readFirstBytes(file, Math.min(bytesMax, UNSIZED_BYTES_MAX) + 1)
     if (bytes.length > Math.min(bytesMax, UNSIZED_BYTES_MAX)) throw new Error(`${path} is too long`)
     return bytes.toString()
   } finally {
@@ -24,7 +24,7 @@ export async function readRegularFile(path: string, bytesMax: number): Promise<s
   }
 }
 
-async function readStart(file: FileHandle, bytesMax: number): Promise<Buffer> {
+async function readFirstBytes(file: FileHandle, bytesMax: number): Promise<Buffer> {
   const buffer = Buffer.allocUnsafe(bytesMax)
   let length = 0
   while (length < bytesMax) {

@@ -82,7 +82,7 @@ export async function run(
       (bytes += chunk.length) > OUTPUT_BYTES_MAX ? child.stdout.destroy() : chunks.push(chunk),
     )
   const readers = (onLine === undefined ? [child.stderr] : [child.stdout, child.stderr]).map(stream =>
-    createInterface({ input: stream.pipe(lineLimiter()) }).on('line', line => {
+    createInterface({ input: stream.pipe(createLineLimiter()) }).on('line', line => {
       onLine?.(line)
       if (line.trim() !== '' && lastLines.push(line) > LAST_LINES_MAX) lastLines.shift()
     }),
@@ -110,7 +110,7 @@ export async function run(
  * Runs a program, and returns true if it exits with status 0. Returns false if it fails or is not
  * installed.
  */
-export function succeeds(command: readonly string[]): Promise<boolean> {
+export function commandSucceeds(command: readonly string[]): Promise<boolean> {
   return run(command).then(
     () => true,
     (failure: unknown) => {
@@ -124,7 +124,7 @@ export function succeeds(command: readonly string[]): Promise<boolean> {
  * Returns a stream that drops the middle of an overlong line, which `readline` would otherwise buffer
  * until it throws.
  */
-function lineLimiter(): Transform {
+function createLineLimiter(): Transform {
   let bytes = 0
   return new Transform({
     transform(chunk: Buffer, _encoding, done) {

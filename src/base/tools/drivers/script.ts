@@ -1,7 +1,7 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { hasCode, messageOf } from '../errors.ts'
 import { deferred } from '../timeout.ts'
-import { OOM_SCORES, withOomScore } from './oom-score.ts'
+import { OOM_SCORES, buildOomScorePrefix } from './oom-score.ts'
 
 export interface ScriptCall {
   readonly script: string
@@ -42,7 +42,7 @@ export function runScript(call: ScriptCall): RunningScript {
   const { promise: ended, resolve, reject } = deferred<ScriptResult>()
   let child: ChildProcess
   try {
-    const [program, ...args] = [...withOomScore(OOM_SCORES.hook), '/bin/sh', '-c', call.script]
+    const [program, ...args] = [...buildOomScorePrefix(OOM_SCORES.hook), '/bin/sh', '-c', call.script]
     child = spawn(program, args, {
       env: { ...process.env, ...call.env },
       detached: true,

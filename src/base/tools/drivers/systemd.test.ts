@@ -1,10 +1,12 @@
 import { expect, test } from 'vitest'
-import { hasRestartJob, unitIn } from './systemd.ts'
+import { hasRestartJob, parseUnitFromCgroups } from './systemd.ts'
 
 test('the systemd unit of a process is found with both cgroup v1 and v2', () => {
-  expect(unitIn('0::/system.slice/muster.service\n')).toBe('muster.service')
-  expect(unitIn('12:pids:/x\n1:name=systemd:/system.slice/muster.service\n')).toBe('muster.service')
-  expect(unitIn('0::/user.slice/user-0.slice/session-1.scope\n')).toBeUndefined()
+  expect(parseUnitFromCgroups('0::/system.slice/muster.service\n')).toBe('muster.service')
+  expect(parseUnitFromCgroups('12:pids:/x\n1:name=systemd:/system.slice/muster.service\n')).toBe(
+    'muster.service',
+  )
+  expect(parseUnitFromCgroups('0::/user.slice/user-0.slice/session-1.scope\n')).toBeUndefined()
 })
 
 test('only a restart job for the given unit counts as a restart', () => {

@@ -8,8 +8,8 @@ const TIMEOUT_MS = 1_000
  * Returns true if systemd is restarting this process, for example after `systemctl restart`. Returns
  * false if the host has no systemd, or if systemd doesn't respond.
  */
-export async function isRestartOfUnit(): Promise<boolean> {
-  const unit = ownUnit()
+export async function isUnitRestarting(): Promise<boolean> {
+  const unit = findOwnUnit()
   if (unit === undefined) return false
   return hasRestartJob(await systemctl('list-jobs', '--no-legend', '--plain'), unit)
 }
@@ -19,12 +19,12 @@ export async function isRestartOfUnit(): Promise<boolean> {
  * the cluster.
  */
 export async function stopOwnUnit(): Promise<void> {
-  const unit = ownUnit()
+  const unit = findOwnUnit()
   if (unit !== undefined) await systemctl('stop', '--no-block', unit)
 }
 
 /** Returns the state of a unit, such as `failed`. Undefined if there is no such unit. */
-export async function unitState(name: string): Promise<string | undefined> {
+export async function readUnitState(name: string): Promise<string | undefined> {
   const unit = await systemctl('show', name, '--property=LoadState,ActiveState')
   return unit.includes('LoadState=loaded') ? /ActiveState=(\S+)/.exec(unit)?.[1] : undefined
 }
@@ -35,7 +35,7 @@ export async function unitState(name: string): Promise<string | undefined> {
  * @returns false if this host has no systemd, or the unit isn't installed
  */
 export async function startUnit(): Promise<boolean> {
-  if ((await unitState('muster')) === undefined) return false
+  if ((await readUnitState('muster')) === undefined) return false
   await promisify(execFile)('systemctl', ['enable', '--now', '--no-block', 'muster'])
   return true
 }
@@ -49,12 +49,12 @@ export async function systemctl(...args: string[]): Promise<string> {
   )
 }
 
-function ownUnit(): string | undefined {
-  return unitIn(readFileSync('/proc/self/cgroup', 'utf8'))
+function findOwnUnit(): string | undefined {
+  return parseUnitFromCgroups(readFileSync('/proc/self/cgroup', 'utf8'))
 }
 
 /** Finds the systemd unit, such as `muster.service`, in the text of `/proc/self/cgroup`. */
-export function unitIn(cgroups: string): string | undefined {
+export function parseUnitFromCgroups(cgroups: string): string | undefined {
   return /\/([^/\n]+\.service)$/m.exec(cgroups)?.[1]
 }
 

@@ -1,9 +1,9 @@
 import { request } from 'node:http'
 import type { ErrorResponse } from '../responses/index.ts'
 import type { ResponseOf, ClientRequestOf, EndpointFor } from '../endpoints.ts'
-import { AgentUnreachableError, ApiResponseError, errorOfStatus } from '../errors.ts'
+import { AgentUnreachableError, ApiResponseError, toApiError } from '../errors.ts'
 import { toRawRequest } from '../raw-request.ts'
-import { responseOf } from './response.ts'
+import { sendJsonRequest } from './response.ts'
 
 /** The default timeout for a response. A request's `wait` parameter must be shorter than this. */
 const RESPONSE_MS_MAX = 10_000
@@ -45,9 +45,9 @@ type Arguments<Request> = object extends Request
 export async function apiRequest<E extends EndpointFor<'socket'>>(
   socketPath: string,
   endpoint: E,
-  ...[given, signal]: Arguments<ClientRequestOf<E>>
+  ...[params, signal]: Arguments<ClientRequestOf<E>>
 ): Promise<ResponseOf<E>> {
-  const { method, path, body } = toRawRequest(endpoint, given)
+  const { method, path, body } = toRawRequest(endpoint, params)
   if (path.length > PATH_BYTES_MAX) {
     throw new ApiResponseError(
       414,
@@ -56,17 +56,17 @@ export async function apiRequest<E extends EndpointFor<'socket'>>(
   }
   const timeout = SLOW_ENDPOINTS.includes(endpoint) ? SLOW_MS_MAX : RESPONSE_MS_MAX
   const options = { socketPath, method, path, agent: false, timeout, signal }
-  const response = await responseOf(request(options), body).catch((cause: unknown) => {
+  const response = await sendJsonRequest(request(options), body).catch((cause: unknown) => {
     throw new AgentUnreachableError(socketPath, { cause })
   })
   if (response.status === 200) return response.body as ResponseOf<E>
-  throw errorOfStatus(
+  throw toApiError(
     response.status,
     (response.body as Partial<ErrorResponse>).error ?? 'the agent refused the request',
   )
 }
 
 /** Returns the path of the socket for Serf's RPC, given the path of the API's socket. */
-export function rpcSocketOf(socketPath: string): string {
+export function toRpcSocketPath(socketPath: string): string {
   return `${socketPath}.rpc`
 }

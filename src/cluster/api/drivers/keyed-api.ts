@@ -3,16 +3,16 @@ import { createServer, type ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import { hostname } from 'node:os'
 import { type Address, type Clock, messageOf, Scope, type Timer } from '../../../base/tools/index.ts'
-import { isFromOtherSite, isOwnHost, keyAccess } from '../access.ts'
+import { isFromOtherSite, isOwnHost, authorizeKeyRequest } from '../access.ts'
 import { isProgramRole } from '../responses/constants.ts'
 import type { KeyReport, Login } from '../responses/index.ts'
-import { type AuditRecord, auditRecord, isRecordedByHandler, Refusals } from '../audit.ts'
-import { type Received, respond } from '../respond.ts'
-import { routeOf } from '../route.ts'
+import { type AuditRecord, buildAuditRecord, isRecordedByHandler, RefusalLog } from '../audit.ts'
+import { type ReceivedRequest, respond } from '../respond.ts'
+import { findRoute } from '../route.ts'
 import { ROUTES } from '../routes.ts'
 import type { Keys } from './keys.ts'
 import { type Page, readPage, sendPage } from './page.ts'
-import { send, sendError } from './send.ts'
+import { sendApiResponse, sendError } from './send.ts'
 import { type ApiDeps, handleRequests, HTTP_LIMITS, listen } from './server.ts'
 import { Streams } from './streams.ts'
 
@@ -41,13 +41,13 @@ export class KeyedApi implements AsyncDisposable {
   readonly #deps: KeyedApiDeps
   readonly #servers = new Scope()
   readonly #streams = new Streams()
-  readonly #refusals: Refusals
+  readonly #refusals: RefusalLog
   readonly #untrusted = new Map<Socket, Timer>()
   #page: Promise<Page> | undefined
 
   constructor(deps: KeyedApiDeps) {
     this.#deps = deps
-    this.#refusals = new Refusals(deps.clock, deps.record)
+    this.#refusals = new RefusalLog(deps.clock, deps.record)
   }
 
   /**
@@ -80,13 +80,17 @@ export class KeyedApi implements AsyncDisposable {
     const server = createServer(HTTP_LIMITS)
     server.on('connection', (socket: Socket) => this.#addUntrusted(socket))
     const closing = handleRequests(server, this.#deps.log, (request, response) =>
-      this.#answer(request, response, hostNames),
+      this.#handleRequest(request, response, hostNames),
     )
     await listen(server, where)
     this.#servers.use(closing)
   }
 
-  async #answer(request: Received, response: ServerResponse, hostNames: readonly string[]) {
+  async #handleRequest(
+    request: ReceivedRequest,
+    response: ServerResponse,
+    hostNames: readonly string[],
+  ) {
     const { keys } = this.#deps
     const { headers, socket } = response.req
     const endpoint = `${request.method} ${request.path}`
@@ -109,15 +113,15 @@ export class KeyedApi implements AsyncDisposable {
       return this.#refuse(response, 403, 'requests from other sites are not allowed')
     if (endpoint === 'POST /v1/login') return await this.#logIn(response, secret)
     if (key === undefined) return this.#refuse(response, 401, NO_KEY)
-    await this.#answerWithKey(request, response, key, () => keys.find(secret) !== undefined)
+    await this.#handleRequestWithKey(request, response, key, () => keys.find(secret) !== undefined)
   }
 
   /**
    * Responds to a request that has a valid key. If the request performs an action, this makes sure that
    * the event log records it, together with the name of the key's user.
    */
-  async #answerWithKey(
-    request: Received,
+  async #handleRequestWithKey(
+    request: ReceivedRequest,
     response: ServerResponse,
     key: KeyReport,
     isKeyValid: () => boolean,
@@ -125,19 +129,19 @@ export class KeyedApi implements AsyncDisposable {
     const { log, record } = this.#deps
     const backend = this.#deps.backend()
     const actor = `${key.user}@${backend?.node ?? hostname()}, dashboard`
-    const audit = routeOf(ROUTES, `${request.method} ${request.path}`)?.audit
+    const audit = findRoute(ROUTES, `${request.method} ${request.path}`)?.audit
     const query = new URLSearchParams(request.query)
-    const access = keyAccess(request, key.role)
+    const access = authorizeKeyRequest(request, key.role)
     if ('refusal' in access) {
-      if (audit) this.#refusals.recordForbidden(auditRecord(audit, actor, query, access.refusal))
-      return send(response, access.refusal)
+      if (audit) this.#refusals.recordForbidden(buildAuditRecord(audit, actor, query, access.refusal))
+      return sendApiResponse(response, access.refusal)
     }
     query.set('user', actor)
-    const answer = await respond(access.route, { ...request, query }, backend, log)
+    const result = await respond(access.route, { ...request, query }, backend, log)
     const isForThisNode = (query.get('node') || backend?.node) === backend?.node
-    if (audit && !(isForThisNode && isRecordedByHandler(audit, answer)))
-      record(auditRecord(audit, actor, query, answer))
-    this.#streams.send(response, answer, access.route, isKeyValid)
+    if (audit && !(isForThisNode && isRecordedByHandler(audit, result)))
+      record(buildAuditRecord(audit, actor, query, result))
+    this.#streams.send(response, result, access.route, isKeyValid)
   }
 
   async #logIn(response: ServerResponse, code: string): Promise<void> {
@@ -145,7 +149,7 @@ export class KeyedApi implements AsyncDisposable {
     if (key === undefined) return this.#refuse(response, 401, NO_CODE)
     const { secret, user, role, untilMs } = key
     const body: Login = { key: secret, user, role, untilMs }
-    send(response, { status: 200, body }, ROUTES['POST /v1/login'])
+    sendApiResponse(response, { status: 200, body }, ROUTES['POST /v1/login'])
   }
 
   async #sendPage(response: ServerResponse): Promise<void> {
@@ -159,7 +163,7 @@ export class KeyedApi implements AsyncDisposable {
   }
 
   #refuse(response: ServerResponse, status: 401 | 403, error: string): void {
-    this.#refusals.count()
+    this.#refusals.countRefusal()
     if (status === 401) response.setHeader('www-authenticate', 'Bearer')
     sendError(response, status, error)
   }

@@ -52,7 +52,7 @@ export class Keys {
   readonly #clock: Clock
   readonly #log: Log
   #keys: readonly StoredKey[] = []
-  #inFile: readonly StoredKey[] = []
+  #savedKeys: readonly StoredKey[] = []
 
   constructor(path: string, { clock, log }: { readonly clock: Clock; readonly log: Log }) {
     this.#file = new StateFile(path, StoredKeys)
@@ -65,7 +65,7 @@ export class Keys {
    * when this agent exits.
    */
   get isSaved(): boolean {
-    return this.#keys === this.#inFile
+    return this.#keys === this.#savedKeys
   }
 
   /** Loads the saved keys. Never throws: a damaged file is treated as empty. */
@@ -76,7 +76,7 @@ export class Keys {
       const text = "cannot read the dashboard's keys; to get new ones, run: muster dashboard"
       this.#log.warn({ reason: messageOf(failure) }, text)
     }
-    this.#inFile = this.#keys
+    this.#savedKeys = this.#keys
   }
 
   /**
@@ -105,11 +105,11 @@ export class Keys {
    */
   find(secret: string): KeyReport | undefined {
     const found = this.#find('key', secret)
-    return found && reportOf(found)
+    return found && toKeyReport(found)
   }
 
   list(): KeyReport[] {
-    return this.#valid(this.#keys).map(reportOf)
+    return this.#filterUnexpired(this.#keys).map(toKeyReport)
   }
 
   /**
@@ -119,7 +119,7 @@ export class Keys {
   async revoke(which: string): Promise<KeyReport[]> {
     const matches = ({ id, user }: KeyReport) => [id, user, 'all'].includes(which)
     const revoked = this.list().filter(matches)
-    await this.#replace(this.#keys.filter(key => !matches(reportOf(key))))
+    await this.#replace(this.#keys.filter(key => !matches(toKeyReport(key))))
     return revoked
   }
 
@@ -128,11 +128,11 @@ export class Keys {
    * stored secrets.
    */
   #find(kind: KeyReport['kind'], secret: string): StoredKey | undefined {
-    const hash = hashOf(secret)
-    return this.#valid(this.#keys).find(key => key.hash === hash && key.kind === kind)
+    const hash = hashSecret(secret)
+    return this.#filterUnexpired(this.#keys).find(key => key.hash === hash && key.kind === kind)
   }
 
-  #valid(keys: readonly StoredKey[]): StoredKey[] {
+  #filterUnexpired(keys: readonly StoredKey[]): StoredKey[] {
     const nowMs = this.#clock.wallMs()
     return keys.filter(({ untilMs = Infinity }) => nowMs < untilMs)
   }
@@ -141,11 +141,11 @@ export class Keys {
     const secret = randomBytes(16).toString('hex')
     const lifeMs = kind === 'code' ? CODE_MS : KEY_MS[role]
     const untilMs = lifeMs === undefined ? undefined : this.#clock.wallMs() + lifeMs
-    const added = { hash: hashOf(secret), kind, role, user, untilMs }
-    const all = [...this.#valid(this.#keys), added]
-    const tooMany = all.filter(key => key.kind === kind && key.role === role).slice(0, -KEYS_MAX)
-    await this.#replace(all.filter(key => !tooMany.includes(key)))
-    return { ...reportOf(added), secret }
+    const added = { hash: hashSecret(secret), kind, role, user, untilMs }
+    const all = [...this.#filterUnexpired(this.#keys), added]
+    const evicted = all.filter(key => key.kind === kind && key.role === role).slice(0, -KEYS_MAX)
+    await this.#replace(all.filter(key => !evicted.includes(key)))
+    return { ...toKeyReport(added), secret }
   }
 
   /**
@@ -156,21 +156,22 @@ export class Keys {
     this.#keys = keys
     try {
       await this.#file.write(keys)
-      this.#inFile = keys
+      this.#savedKeys = keys
     } catch (failure) {
       const text = "cannot save the dashboard's keys, so they only work until this agent exits"
       this.#log.warn({ reason: messageOf(failure) }, text)
       // Delete the outdated file, because the next agent would otherwise restore a revoked key or a
       // used code from it.
-      if (this.#valid(this.#inFile).some(key => !keys.includes(key))) await this.#file.deleteIfStale()
+      if (this.#filterUnexpired(this.#savedKeys).some(key => !keys.includes(key)))
+        await this.#file.deleteIfStale()
     }
   }
 }
 
-function hashOf(secret: string): string {
+function hashSecret(secret: string): string {
   return createHash('sha256').update(secret).digest('hex')
 }
 
-function reportOf({ hash, kind, role, user, untilMs }: StoredKey): KeyReport {
+function toKeyReport({ hash, kind, role, user, untilMs }: StoredKey): KeyReport {
   return { id: hash.slice(0, 8), kind, role, user, untilMs }
 }

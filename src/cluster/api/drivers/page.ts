@@ -25,15 +25,19 @@ export async function readPage(): Promise<Page> {
   const html = identity.toString()
   const policy = [
     "default-src 'none'",
-    `script-src 'sha256-${hashOf(SCRIPT.exec(html)?.[1])}'`,
-    `style-src 'sha256-${hashOf(STYLE.exec(html.replace(SCRIPT, ''))?.[1])}'`,
+    `script-src 'sha256-${sha256Base64(SCRIPT.exec(html)?.[1])}'`,
+    `style-src 'sha256-${sha256Base64(STYLE.exec(html.replace(SCRIPT, ''))?.[1])}'`,
     'img-src data:',
     "connect-src 'self'",
     "base-uri 'none'",
     "form-action 'none'",
     "frame-ancestors 'none'",
   ].join('; ')
-  return { bodies: { br, gzip: gzipSync(identity), identity }, etag: `W/"${hashOf(html)}"`, policy }
+  return {
+    bodies: { br, gzip: gzipSync(identity), identity },
+    etag: `W/"${sha256Base64(html)}"`,
+    policy,
+  }
 }
 
 /**
@@ -41,7 +45,7 @@ export async function readPage(): Promise<Page> {
  * plain HTTP, Chromium only accepts it from localhost.
  */
 export function sendPage(response: ServerResponse, { bodies, etag, policy }: Page): void {
-  const { 'accept-encoding': accepted = '', 'if-none-match': known } = response.req.headers
+  const { 'accept-encoding': accepted = '', 'if-none-match': cachedEtag } = response.req.headers
   const headers = {
     etag,
     vary: 'accept-encoding',
@@ -50,7 +54,7 @@ export function sendPage(response: ServerResponse, { bodies, etag, policy }: Pag
     'cross-origin-opener-policy': 'same-origin',
     'referrer-policy': 'same-origin',
   }
-  if (known === etag) return void response.writeHead(304, headers).end()
+  if (cachedEtag === etag) return void response.writeHead(304, headers).end()
   const encoding = (['br', 'gzip'] as const).find(name => accepted.split(/[ ,]+/).includes(name))
   const body = bodies[encoding ?? 'identity']
   if (encoding !== undefined) response.setHeader('content-encoding', encoding)
@@ -58,6 +62,6 @@ export function sendPage(response: ServerResponse, { bodies, etag, policy }: Pag
   response.writeHead(200, { ...headers, ...type }).end(body)
 }
 
-function hashOf(text = ''): string {
+function sha256Base64(text = ''): string {
   return createHash('sha256').update(text).digest('base64')
 }

@@ -17,16 +17,16 @@ import {
   limitConnections,
   memoize,
   messageOf,
-  networkTest,
+  createNetworkMatcher,
   unmappedIp,
 } from '../../../base/tools/index.ts'
-import { agentAccess } from '../access.ts'
+import { authorizeAgentRequest } from '../access.ts'
 import type { AskOptions, RawResponse, RawRequest, RouteTable } from '../endpoints.ts'
 import { InvalidResponseError, PeerUnreachableError } from '../errors.ts'
-import { type Received, respond } from '../respond.ts'
-import { routeOf } from '../route.ts'
-import { responseOf, UnreadableResponseError } from './response.ts'
-import { send } from './send.ts'
+import { type ReceivedRequest, respond } from '../respond.ts'
+import { findRoute } from '../route.ts'
+import { sendJsonRequest, UnreadableResponseError } from './response.ts'
+import { sendApiResponse } from './send.ts'
 import { type ApiDeps, handleRequests, HTTP_LIMITS, listen } from './server.ts'
 
 /** The keys of the cluster, the primary key first. They can change while the agent runs. */
@@ -83,7 +83,7 @@ export async function startPeerApi(
   deps: PeerApiDeps,
   isMember: (ip: string) => boolean = () => false,
 ): Promise<AsyncDisposable> {
-  const balancerSecret = deps.balancerKey && pskOf(deps.balancerKey)
+  const balancerSecret = deps.balancerKey && derivePsk(deps.balancerKey)
   /**
    * Maps each connection to the identity of its pre-shared key. A client can offer several identities,
    * and `pskCallback` is called for each of them. Only the last identity is kept, because it is the
@@ -93,35 +93,45 @@ export async function startPeerApi(
   const isBalancer = (socket: object) =>
     balancerSecret !== undefined && identities.get(socket) === balancerSecret.identity
   // During a key rotation, the other agent may still use the previous key.
-  const secretOf = (identity: string | undefined) =>
-    [balancerSecret, ...cluster.keys.map(pskOf)].find(known => known?.identity === identity)
+  const findSecret = (identity: string | undefined) =>
+    [balancerSecret, ...cluster.keys.map(derivePsk)].find(known => known?.identity === identity)
   const server = createServer({
     ...TLS,
     ...HTTP_LIMITS,
     handshakeTimeout: HANDSHAKE_MS_MAX,
     pskCallback: (socket, identity) => {
       identities.set(socket, identity)
-      return secretOf(identity)?.psk ?? null
+      return findSecret(identity)?.psk ?? null
     },
   })
-  const mayCommand = networkTest(deps.commandsFrom)
+  const mayCommand = createNetworkMatcher(deps.commandsFrom)
   const closing = handleRequests(server, deps.log, async (request, response) => {
     const { socket } = response.req
     // Close the connection if its key was removed after the handshake. A legitimate agent will
     // reconnect with its new key.
-    if (secretOf(identities.get(socket)) === undefined) return void socket.destroy()
+    if (findSecret(identities.get(socket)) === undefined) return void socket.destroy()
     const ip = unmappedIp(socket.remoteAddress ?? '?')
-    const signed = { ...withSender(request, ip), isRestricted: !mayCommand(ip) }
-    const access = agentAccess(deps.routes, signed, isBalancer(socket), deps.backend()?.node)
-    if ('refusal' in access) return send(response, access.refusal)
-    send(response, await respond(access.route, signed, deps.backend(), deps.log), access.route)
+    const attributedRequest = { ...withSender(request, ip), isRestricted: !mayCommand(ip) }
+    const access = authorizeAgentRequest(
+      deps.routes,
+      attributedRequest,
+      isBalancer(socket),
+      deps.backend()?.node,
+    )
+    if ('refusal' in access) return sendApiResponse(response, access.refusal)
+    sendApiResponse(
+      response,
+      await respond(access.route, attributedRequest, deps.backend(), deps.log),
+      access.route,
+    )
   })
   server.on('upgrade', ({ url = '' }: IncomingMessage, stream: Duplex) => {
     stream.on('error', () => stream.destroy())
-    const owner = isBalancer(stream) ? deps.acceptStream?.(url) : undefined
-    if (owner === undefined) return void stream.end('HTTP/1.1 403 \r\n\r\n', () => stream.destroy())
+    const handleStream = isBalancer(stream) ? deps.acceptStream?.(url) : undefined
+    if (handleStream === undefined)
+      return void stream.end('HTTP/1.1 403 \r\n\r\n', () => stream.destroy())
     stream.write(`HTTP/1.1 101 \r\nconnection: upgrade\r\nupgrade: ${UPGRADE.upgrade}\r\n\r\n`)
-    owner(stream)
+    handleStream(stream)
   })
   server.on('secureConnection', limitConnections(server, isMember))
   await listen(server, { host: address.ip, port: address.port })
@@ -165,7 +175,7 @@ export class PeerClient implements Disposable {
     { timeoutMs = ASK_TIMEOUT_MS, signal }: AskOptions = {},
   ): Promise<RawResponse> {
     const { method, path, body } = raw
-    const route = routeOf(this.#routes, `${method} ${path.split('?')[0]}`)
+    const route = findRoute(this.#routes, `${method} ${path.split('?')[0]}`)
     const bytesMax = route?.responseBytesMax ?? RESPONSE_BYTES_MAX
     const key = this.#cluster.keys[0] as Uint8Array
     // Only reuse a pooled connection for requests that are safe to retry, because the other agent may
@@ -175,14 +185,14 @@ export class PeerClient implements Disposable {
     let outgoing = request(options)
     const timer = this.#clock.after(timeoutMs, () => outgoing.destroy(new Error('no response in time')))
     try {
-      return await responseOf(outgoing, body, bytesMax).catch((failure: unknown) => {
+      return await sendJsonRequest(outgoing, body, bytesMax).catch((failure: unknown) => {
         if (!outgoing.reusedSocket || !hasCode(failure, 'ECONNRESET')) throw failure
         outgoing = request(options)
-        return responseOf(outgoing, body, bytesMax)
+        return sendJsonRequest(outgoing, body, bytesMax)
       })
     } catch (cause) {
       if (cause instanceof UnreadableResponseError) throw new InvalidResponseError(node, cause.message)
-      throw new PeerUnreachableError(unreachableText(node, address, cause), { cause })
+      throw new PeerUnreachableError(describeUnreachablePeer(node, address, cause), { cause })
     } finally {
       timer.cancel()
     }
@@ -227,7 +237,7 @@ function clientOptions({ ip, port }: Address, key: Uint8Array) {
     port,
     agent: false,
     timeout: ASK_TIMEOUT_MS,
-    pskCallback: () => pskOf(key),
+    pskCallback: () => derivePsk(key),
     // Reject any server that presents a certificate. A server could otherwise bypass the pre-shared key
     // by sending a certificate that it obtained for some public domain.
     checkServerIdentity: (_name: string, { raw }: Partial<PeerCertificate>) =>
@@ -239,14 +249,14 @@ function clientOptions({ ip, port }: Address, key: Uint8Array) {
  * Appends the sender's IP address to the parameter `user`, for the event log. Another agent can fake the
  * user name, but not its address.
  */
-function withSender(request: Received, ip: string): Received {
+function withSender(request: ReceivedRequest, ip: string): ReceivedRequest {
   const query = new URLSearchParams(request.query)
   const user = (query.get('user') || 'operator').replaceAll(/\p{C}/gu, '').slice(0, USER_CHARACTERS_MAX)
   query.set('user', `${user} from ${ip}`)
   return { ...request, query, ip }
 }
 
-function unreachableText(name: string, address: Address, cause: unknown): string {
+function describeUnreachablePeer(name: string, address: Address, cause: unknown): string {
   const where = `the agent on ${name} is not responding at ${formatAddress(address)}`
   // Match several words, because the TLS alert that a server sends for an unknown key has different
   // names in different OpenSSL versions.
@@ -260,7 +270,7 @@ function unreachableText(name: string, address: Address, cause: unknown): string
  * Derives the TLS pre-shared key and its identity from a cluster key. The result is cached, because
  * each request is compared with up to 64 cluster keys.
  */
-const pskOf = memoize((clusterKey: Uint8Array) => {
+const derivePsk = memoize((clusterKey: Uint8Array) => {
   const derive = (purpose: string, bytes: number) =>
     Buffer.from(hkdfSync('sha256', clusterKey, '', `muster agents: ${purpose}`, bytes))
   return { psk: derive('key', 32), identity: derive('identity', 8).toString('hex') }

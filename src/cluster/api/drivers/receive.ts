@@ -1,6 +1,6 @@
 import type { IncomingMessage } from 'node:http'
 import { ApiResponseError } from '../errors.ts'
-import type { Received } from '../respond.ts'
+import type { ReceivedRequest } from '../respond.ts'
 
 /**
  * The maximum size of a request body. Even if all of a server's 512 connections send a body at once,
@@ -12,7 +12,7 @@ const BODY_BYTES_MAX = 64 * 1024
  * Parses the method, path and query of a request. The body is read only on demand. Node discards an
  * unread body once the response is sent.
  */
-export function receive(request: IncomingMessage): Received {
+export function parseIncomingRequest(request: IncomingMessage): ReceivedRequest {
   const [path = '', search] = (request.url ?? '').split('?', 2)
   const query = new URLSearchParams(search)
   return { method: request.method ?? '', path, query, readBody: () => readJson(request) }

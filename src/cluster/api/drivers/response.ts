@@ -16,7 +16,7 @@ export class UnreadableResponseError extends Error {}
  * @param requestBody is sent as JSON
  * @throws a system error, LateResponseError or UnreadableResponseError
  */
-export function responseOf(
+export function sendJsonRequest(
   outgoing: ClientRequest,
   requestBody?: unknown,
   bytesMax = RESPONSE_BYTES_MAX,

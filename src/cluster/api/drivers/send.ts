@@ -1,14 +1,18 @@
 import type { ServerResponse } from 'node:http'
 import type { RawResponse } from '../endpoints.ts'
-import { errorResponse, jsonOf } from '../respond.ts'
+import { errorResponse, serializeBody } from '../respond.ts'
 import type { ApiRoute } from '../route.ts'
 
 const METRICS_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 
 /** Sends a response as JSON with its secrets hidden, unless the route specifies otherwise. */
-export function send(response: ServerResponse, { status, body }: RawResponse, route?: ApiRoute): void {
+export function sendApiResponse(
+  response: ServerResponse,
+  { status, body }: RawResponse,
+  route?: ApiRoute,
+): void {
   const isMetrics = route?.format === 'metrics' && typeof body === 'string'
-  const text = isMetrics ? body : `${jsonOf(body, route)}\n`
+  const text = isMetrics ? body : `${serializeBody(body, route)}\n`
   response.writeHead(status, {
     'content-type': isMetrics ? METRICS_TYPE : 'application/json',
     'content-length': Buffer.byteLength(text),
@@ -17,5 +21,5 @@ export function send(response: ServerResponse, { status, body }: RawResponse, ro
 }
 
 export function sendError(response: ServerResponse, status: number, error: string): void {
-  send(response, errorResponse(status, error))
+  sendApiResponse(response, errorResponse(status, error))
 }

@@ -2,12 +2,12 @@ import { rmSync } from 'node:fs'
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import { connect } from 'node:net'
 import { hasCode, type Log, messageOf, Scope } from '../../../base/tools/index.ts'
-import { socketAccess } from '../access.ts'
+import { authorizeSocketRequest } from '../access.ts'
 import type { ApiBackend, RouteTable } from '../endpoints.ts'
 import { SocketTakenError } from '../errors.ts'
-import { type Received, respond } from '../respond.ts'
-import { receive } from './receive.ts'
-import { send } from './send.ts'
+import { type ReceivedRequest, respond } from '../respond.ts'
+import { parseIncomingRequest } from './receive.ts'
+import { sendApiResponse } from './send.ts'
 import { Streams } from './streams.ts'
 
 interface ApiConfig {
@@ -48,29 +48,29 @@ export async function startApi(
   await using scope = new Scope()
   const server = createServer(HTTP_LIMITS)
   const streams = new Streams()
-  const answer = async (request: Received, response: ServerResponse) => {
-    const access = socketAccess(routes, request)
-    if ('refusal' in access) return send(response, access.refusal)
+  const handleRequest = async (request: ReceivedRequest, response: ServerResponse) => {
+    const access = authorizeSocketRequest(routes, request)
+    if ('refusal' in access) return sendApiResponse(response, access.refusal)
     streams.send(response, await respond(access.route, request, backend(), log), access.route)
   }
-  scope.use(handleRequests(server, log, answer))
+  scope.use(handleRequests(server, log, handleRequest))
   scope.use(streams)
   await listen(server, { path: socketPath })
   return scope.move() // if anything above throws, `scope` closes the server
 }
 
 /**
- * Passes each request that `server` receives to the `answer` callback.
+ * Passes each request that `server` receives to the `handleRequest` callback.
  * @returns a disposable that closes the server and all its connections
  */
 export function handleRequests(
   server: Server,
   log: Log,
-  answer: (request: Received, response: ServerResponse) => Promise<void>,
+  handleRequest: (request: ReceivedRequest, response: ServerResponse) => Promise<void>,
 ): AsyncDisposable {
   server.on('request', (request: IncomingMessage, response: ServerResponse) => {
     request.on('error', () => response.destroy())
-    answer(receive(request), response).catch((error: unknown) => {
+    handleRequest(parseIncomingRequest(request), response).catch((error: unknown) => {
       log.error({ error: messageOf(error) }, 'a request to the API failed')
       response.destroy()
     })

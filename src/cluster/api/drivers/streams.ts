@@ -2,7 +2,7 @@ import type { ServerResponse } from 'node:http'
 import { hideSecretsInJson } from '../../../base/tools/index.ts'
 import type { RawResponse, Watch } from '../endpoints.ts'
 import type { ApiRoute } from '../route.ts'
-import { send, sendError } from './send.ts'
+import { sendApiResponse, sendError } from './send.ts'
 
 type Events = Watch<{ readonly event: string; readonly data: unknown }>
 
@@ -41,8 +41,9 @@ export class Streams implements AsyncDisposable {
    * @param isAllowed is called before each event and once a second. If it returns false, the stream is
    *   closed.
    */
-  send(response: ServerResponse, answer: RawResponse, route: ApiRoute, isAllowed = () => true): void {
-    if (route.format !== 'events' || answer.status !== 200) return send(response, answer, route)
+  send(response: ServerResponse, result: RawResponse, route: ApiRoute, isAllowed = () => true): void {
+    if (route.format !== 'events' || result.status !== 200)
+      return sendApiResponse(response, result, route)
     if (this.#isEnding) return sendError(response, 503, 'the agent is shutting down')
     if (this.#open.size >= STREAMS_MAX) return sendError(response, 429, TOO_MANY)
     // Refuse a pipelined request that is queued behind another request, because it wouldn't get a
@@ -54,7 +55,7 @@ export class Streams implements AsyncDisposable {
         'an event stream cannot be requested while another request is pending on the same connection',
       )
     // The client may have disconnected while the handler was running.
-    if (!response.destroyed) this.#follow(answer.body as Events, response, isAllowed)
+    if (!response.destroyed) this.#streamEvents(result.body as Events, response, isAllowed)
   }
 
   /** Ends all streams, and waits until their last events are sent. */
@@ -69,7 +70,7 @@ export class Streams implements AsyncDisposable {
     clearTimeout(timer)
   }
 
-  #follow(watch: Events, response: ServerResponse, isAllowed: () => boolean): void {
+  #streamEvents(watch: Events, response: ServerResponse, isAllowed: () => boolean): void {
     this.#open.add(response)
     response.writeHead(200, HEADERS).flushHeaders()
     let quietSeconds = 0

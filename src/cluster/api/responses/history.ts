@@ -16,7 +16,7 @@ const cut = z
     'The lists and strings that were truncated because the record was too long, as a map of their paths to their original lengths.',
   )
 
-function record<const K extends (typeof HISTORY_KINDS)[number], S extends z.ZodRawShape>(
+function recordSchema<const K extends (typeof HISTORY_KINDS)[number], S extends z.ZodRawShape>(
   kind: K,
   fields: S,
 ) {
@@ -26,7 +26,7 @@ function record<const K extends (typeof HISTORY_KINDS)[number], S extends z.ZodR
 const memberState = MemberReport.omit({ name: true })
 const checkState = z.enum(['ready', 'down'])
 
-export const MemberRecord = record('member', {
+export const MemberRecord = recordSchema('member', {
   event: z.enum(['join', 'leave', 'failed', 'update', 'reap']),
   member: text,
   before: memberState.nullable(),
@@ -34,7 +34,7 @@ export const MemberRecord = record('member', {
   seenBy: text.describe('The node that observed the event and wrote this record.'),
 }).describe('A member of the cluster changed.')
 
-export const ServiceRecord = record('service', {
+export const ServiceRecord = recordSchema('service', {
   service: text,
   before: text.nullable(),
   after: text,
@@ -43,7 +43,7 @@ export const ServiceRecord = record('service', {
   why: Why.optional(),
 }).describe('The state of a service on this host changed.')
 
-export const ReceiptRecord = record('receipt', {
+export const ReceiptRecord = recordSchema('receipt', {
   ...ReceiptReport.shape,
   commands: texts
     .optional()
@@ -57,7 +57,7 @@ export const ReceiptRecord = record('receipt', {
   parts: integer.optional(),
 }).describe('HAProxy was changed.')
 
-export const CommandRecord = record('command', {
+export const CommandRecord = recordSchema('command', {
   actor: text,
   command: text,
   outcome: text,
@@ -80,7 +80,7 @@ export const CommandRecord = record('command', {
     .describe('Only present in the records for the start and the end of a deploy.'),
 }).describe('Someone ran a command.')
 
-export const GuardRecord = record('guard', {
+export const GuardRecord = recordSchema('guard', {
   guard: text.describe('The safeguard that acted: `drain`, `last server` or `min_servers`.'),
   what: text.describe('A description of the event, for example `drained by root@lb-1`.'),
   reason: text.optional(),
@@ -89,7 +89,7 @@ export const GuardRecord = record('guard', {
   why: z.record(text, z.unknown()).optional().describe('The values that appear in `what`, by name.'),
 }).describe("A server was drained, or a stop had to wait for the server's pool.")
 
-export const OutlierRecord = record('outlier', {
+export const OutlierRecord = recordSchema('outlier', {
   detector: text.describe(
     'The detector that found the problem: `flapping`, `outlier`, `silent pool`, `slow server` or `mass disappearance`.',
   ),
@@ -101,7 +101,7 @@ export const OutlierRecord = record('outlier', {
   why: z.record(text, z.unknown()).optional().describe('The values that appear in `what`, by name.'),
 }).describe('Outlier detection found a problem, or a problem that it found earlier was resolved.')
 
-export const CheckRecord = record('check', {
+export const CheckRecord = recordSchema('check', {
   pool: text,
   server: text,
   address: text,
@@ -111,7 +111,7 @@ export const CheckRecord = record('check', {
   why: Why.optional(),
 }).describe("HAProxy's health checks took a server out of rotation, or put it back.")
 
-export const AgentRecord = record('agent', {
+export const AgentRecord = recordSchema('agent', {
   event: z
     .enum(['started', 'stopped', 'handed over', 'gap', 'absent'])
     .describe(
@@ -125,13 +125,13 @@ export const AgentRecord = record('agent', {
   missing: integer.optional().describe('The number of records that were lost in a gap.'),
 }).describe('An event in the lifecycle of the agent, or a gap in its event log.')
 
-export const AlertRecord = record('alert', {
+export const AlertRecord = recordSchema('alert', {
   event: z.enum(['firing', 'changed', 'resolved']),
   alert: Alert.optional(),
   status: Status.describe('The overall status after this event.'),
 }).describe('A warning or critical alert fired, changed or was resolved.')
 
-export const ScaleRecord = record('scale', {
+export const ScaleRecord = recordSchema('scale', {
   service: text,
   pool: text.optional(),
   what: text.describe('A description of the event, for example `web: 3 → 5 replicas`.'),
@@ -143,7 +143,7 @@ export const ScaleRecord = record('scale', {
   why: Why,
 }).describe('The number of replicas changed, or this host started or stopped a replica.')
 
-export const AddressRecord = record('address', {
+export const AddressRecord = recordSchema('address', {
   address: text,
   what: text.describe(
     'A description of the event, such as the move of a virtual IP from one load balancer to another.',

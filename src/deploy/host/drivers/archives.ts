@@ -3,23 +3,23 @@
  * No volume is modified.
  */
 import { assert, parseDuration } from '../../../base/tools/index.ts'
-import { securityOptionsOf, wordsOf } from '../../../host/supervisor/index.ts'
+import { buildSecurityOptions, splitCommandLine } from '../../../host/supervisor/index.ts'
 import {
   type AppDirectory,
   type Archive,
   copyFiles,
-  dumpFiles,
-  dumpFrom,
+  dumpWithPrivateServer,
+  dumpRunningServer,
   envOf,
-  fromArchive,
-  isDumped,
-  measure,
+  createArchiveSource,
+  supportsSqlDump,
+  measureDirectoryUsage,
   packFiles,
   packLiveFiles,
   type PrivateServer,
   type Source,
   whilePaused,
-  withExec,
+  addExecToServerCommand,
 } from '../../../host/volumes/index.ts'
 import type { Engine } from '../../../host/volumes/schema.ts'
 import {
@@ -27,10 +27,10 @@ import {
   findRunningServer,
   readCompleteReleases,
   readReleaseIfAny,
-  readSaved,
-  serverOn,
+  readSavedApplication,
+  findDatabaseServer,
 } from '../../../replicas/applications/index.ts'
-import { pathsOf, type ReleasedService } from '../../../replicas/applications/schema.ts'
+import { applicationPaths, type ReleasedService } from '../../../replicas/applications/schema.ts'
 import { readDump, type Repository, restoreFiles } from '../../../replicas/backups/index.ts'
 import type { RequestFor, SnapshotCopy } from '../../protocol/operations.ts'
 import { Disk } from './disk.ts'
@@ -55,20 +55,20 @@ export async function openArchive(
 ): Promise<Archive & { readonly bytes?: number }> {
   const { volume, snapshot, asDump } = request
   if (snapshot === undefined) return await openVolume(stores, request, signal)
-  if (isDumped(snapshot.method))
+  if (supportsSqlDump(snapshot.method))
     return { format: 'sql', chunks: readSnapshotDump(stores, snapshot, signal) }
   const local = stores.volumes.snapshots.list().find(({ id }) => id === snapshot.id)
-  const server = asDump ? findFormerServer(stores, volume, local?.image) : undefined
+  const server = asDump ? findServerForDump(stores, volume, local?.image) : undefined
   if (local && !server)
     return {
       format: 'tar',
       chunks: packFiles(stores.volumes.snapshots.filesOf(local), { signal }),
     }
-  const chunks = fromTemporaryCopy(stores, volume, signal, {
+  const chunks = streamFromTemporaryCopy(stores, volume, signal, {
     fill: (files, watched) => copySnapshot(stores, snapshot, files, watched),
     read: directory =>
       server
-        ? dumpFiles(stores.volumes, server, { volume, directory, isLive: false }, signal)
+        ? dumpWithPrivateServer(stores.volumes, server, { volume, directory, isLive: false }, signal)
         : packFiles(directory, { signal }),
   })
   return { format: server ? 'sql' : 'tar', chunks }
@@ -78,17 +78,17 @@ export async function openArchive(
  * Returns a `Source` that stages a volume from a snapshot. The snapshot must be accessible from this
  * host.
  */
-export function fromSnapshot(stores: Stores, snapshot: SnapshotCopy): Source {
+export function createSnapshotSource(stores: Stores, snapshot: SnapshotCopy): Source {
   return (staged, signal) =>
-    isDumped(snapshot.method)
-      ? fromArchive({ format: 'sql', chunks: readSnapshotDump(stores, snapshot, signal) })(
+    supportsSqlDump(snapshot.method)
+      ? createArchiveSource({ format: 'sql', chunks: readSnapshotDump(stores, snapshot, signal) })(
           staged,
           signal,
         )
       : copySnapshot(stores, snapshot, staged.files, signal)
 }
 
-export function privateServerOf(
+export function toPrivateServer(
   application: string,
   service: ReleasedService,
   engine: Engine,
@@ -106,14 +106,15 @@ export function privateServerOf(
   return {
     image,
     engine,
-    command: command === undefined ? undefined : withExec(wordsOf(command)),
-    entrypoint: entrypoint === undefined ? undefined : withExec(wordsOf(entrypoint)),
+    command: command === undefined ? undefined : addExecToServerCommand(splitCommandLine(command)),
+    entrypoint:
+      entrypoint === undefined ? undefined : addExecToServerCommand(splitCommandLine(entrypoint)),
     user: user === undefined ? undefined : String(user),
     env: envOf(service),
     volumes,
     port: typeof port === 'number' ? port : undefined,
     readyTimeoutMs: ready?.timeout === undefined ? undefined : parseDuration(String(ready.timeout)),
-    security: securityOptionsOf({ application, no_new_privileges }),
+    security: buildSecurityOptions({ application, no_new_privileges }),
   }
 }
 
@@ -128,22 +129,22 @@ async function openVolume(
   const { directory } = await volumes.open(volume)
   const running = await findRunningServer(stores, volume)
   const server = asDump
-    ? findFormerServer(stores, volume, record?.images.find(({ isServer }) => isServer)?.id)
+    ? findServerForDump(stores, volume, record?.images.find(({ isServer }) => isServer)?.id)
     : undefined
   if (server !== undefined) {
     if (running === undefined) await volumes.assertNoWriter(volume)
     const chunks = running
-      ? dumpFrom(running, server.engine, signal)
-      : dumpFiles(volumes, server, { volume, directory, isLive: true }, signal)
+      ? dumpRunningServer(running, server.engine, signal)
+      : dumpWithPrivateServer(volumes, server, { volume, directory, isLive: true }, signal)
     return { format: 'sql', chunks } as const
   }
   if (directory === undefined)
     throw new Error(`Muster cannot read ${volume}, because it is managed by another volume driver`)
   if (isStopped) await volumes.assertNoWriter(volume)
-  const bytes = await measure(directory)
+  const bytes = await measureDirectoryUsage(directory)
   const chunks = isStopped
     ? packFiles(directory, { signal })
-    : fromTemporaryCopy(stores, volume, signal, {
+    : streamFromTemporaryCopy(stores, volume, signal, {
         fill: async (copy, watched) =>
           running && whilePaused(running, () => copyFiles(directory, copy, watched)),
         read: copy => (running ? packFiles(copy, { signal }) : packLiveFiles(directory, copy, signal)),
@@ -151,7 +152,7 @@ async function openVolume(
   return { format: 'tar', chunks, ...(Number.isFinite(bytes) && { bytes }) } as const
 }
 
-async function* fromTemporaryCopy(
+async function* streamFromTemporaryCopy(
   { stateDir, application, volumes }: Stores,
   volume: string,
   signal: AbortSignal,
@@ -160,8 +161,8 @@ async function* fromTemporaryCopy(
     read: (copy: AppDirectory) => AsyncIterable<Buffer>
   },
 ): AsyncGenerator<Buffer> {
-  await using temporary = await volumes.snapshots.temporary()
-  const disk = new Disk(pathsOf(stateDir, application).folder, 'a temporary copy')
+  await using temporary = await volumes.snapshots.createTemporaryDirectory()
+  const disk = new Disk(applicationPaths(stateDir, application).folder, 'a temporary copy')
   await disk.watch(signal, watched => steps.fill(temporary.directory, watched))
   yield* steps.read(temporary.directory)
 }
@@ -176,14 +177,23 @@ async function copySnapshot(
   const local = snapshots.list().find(({ id }) => id === snapshot.id)
   if (local) await copyFiles(snapshots.filesOf(local), files, signal)
   else
-    await restoreFiles(stores, { id: snapshot.id, offsite: offsiteOf(stores, snapshot) }, files, signal)
+    await restoreFiles(
+      stores,
+      { id: snapshot.id, offsite: findOffsiteLocation(stores, snapshot) },
+      files,
+      signal,
+    )
 }
 
 function readSnapshotDump(stores: Stores, snapshot: SnapshotCopy, signal: AbortSignal) {
-  return readDump(offsiteOf(stores, snapshot) ?? stores.repository.location, snapshot.id, signal)
+  return readDump(
+    findOffsiteLocation(stores, snapshot) ?? stores.repository.location,
+    snapshot.id,
+    signal,
+  )
 }
 
-function offsiteOf({ repository }: Stores, { isOffsite }: SnapshotCopy) {
+function findOffsiteLocation({ repository }: Stores, { isOffsite }: SnapshotCopy) {
   if (!isOffsite) return undefined
   const offsite = repository.readSettings()?.offsite
   assert(offsite !== undefined, 'a host lists only a bucket that it can reach')
@@ -196,17 +206,17 @@ function offsiteOf({ repository }: Stores, { isOffsite }: SnapshotCopy) {
  * dumps.
  * @param image The image that wrote the files, if it is known.
  */
-function findFormerServer(
+function findServerForDump(
   { stateDir, application }: DataPlace,
   volume: string,
   image: string | undefined,
 ) {
-  const { databases = '' } = readSaved(stateDir, application)
+  const { databases = '' } = readSavedApplication(stateDir, application)
   const releases = [
     readReleaseIfAny(stateDir, application, databases),
     ...readCompleteReleases(stateDir, application),
   ]
-  const found = releases.map(release => serverOn(volume, release)).find(Boolean)
-  if (found === undefined || !isDumped(found.engine)) return undefined
-  return privateServerOf(application, { ...found.service, ...(image && { image }) }, found.engine)
+  const found = releases.map(release => findDatabaseServer(volume, release)).find(Boolean)
+  if (found === undefined || !supportsSqlDump(found.engine)) return undefined
+  return toPrivateServer(application, { ...found.service, ...(image && { image }) }, found.engine)
 }

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { AgentUnreachableError, LateResponseError } from '../../../cluster/api/errors.ts'
-import { askPatiently } from './ask-patiently.ts'
+import { retryOnAgentTimeout } from './ask-patiently.ts'
 
 test.for([
   ['a slow response does not end a restore (V30)', new LateResponseError(), 2, 'answered'],
@@ -12,5 +12,5 @@ test.for([
     if (attempts++ < failures) throw new AgentUnreachableError('socket', { cause })
     return 'answered'
   }
-  expect(await askPatiently(ask).catch(String)).toContain(result)
+  expect(await retryOnAgentTimeout(ask).catch(String)).toContain(result)
 })

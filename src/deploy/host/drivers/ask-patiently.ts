@@ -7,7 +7,7 @@ const ATTEMPTS_MAX = 6
  * and a single slow response must not abort it after minutes of work.
  * @throws Any other error immediately, or the timeout error after `ATTEMPTS_MAX` attempts.
  */
-export async function askPatiently<T>(ask: () => Promise<T>): Promise<T> {
+export async function retryOnAgentTimeout<T>(ask: () => Promise<T>): Promise<T> {
   for (let attempt = 1; ; attempt++)
     try {
       return await ask()

@@ -2,7 +2,7 @@ import { readdirSync, statSync, writeFileSync } from 'node:fs'
 import { afterEach, expect, onTestFinished, test, vi } from 'vitest'
 import { temporaryDirectory } from '../../../../test/support/drivers/site.ts'
 import { endAll } from '../../../../test/support/index.ts'
-import { copyOutOfImage } from './assets.ts'
+import { copyAssetsFromImage } from './assets.ts'
 
 /** A fake `docker`. Like the real `docker cp`, it creates device nodes and preserves the setuid bit. */
 const DOCKER = `#!/bin/sh
@@ -21,7 +21,7 @@ test('copying assets out of an image puts no device nodes or setuid programs on 
   onTestFinished(() => void vi.unstubAllEnvs())
   const served = `${folder}/assets/served`
 
-  await copyOutOfImage('web', '/app/public', `${folder}/assets`)
+  await copyAssetsFromImage('web', '/app/public', `${folder}/assets`)
 
   expect(readdirSync(served)).toEqual(['app.js', 'shell'])
   expect(statSync(`${served}/shell`).mode & 0o7000).toBe(0)

@@ -14,9 +14,9 @@ import {
   chmodSync,
 } from 'node:fs'
 import { run } from '../../../base/tools/index.ts'
-import { type AssetsPlan, HASHED } from '../../../application/index.ts'
-import { remove } from './disk.ts'
-import { isFile, listFolder, type LocalTree } from '../../protocol/drivers/tree.ts'
+import { type AssetsPlan, HASHED_ASSET_PATTERN } from '../../../application/index.ts'
+import { removeRecursively } from './disk.ts'
+import { isFile, listTreeEntries, type LocalTree } from '../../protocol/drivers/tree.ts'
 import { runInLayer } from './writable-layers.ts'
 
 /**
@@ -24,24 +24,26 @@ import { runInLayer } from './writable-layers.ts'
  * and Vite keep their manifest next to the assets, and each release must only see its own manifest.
  */
 const MANIFEST = /(^|\/)\.|^[^/]*manifest[^/]*\.json$/i
-const OF_BUNDLER = new RegExp(`${HASHED}(m?js|css|wasm|woff2?|ttf|svg|png|jpe?g|webp|avif|gif)$`)
+const BUNDLED_ASSET = new RegExp(
+  `${HASHED_ASSET_PATTERN}(m?js|css|wasm|woff2?|ttf|svg|png|jpe?g|webp|avif|gif)$`,
+)
 
 /**
  * Copies the assets in a directory of `tree` to the same directory in a writable layer, skipping files
  * that already exist there. The files are written as the application's user, because the application
  * could have placed symlinks in the layer.
  */
-export async function addToLayer(
+export async function addAssetsToLayer(
   tree: LocalTree,
   { folder, isSite }: Pick<AssetsPlan, 'folder' | 'isSite'>,
   { layer, app, user }: { layer: string; app: string; user: string },
 ): Promise<void> {
-  const root = realFolderOf(tree.folder, folder)
+  const root = resolveDirectoryInTree(tree.folder, folder)
   const prefix = root?.slice(realpathSync(tree.folder).length + 1).replace(/.$/, '$&/') ?? ''
   const paths = tree.entries
     .filter(entry => root !== undefined && isFile(entry) && entry.path.startsWith(prefix))
     .map(({ path }) => path.slice(prefix.length))
-    .filter(path => !MANIFEST.test(path) && (!isSite || OF_BUNDLER.test(path)))
+    .filter(path => !MANIFEST.test(path) && (!isSite || BUNDLED_ASSET.test(path)))
   if (root === undefined || paths.length === 0) return
   // Record these files, so that they aren't mistaken for application data.
   appendFileSync(`${layer}/assets`, paths.map(path => `${prefix}${path}\0`).join(''))
@@ -60,12 +62,16 @@ export async function addToLayer(
 /**
  * Copies the assets out of an image, unless that was already done. Only regular files are kept, because
  * `docker cp` also recreates the image's device nodes and setuid programs.
- * @param folder The target directory. It gets an `own/` subdirectory with the image's files, and a
+ * @param directory The target directory. It gets an `own/` subdirectory with the image's files, and a
  *   `served/` subdirectory for the container.
  */
-export async function copyOutOfImage(image: string, from: string, folder: string): Promise<void> {
-  if (existsSync(folder)) return
-  const work = `${folder}.${process.pid}`
+export async function copyAssetsFromImage(
+  image: string,
+  from: string,
+  directory: string,
+): Promise<void> {
+  if (existsSync(directory)) return
+  const work = `${directory}.${process.pid}`
   const container = (await run(['docker', 'create', image, 'true'])).trim()
   try {
     mkdirSync(work, { recursive: true })
@@ -73,25 +79,25 @@ export async function copyOutOfImage(image: string, from: string, folder: string
       failure: 'assets:',
     })
     for (const to of ['own', 'served']) addFiles(`${work}/raw`, `${work}/${to}`, () => true)
-    await remove(`${work}/raw`)
-    if (!existsSync(folder)) renameSync(work, folder)
+    await removeRecursively(`${work}/raw`)
+    if (!existsSync(directory)) renameSync(work, directory)
   } finally {
-    await remove(work)
+    await removeRecursively(work)
     await run(['docker', 'rm', '--volumes', container])
   }
 }
 
 /**
  * Adds one image's assets to the assets that another image's container serves. Both arguments are
- * directories that `copyOutOfImage` created.
+ * directories that `copyAssetsFromImage` created.
  */
-export function addToServed(from: string, to: string): void {
+export function addServedAssets(from: string, to: string): void {
   addFiles(`${from}/own`, `${to}/served`, path => !MANIFEST.test(path))
 }
 
 function addFiles(from: string, to: string, isWanted: (path: string) => boolean): void {
   mkdirSync(to, { recursive: true })
-  for (const entry of listFolder(from)) {
+  for (const entry of listTreeEntries(from)) {
     const target = `${to}/${entry.path}`
     if (!isWanted(entry.path) || existsSync(target)) continue
     if (entry.type === 'folder') mkdirSync(target)
@@ -105,7 +111,7 @@ function addFiles(from: string, to: string, isWanted: (path: string) => boolean)
  * Resolves the symlinks in the path of a directory in a tree. Returns undefined if the directory
  * doesn't exist or is outside the tree.
  */
-function realFolderOf(tree: string, folder: string): string | undefined {
-  const real = existsSync(`${tree}/${folder}`) ? realpathSync(`${tree}/${folder}`) : ''
+function resolveDirectoryInTree(tree: string, directory: string): string | undefined {
+  const real = existsSync(`${tree}/${directory}`) ? realpathSync(`${tree}/${directory}`) : ''
   return `${real}/`.startsWith(`${realpathSync(tree)}/`) ? real : undefined
 }

@@ -4,22 +4,22 @@
  */
 import { poll } from '../../../base/tools/index.ts'
 import { apiRequest } from '../../../cluster/api/index.ts'
-import { fullNameOf } from '../../../cluster/tags/tags.ts'
+import { toFullName } from '../../../cluster/tags/tags.ts'
 import { isBindMount } from '../../../host/volumes/index.ts'
 import {
-  containersOf,
+  listReplicaContainers,
   type DataPlace,
   LEASE_MS,
-  namedPathsIn,
+  listDeclaredPathsInRelease,
   readRelease,
   serviceOfReplica,
 } from '../../../replicas/applications/index.ts'
 import type { RequestFor } from '../../protocol/operations.ts'
-import { findVolumes } from './found-volumes.ts'
-import { startOver } from './volume-copies.ts'
+import { inspectVolumes } from './found-volumes.ts'
+import { resetUnusedVolume } from './volume-copies.ts'
 import { setContainersAside } from './written-files.ts'
 
-const STOP_MS = 120_000
+const STOP_TIMEOUT_MS = 120_000
 
 export class BuildLease {
   readonly #request: RequestFor<'startDatabases'>
@@ -28,7 +28,7 @@ export class BuildLease {
   #renewal: NodeJS.Timeout | undefined
   #emptyVolumes: readonly string[] = []
   /** The number of the last completed deploy at the time when the lease was opened. */
-  #complete: number | undefined
+  #completedDeployNumber: number | undefined
 
   constructor(request: RequestFor<'startDatabases'>, data: DataPlace, socket: string) {
     this.#request = request
@@ -42,19 +42,25 @@ export class BuildLease {
    */
   async open(signal: AbortSignal, onLine: (line: string) => void): Promise<void> {
     const { newVolumes, node: _, ...deploy } = this.#request
-    const { lease, complete } = await this.#report()
+    const { lease, complete } = await this.#fetchApplicationReport()
     if (lease) onLine(`waiting for a deploy by ${lease.user} to finish`)
-    await poll(async () => !(await this.#report()).lease, { pauseMs: 500, signal })
+    await poll(async () => !(await this.#fetchApplicationReport()).lease, { pauseMs: 500, signal })
     signal.throwIfAborted()
-    this.#complete = complete[0]?.number
-    if ((await this.#report()).complete[0]?.number !== this.#complete)
+    this.#completedDeployNumber = complete[0]?.number
+    if ((await this.#fetchApplicationReport()).complete[0]?.number !== this.#completedDeployNumber)
       throw new Error('another deploy finished while this one was waiting. Run this command again')
-    const found = await findVolumes(this.#data, Object.fromEntries(newVolumes.map(name => [name, []])))
+    const found = await inspectVolumes(
+      this.#data,
+      Object.fromEntries(newVolumes.map(name => [name, []])),
+    )
     this.#emptyVolumes = newVolumes.filter(name => found[name]?.hasFiles === false)
     const { application } = this.#data
     await apiRequest(this.#socket, 'POST /internal/offer', { ...deploy, application, isForBuild: true })
-    this.#renewal = setInterval(() => void this.#tell('prepared').catch(() => undefined), LEASE_MS / 10)
-    await poll(() => this.#tell('prepared'), { pauseMs: 200, signal })
+    this.#renewal = setInterval(
+      () => void this.#sendLeaseStage('prepared').catch(() => undefined),
+      LEASE_MS / 10,
+    )
+    await poll(() => this.#sendLeaseStage('prepared'), { pauseMs: 200, signal })
   }
 
   /**
@@ -71,39 +77,44 @@ export class BuildLease {
     const release = readRelease(stateDir, application, this.#request.release)
     const { services } = release.settings
     const hasStopped = async () =>
-      (await this.#tell('closed')) &&
+      (await this.#sendLeaseStage('closed')) &&
       (await apiRequest(this.#socket, 'GET /v1/status')).services.every(
         ({ name }) => !(name in services),
       )
-    if (!(await poll(hasStopped, { pauseMs: 200, timeoutMs: STOP_MS })))
+    if (!(await poll(hasStopped, { pauseMs: 200, timeoutMs: STOP_TIMEOUT_MS })))
       throw new Error(
         'the databases that were started for the build did not stop. Their volumes keep the data that the build wrote',
       )
-    const ids = [...(await containersOf(this.#data))].flatMap(([replica, containers]) =>
-      fullNameOf(application, serviceOfReplica(replica)) in services
+    const ids = [...(await listReplicaContainers(this.#data))].flatMap(([replica, containers]) =>
+      toFullName(application, serviceOfReplica(replica)) in services
         ? containers.map(({ Id }) => Id)
         : [],
     )
-    const { lease, complete } = await this.#report()
+    const { lease, complete } = await this.#fetchApplicationReport()
     // The containers and volumes now belong to another deploy.
-    if (lease || complete[0]?.number !== this.#complete) return
-    await setContainersAside(this.#data, [], { named: namedPathsIn(release), moved: [], onLine }, ids)
+    if (lease || complete[0]?.number !== this.#completedDeployNumber) return
+    await setContainersAside(
+      this.#data,
+      [],
+      { named: listDeclaredPathsInRelease(release), moved: [], onLine },
+      ids,
+    )
     if (!hasFailed) return
     for (const volume of this.#emptyVolumes.filter(name => !isBindMount(name)))
-      await startOver(this.#data, volume, onLine)
+      await resetUnusedVolume(this.#data, volume, onLine)
   }
 
   /**
    * Renews or closes the lease by sending its stage to the agent.
    * @returns False while the agent is still working to reach that stage.
    */
-  async #tell(stage: 'prepared' | 'closed'): Promise<boolean> {
+  async #sendLeaseStage(stage: 'prepared' | 'closed'): Promise<boolean> {
     const { number, release, node: job } = this.#request
     const request = { application: this.#data.application, number, release, job, stage }
     return !(await apiRequest(this.#socket, 'POST /internal/lease', request)).isWorking
   }
 
-  async #report() {
+  async #fetchApplicationReport() {
     const { application } = this.#data
     return (await apiRequest(this.#socket, 'GET /internal/application', { application })).application
   }

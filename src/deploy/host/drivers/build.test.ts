@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { folderWith } from '../../../../test/support/folder-with.ts'
-import { run, scriptCommand } from '../../../base/tools/index.ts'
+import { run, buildScriptCommand } from '../../../base/tools/index.ts'
 
 test.each([
   ['kill -KILL $$', true],
@@ -10,9 +10,9 @@ test.each([
   async (end, isKilled) => {
     const directory = folderWith({ 'app.jar': 'x'.repeat(100_000) })
     const pack = ['sh', '-c', `tar -C "$0" -c app.jar | head -c 20000; ${end}`, directory]
-    const failure = await run(scriptCommand('take-build.sh', `${directory}/result`, ...pack)).catch(
-      String,
-    )
+    const failure = await run(
+      buildScriptCommand('take-build.sh', `${directory}/result`, ...pack),
+    ).catch(String)
     expect(failure).toContain('Unexpected EOF')
     expect(failure.includes('ran out of memory')).toBe(isKilled)
   },

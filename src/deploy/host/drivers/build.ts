@@ -13,13 +13,13 @@ import {
   ProgramError,
   run,
   type RunOptions,
-  scriptCommand,
+  buildScriptCommand,
   systemClock,
-  systemProgram,
+  findSystemProgram,
   waitForLock,
 } from '../../../base/tools/index.ts'
 import {
-  commandFor,
+  buildSpawnCommand,
   findScopes,
   killScopes,
   makeServiceSpec,
@@ -68,13 +68,13 @@ const CACHES = [
   DOWNLOADS_CACHE,
 ]
 /** Matches the names of files that list dependencies, such as lock files. */
-const DEPENDENCIES =
+const DEPENDENCY_FILE =
   /[.-]lock(b|\.json|\.yaml)?$|requirements.*\.(txt|in)$|(^|\/)((package|composer|npm-shrinkwrap)\.json|(pyproject|Cargo)\.toml|setup\.(py|cfg)|go\.(mod|sum)|pom\.xml|Gemfile|Pipfile)$/
 /** The age after which the build caches are discarded, because they never shrink on their own. */
-const CACHES_MS = 30 * 86_400_000
+const CACHE_AGE_MAX_MS = 30 * 86_400_000
 const LOCK_WAIT_MS = 3_600_000
-const KILL_MS = 60_000
-const KILLED = [137, null]
+const KILL_TIMEOUT_MS = 60_000
+const KILLED_STATUSES = [137, null]
 
 /**
  * Takes the application's build lock on this host, waiting up to an hour for another build to finish.
@@ -96,19 +96,19 @@ export async function runBuild<T>(
   code: LocalTree,
   commands: readonly BuildCommand[],
   options: BuildOptions,
-  onBuilt: (folder: string) => Promise<T>,
+  onBuilt: (directory: string) => Promise<T>,
 ): Promise<T> {
   const { application, layer, user, disk } = options
   const [app, home] = [`${layer}/current/app`, `${layer}/current/home`]
   const scratch = [app, home, `${layer}/current/tmp`, `${layer}/data`]
   const result = `${layer}/result`
-  await killAll(application, user, BUILD_LABEL) // left over from a deploy that was killed
-  const since = `${layer}/since-${cacheKeyOf(code, commands)}`
-  const keepsCaches = existsSync(since) && Date.now() < statSync(since).mtimeMs + CACHES_MS
+  await killApplicationProcesses(application, user, BUILD_LABEL) // left over from a deploy that was killed
+  const since = `${layer}/since-${computeCacheKey(code, commands)}`
+  const keepsCaches = existsSync(since) && Date.now() < statSync(since).mtimeMs + CACHE_AGE_MAX_MS
   await (keepsCaches ? removeBuilt(...scratch, result) : removeBuilt(layer))
   let isFull = false
   try {
-    for (const folder of [since, ...scratch.slice(1)]) mkdirSync(folder, { recursive: true })
+    for (const directory of [since, ...scratch.slice(1)]) mkdirSync(directory, { recursive: true })
     chownSync(layer, 0, options.gid)
     linkCaches(options)
     await disk.watch(options.signal, async signal => {
@@ -116,7 +116,7 @@ export async function runBuild<T>(
       await run(['cp', '-a', '--reflink=auto', code.folder, app], { signal })
       await run(['chown', '-hR', `${user.uid}:${user.gid}`, ...scratch])
       for (const command of commands) await runCommand(command, { ...options, signal })
-      await takeResult(result, { ...options, signal })
+      await copyBuildOutput(result, { ...options, signal })
     })
     await removeBuilt(...scratch)
     return await onBuilt(`${result}/files`)
@@ -128,12 +128,16 @@ export async function runBuild<T>(
 /**
  * Kills an application's processes and waits for them to exit. Its containers keep running.
  * @param label Limits the scopes that are killed to those with this label.
- * @throws Error if processes are still running after `KILL_MS`.
+ * @throws Error if processes are still running after `KILL_TIMEOUT_MS`.
  */
-export async function killAll(application: string, user: Account, label?: string): Promise<void> {
+export async function killApplicationProcesses(
+  application: string,
+  user: Account,
+  label?: string,
+): Promise<void> {
   const attempt = async () =>
     !killScopes(findScopes({ application, ...(label && { label }) })) && !killInLayers(user.uid)
-  if (!(await poll(attempt, { pauseMs: 20, timeoutMs: KILL_MS })))
+  if (!(await poll(attempt, { pauseMs: 20, timeoutMs: KILL_TIMEOUT_MS })))
     throw new Error(`some processes of ${application} could not be killed. Reboot this host`)
 }
 
@@ -146,8 +150,10 @@ async function removeBuilt(...paths: readonly string[]): Promise<void> {
  * poison a cache without most tools noticing, so the caches are discarded whenever the dependencies
  * change, like the layers of a Dockerfile.
  */
-function cacheKeyOf({ entries }: LocalTree, commands: readonly BuildCommand[]): string {
-  const lists = entries.flatMap(({ path, content }) => (DEPENDENCIES.test(path) ? [path, content] : []))
+function computeCacheKey({ entries }: LocalTree, commands: readonly BuildCommand[]): string {
+  const lists = entries.flatMap(({ path, content }) =>
+    DEPENDENCY_FILE.test(path) ? [path, content] : [],
+  )
   const input = JSON.stringify([lists, commands.map(({ command }) => command)])
   return createHash('sha256').update(input).digest('hex').slice(0, 16)
 }
@@ -160,7 +166,7 @@ function cacheKeyOf({ entries }: LocalTree, commands: readonly BuildCommand[]): 
 function linkCaches({ layer, user }: BuildOptions): void {
   for (const path of CACHES) {
     const [link, cache] = [`${layer}/current/home/${path}`, `${layer}/current/caches/${path}`]
-    for (const folder of [cache, posix.dirname(link)]) mkdirSync(folder, { recursive: true })
+    for (const directory of [cache, posix.dirname(link)]) mkdirSync(directory, { recursive: true })
     chownSync(cache, user.uid, user.gid)
     symlinkSync(posix.relative(posix.dirname(link), cache), link)
   }
@@ -171,42 +177,46 @@ function linkCaches({ layer, user }: BuildOptions): void {
  * because a build can pass an open directory to another user's process, which could then insert a
  * symlink at any time.
  */
-async function takeResult(folder: string, options: BuildOptions): Promise<void> {
+async function copyBuildOutput(directory: string, options: BuildOptions): Promise<void> {
   const cwd = posix.resolve(options.layer, '../../current/app')
-  const { argv, env } = inBuild({ command: ['tar', '-c', '.'], cwd }, options)
+  const { argv, env } = wrapBuildCommand({ command: ['tar', '-c', '.'], cwd }, options)
   const failure = 'the build user cannot read the build output:'
-  await run(scriptCommand('take-build.sh', folder, ...argv), { env, signal: options.signal, failure })
+  await run(buildScriptCommand('take-build.sh', directory, ...argv), {
+    env,
+    signal: options.signal,
+    failure,
+  })
 }
 
 /**
  * Returns the arguments and environment that run a command in the build's layer as the build user. The
  * command gets a low CPU priority, so that it doesn't slow down the application's services.
  */
-function inBuild(settings: Partial<ServiceSpec>, { application, layer, user }: BuildOptions) {
+function wrapBuildCommand(settings: Partial<ServiceSpec>, { application, layer, user }: BuildOptions) {
   const spec = makeServiceSpec('build', [], {
     ...settings,
     application,
     user: user.name,
     writableLayer: layer,
   })
-  const { file, args, options } = commandFor(spec, {
+  const { file, args, options } = buildSpawnCommand(spec, {
     oomScore: OOM_SCORES.build,
     label: BUILD_LABEL,
     cpuWeight: 10,
   })
-  return { argv: [systemProgram('nice'), '-n', '10', file, ...args], env: options.env }
+  return { argv: [findSystemProgram('nice'), '-n', '10', file, ...args], env: options.env }
 }
 
 async function runCommand(
-  { command, cwd, env: own, failure: heading = `the build failed: ${command}` }: BuildCommand,
+  { command, cwd, env: commandEnv, failure: heading = `the build failed: ${command}` }: BuildCommand,
   options: BuildOptions,
 ): Promise<void> {
   const { application, user, signal, onLine } = options
   // With `SOURCE_DATE_EPOCH` set, Python validates its compiled files by hash instead of by timestamp,
   // so they are identical from build to build.
   const epoch = { SOURCE_DATE_EPOCH: String(Math.floor(Date.now() / 1_000)) }
-  const { argv, env } = inBuild({ command, cwd, env: { ...epoch, ...own } }, options)
-  const onExit = () => killAll(application, user, BUILD_LABEL)
+  const { argv, env } = wrapBuildCommand({ command, cwd, env: { ...epoch, ...commandEnv } }, options)
+  const onExit = () => killApplicationProcesses(application, user, BUILD_LABEL)
   const stop = () => void onExit().catch(() => undefined) // `run` calls `onExit` again and reports any error
   signal.addEventListener('abort', stop)
   // Scan every line for a missing package, because the error only shows the last lines of output and
@@ -220,7 +230,7 @@ async function runCommand(
     await run(argv, { env, signal, onLine: readLine, onExit, failure: heading })
   } catch (failure) {
     if (!(failure instanceof ProgramError)) throw failure
-    const advice = KILLED.includes(failure.status)
+    const advice = KILLED_STATUSES.includes(failure.status)
       ? 'The build was killed, possibly because the host ran out of memory. Add swap, or build with a Dockerfile'
       : missingPackage
     if (advice === undefined) throw failure

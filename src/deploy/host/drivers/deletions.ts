@@ -4,20 +4,20 @@
  */
 import { existsSync } from 'node:fs'
 import { listContainers } from '../../../base/docker/index.ts'
-import { diskUsageOf, printable, UsageError } from '../../../base/tools/index.ts'
-import { DATA_DIR, isBindMount, measure } from '../../../host/volumes/index.ts'
+import { measureDiskUsage, printable, UsageError } from '../../../base/tools/index.ts'
+import { DATA_DIR, isBindMount, measureDirectoryUsage } from '../../../host/volumes/index.ts'
 import {
   type DataPlace,
   findStoredVolumes,
   readRelease,
-  readRunning,
-  readSaved,
-  servicesOn,
+  readRunningRelease,
+  readSavedApplication,
+  listServicesUsingVolume,
 } from '../../../replicas/applications/index.ts'
 import type { StoredVolume } from '../../../replicas/applications/responses.ts'
 import { Repository } from '../../../replicas/backups/index.ts'
 import type { RequestFor } from '../../protocol/operations.ts'
-import { remove } from './disk.ts'
+import { removeRecursively } from './disk.ts'
 import { setContainersAside } from './written-files.ts'
 
 interface Context {
@@ -29,7 +29,7 @@ interface Context {
 
 /** The name to pass to `deleteVolume` to delete the application's restic repository on this host. */
 export const REPOSITORY_NAME = 'backups/restic'
-const DOCKER_MS_MAX = 30_000
+const DOCKER_TIMEOUT_MS = 30_000
 
 /**
  * Deletes a volume, or only checks that it could be deleted if `isDryRun` is set.
@@ -48,25 +48,27 @@ export async function deleteVolume(
     throw new UsageError(`${name} is a bind mount, which Muster never deletes. Delete it manually`)
   const repository = new Repository(stateDir, application)
   if (name === REPOSITORY_NAME && existsSync(repository.paths.repository)) {
-    if (isDryRun) return sized(await diskUsageOf(repository.paths.repository, 'bytes'))
-    using _lock = await repository.takeLock(signal)
+    if (isDryRun) return sized(await measureDiskUsage(repository.paths.repository, 'bytes'))
+    using _lock = await repository.waitForLock(signal)
     signal.throwIfAborted()
-    await remove(repository.paths.repository)
+    await removeRecursively(repository.paths.repository)
     return {}
   }
-  const all = await findStoredVolumes(place, ip, AbortSignal.timeout(DOCKER_MS_MAX))
+  const all = await findStoredVolumes(place, ip, AbortSignal.timeout(DOCKER_TIMEOUT_MS))
   const volume = all.find(each => each.name === name)
   if (volume === undefined) throw new UsageError(`${application} has no volume ${printable(name)} here`)
   assertUnused(volume, place)
   // Docker refuses to delete a volume that any container uses, even a stopped one.
   const holders =
-    name === DATA_DIR ? [] : await listContainers(volumes.docker, { volume: [volumes.sourceOf(name)] })
+    name === DATA_DIR
+      ? []
+      : await listContainers(volumes.docker, { volume: [volumes.resolveMountSource(name)] })
   const running = holders.find(({ State }) => State.Running)
   if (running !== undefined)
     throw new UsageError(
       `the container ${running.Name.slice(1)} is still using that volume, so nothing was deleted`,
     )
-  if (isDryRun) return volume.directory ? sized(await measure(volume.directory)) : {}
+  if (isDryRun) return volume.directory ? sized(await measureDirectoryUsage(volume.directory)) : {}
   if (holders.length > 0)
     await setContainersAside(
       place,
@@ -87,15 +89,15 @@ export async function deleteSnapshot(
   if (volumes.snapshots.list().some(snapshot => snapshot.id === id)) await volumes.snapshots.delete(id)
   const repository = new Repository(stateDir, application)
   if (!existsSync(repository.paths.folder)) return
-  using _lock = await repository.takeLock(signal)
+  using _lock = await repository.waitForLock(signal)
   signal.throwIfAborted()
   await repository.list(signal)
   repository.delete(id)
 }
 
 function assertUnused(volume: StoredVolume, { stateDir, application, volumes }: DataPlace): void {
-  const { complete, offers } = readSaved(stateDir, application)
-  const running = readRunning(stateDir, application)
+  const { complete, offers } = readSavedApplication(stateDir, application)
+  const running = readRunningRelease(stateDir, application)
   if (complete.length > 0 && running === undefined)
     throw new UsageError('the running release cannot be read, so nothing was deleted. Deploy first')
   if (volumes.readRecords().commit !== undefined)
@@ -106,7 +108,7 @@ function assertUnused(volume: StoredVolume, { stateDir, application, volumes }: 
     running,
     ...offers.map(offer => readRelease(stateDir, application, offer.release)),
   ]) {
-    const [service] = servicesOn(volume, release)
+    const [service] = listServicesUsingVolume(volume, release)
     if (service !== undefined)
       throw new UsageError(
         `${service} uses ${volume.name}${release === running ? '' : ' in an unfinished deploy'}, so nothing was deleted. First deploy without that volume, or remove the application`,

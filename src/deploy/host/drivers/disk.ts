@@ -1,7 +1,7 @@
 /** Manages the disk space that a deploy uses on a host. */
 import { existsSync, lstatSync, readdirSync, rmSync, statfsSync } from 'node:fs'
 import { dirname } from 'node:path'
-import { formatBytes, run, succeeds, temporaryStorageOf } from '../../../base/tools/index.ts'
+import { formatBytes, run, commandSucceeds, detectTemporaryStorage } from '../../../base/tools/index.ts'
 
 /**
  * The space that a deploy must leave free. On a nearly full disk, the reserve shrinks to half of the
@@ -15,15 +15,15 @@ const RESERVE = { bytes: 512 * 2 ** 20, bytesMin: 16 * 2 ** 20 }
  */
 const BALLAST = { name: '.ballast', share: 0.05, bytesMax: 2 ** 30, inodesMax: 5_000 }
 const FREE_INODES_MIN = 100
-const WATCH_MS = 100
+const WATCH_INTERVAL_MS = 100
 const RECENT_MS = 3_600_000
 
 /** Prevents a deploy from using up the last free disk space, which databases and logs need. */
 export class Disk {
-  readonly #folder: string
+  readonly #directory: string
   readonly #subject: string
   readonly #ballast: string
-  readonly #reserve: number
+  readonly #reserveBytes: number
   #freed = { bytes: 0, inodes: 0 }
 
   /**
@@ -32,15 +32,15 @@ export class Disk {
    */
   constructor(folder: string, subject = 'the release') {
     this.#subject = subject
-    this.#folder = existsSync(folder) ? folder : dirname(folder)
+    this.#directory = existsSync(folder) ? folder : dirname(folder)
     this.#ballast = `${folder}/${BALLAST.name}`
-    this.#reserve = Math.max(RESERVE.bytesMin, Math.min(RESERVE.bytes, this.#free() / 2))
+    this.#reserveBytes = Math.max(RESERVE.bytesMin, Math.min(RESERVE.bytes, this.#readFreeBytes() / 2))
   }
 
   /** True if the disk is almost out of space or inodes. */
   get isFull(): boolean {
-    const { files, ffree } = statfsSync(this.#folder)
-    return this.#free() < RESERVE.bytesMin || (files > 0 && ffree < FREE_INODES_MIN)
+    const { files, ffree } = statfsSync(this.#directory)
+    return this.#readFreeBytes() < RESERVE.bytesMin || (files > 0 && ffree < FREE_INODES_MIN)
   }
 
   /**
@@ -48,8 +48,8 @@ export class Disk {
    * inodes than the ballast holds.
    */
   freeBallast(): void {
-    const held = this.#held()
-    if (this.#free() >= held.bytes && statfsSync(this.#folder).ffree >= held.inodes) return
+    const held = this.#measureBallast()
+    if (this.#readFreeBytes() >= held.bytes && statfsSync(this.#directory).ffree >= held.inodes) return
     rmSync(this.#ballast, { recursive: true, force: true })
     this.#freed = held
   }
@@ -60,30 +60,30 @@ export class Disk {
    */
   async fillBallast(): Promise<void> {
     // A ballast would use memory that the services need.
-    if (temporaryStorageOf(this.#folder) === 'memory') return
-    const { blocks, bsize, files, ffree } = statfsSync(this.#folder)
-    const held = this.#held()
+    if (detectTemporaryStorage(this.#directory) === 'memory') return
+    const { blocks, bsize, files, ffree } = statfsSync(this.#directory)
+    const held = this.#measureBallast()
     const wanted = (unit: 'bytes' | 'inodes', total: number, spare: number) => {
       const room = held[unit] + spare
       const most = Math.min(BALLAST[`${unit}Max`], total * BALLAST.share)
       return Math.floor(Math.min(most, room, Math.max(this.#freed[unit], room / 4)))
     }
-    const bytes = wanted('bytes', blocks * bsize, this.#free() - RESERVE.bytesMin)
+    const bytes = wanted('bytes', blocks * bsize, this.#readFreeBytes() - RESERVE.bytesMin)
     const inodes = wanted('inodes', files, ffree - FREE_INODES_MIN)
     if (bytes <= held.bytes && inodes <= held.inodes) return
     const script =
       'mkdir -p "$0" && cd "$0" && seq 1 "$1" | xargs -r touch && fallocate --length "$2" large'
     // Ignore a failure, because some file systems can't preallocate space, and the deploy has already
     // succeeded.
-    await succeeds(['sh', '-c', script, this.#ballast, String(inodes), String(bytes)])
+    await commandSucceeds(['sh', '-c', script, this.#ballast, String(inodes), String(bytes)])
   }
 
   /** Throws if writing this many bytes would leave less than the reserve free. */
   assertRoom(bytes: number): void {
-    const free = this.#free()
-    if (free - bytes < this.#reserve)
-      throw this.#error(
-        `needs ${formatBytes(bytes + this.#reserve)}, but only ${formatBytes(free)} is free`,
+    const free = this.#readFreeBytes()
+    if (free - bytes < this.#reserveBytes)
+      throw this.#createFullError(
+        `needs ${formatBytes(bytes + this.#reserveBytes)}, but only ${formatBytes(free)} is free`,
       )
   }
 
@@ -94,8 +94,9 @@ export class Disk {
   async watch<T>(signal: AbortSignal, step: (signal: AbortSignal) => Promise<T>): Promise<T> {
     const full = new AbortController()
     const check = () =>
-      this.#free() < this.#reserve && full.abort(this.#error('needs more space than is available'))
-    const timer = setInterval(check, WATCH_MS)
+      this.#readFreeBytes() < this.#reserveBytes &&
+      full.abort(this.#createFullError('needs more space than is available'))
+    const timer = setInterval(check, WATCH_INTERVAL_MS)
     try {
       check()
       return await step(AbortSignal.any([signal, full.signal]))
@@ -104,25 +105,25 @@ export class Disk {
     }
   }
 
-  #held(): { bytes: number; inodes: number } {
+  #measureBallast(): { bytes: number; inodes: number } {
     const bytes = (lstatSync(`${this.#ballast}/large`, { throwIfNoEntry: false })?.blocks ?? 0) * 512
     const names = existsSync(this.#ballast) ? readdirSync(this.#ballast) : []
     return { bytes, inodes: names.filter(name => name !== 'large').length }
   }
 
-  #free(): number {
-    const { bavail, bsize } = statfsSync(this.#folder)
+  #readFreeBytes(): number {
+    const { bavail, bsize } = statfsSync(this.#directory)
     return bavail * bsize
   }
 
-  #error(problem: string): Error {
+  #createFullError(problem: string): Error {
     return new Error(
-      `the disk is too full: ${this.#subject} ${problem} in ${this.#folder}. That includes a reserve of ${formatBytes(this.#reserve)} for the running services. Free some space, or send less data`,
+      `the disk is too full: ${this.#subject} ${problem} in ${this.#directory}. That includes a reserve of ${formatBytes(this.#reserveBytes)} for the running services. Free some space, or send less data`,
     )
   }
 }
 
-export async function remove(...paths: readonly string[]): Promise<void> {
+export async function removeRecursively(...paths: readonly string[]): Promise<void> {
   await run(['rm', '-rf', '--one-file-system', '--', ...paths])
 }
 
@@ -130,9 +131,9 @@ export async function remove(...paths: readonly string[]): Promise<void> {
  * Returns the names of a directory's entries, the most recently modified first. Returns an empty list
  * if the directory doesn't exist.
  */
-export function newestFirst(folder: string): string[] {
-  const names = existsSync(folder) ? readdirSync(folder) : []
-  return names.sort((a, b) => changedAtMs(`${folder}/${b}`) - changedAtMs(`${folder}/${a}`))
+export function listNewestFirst(directory: string): string[] {
+  const names = existsSync(directory) ? readdirSync(directory) : []
+  return names.sort((a, b) => changedAtMs(`${directory}/${b}`) - changedAtMs(`${directory}/${a}`))
 }
 
 /**

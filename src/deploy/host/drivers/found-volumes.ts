@@ -1,16 +1,16 @@
 /** Describes this host's volumes for the planner, without changing them. */
 import {
   hasFiles,
-  measure,
+  measureDirectoryUsage,
   readImageId,
   readPostgresMajor,
   type Volumes,
   type VolumeState,
 } from '../../../host/volumes/index.ts'
 import {
-  applicationsIn,
+  listApplications,
   type DataPlace,
-  readRunning,
+  readRunningRelease,
   readVolumes,
 } from '../../../replicas/applications/index.ts'
 import type { Agent } from '../../protocol/survey.ts'
@@ -22,7 +22,7 @@ import type { Agent } from '../../protocol/survey.ts'
  * @param measured The volumes whose size should be measured.
  * @param copied The volumes for which a copy is already staged.
  */
-export async function findVolumes(
+export async function inspectVolumes(
   place: DataPlace,
   next: Readonly<Record<string, readonly string[]>>,
   measured: readonly string[] = [],
@@ -39,16 +39,19 @@ export async function findVolumes(
     const { directory, exists, record } = state
     const isFilled = directory ? await hasFiles(directory) : exists
     const images = Object.hasOwn(next, name) ? (next[name] ?? []) : []
-    const newImage = isFilled && !state.isLost ? await findNewImage(volumes, state, images) : undefined
-    const bytes = directory && measured.includes(name) ? await measure(directory) : Infinity
+    const newImage =
+      isFilled && !state.isLost ? await detectImageChange(volumes, state, images) : undefined
+    const bytes =
+      directory && measured.includes(name) ? await measureDirectoryUsage(directory) : Infinity
     found[name] = {
       hasFiles: isFilled,
       isLost: state.isLost || !exists,
       obstacle: await volumes.findObstacle(state).catch(() => undefined),
       newImage,
       lacksBytes:
-        newImage && (copied.includes(name) ? 0 : await volumes.measureMissingRoom(state, 'staging')),
-      sharedWith: findSharers(place, name),
+        newImage &&
+        (copied.includes(name) ? 0 : await volumes.measureMissingSpaceForCopy(state, 'staging')),
+      sharedWith: listApplicationsSharingPath(place, name),
       credentials: record?.credentials,
       bytes: Number.isFinite(bytes) ? bytes : undefined,
       postgresMajor: newImage && directory && (await readPostgresMajor(directory)),
@@ -61,7 +64,11 @@ export async function findVolumes(
  * Checks whether the next release would use a volume with a different image. Returns `name` if an image
  * name changed, `tag` if the database's tag now points to another image, and undefined otherwise.
  */
-async function findNewImage({ docker }: Volumes, { record }: VolumeState, images: readonly string[]) {
+async function detectImageChange(
+  { docker }: Volumes,
+  { record }: VolumeState,
+  images: readonly string[],
+) {
   const tried = record?.images ?? []
   const server = tried.find(({ isServer }) => isServer)
   if (images.length === 0 || tried.length === 0) return undefined
@@ -70,12 +77,15 @@ async function findNewImage({ docker }: Volumes, { record }: VolumeState, images
   return server && (await readImageId(docker, server.name)) !== server.id ? 'tag' : undefined
 }
 
-function findSharers({ stateDir, application, volumes }: DataPlace, name: string): string[] {
+function listApplicationsSharingPath(
+  { stateDir, application, volumes }: DataPlace,
+  name: string,
+): string[] {
   const writesThere = (other: string) =>
-    Object.values(readRunning(stateDir, other)?.settings.services ?? {}).some(({ mounts = [] }) =>
-      mounts.some(({ volume }) => volumes.overlaps(name, volume)),
+    Object.values(readRunningRelease(stateDir, other)?.settings.services ?? {}).some(
+      ({ mounts = [] }) => mounts.some(({ volume }) => volumes.overlaps(name, volume)),
     )
   return name.startsWith('/')
-    ? applicationsIn(stateDir).filter(each => each !== application && writesThere(each))
+    ? listApplications(stateDir).filter(each => each !== application && writesThere(each))
     : []
 }

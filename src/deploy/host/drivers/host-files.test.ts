@@ -7,7 +7,7 @@ import { temporaryDirectory } from '../../../../test/support/drivers/site.ts'
 import { endAll, endings } from '../../../../test/support/index.ts'
 import { readTree } from '../../../../test/support/volume-host.ts'
 import { LAYER_GIDS } from '../../../host/supervisor/index.ts'
-import { killAll } from './build.ts'
+import { killApplicationProcesses } from './build.ts'
 import { HostFiles } from './host-files.ts'
 
 /** A user ID that no real user has. */
@@ -28,7 +28,7 @@ test("all of a layer's processes are killed, even in new sessions, but other pro
   const child = spawn('/bin/sh', ['-c', script], { uid: ID, gid: LAYER_GIDS.last, cwd: '/' })
   const closed = once(child, 'close') // The output closes only after all of the processes have exited.
   await once(child.stdout, 'data')
-  await killAll('no-such-application', USER)
+  await killApplicationProcesses('no-such-application', USER)
   await closed
   database.stdin.end()
   expect(await ended).toEqual([0, null])

@@ -5,11 +5,11 @@
 import { chmodSync, existsSync, mkdirSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { basename, dirname } from 'node:path'
 import {
-  assetsFolderOf,
+  resolveAssetsDirectory,
   type AssetsPlan,
-  imageNameOf,
-  runtimeOf,
-  RUNTIMES_FOLDER,
+  toImageName,
+  parseRuntimePackageName,
+  RUNTIMES_DIRECTORY,
 } from '../../../application/index.ts'
 import {
   type Account,
@@ -18,7 +18,7 @@ import {
   messageOf,
   run,
   type RunOptions,
-  succeeds,
+  commandSucceeds,
   sumOf,
   writeFileAtomic,
 } from '../../../base/tools/index.ts'
@@ -28,39 +28,49 @@ import {
   isSliceFull,
   killScopes,
   LAYER_GIDS,
-  sessionsFolderOf,
+  resolvePhpSessionsDirectory,
   setFrozen,
 } from '../../../host/supervisor/index.ts'
-import { AppDirectory, DATA_DIR, renameOrDelete, writable } from '../../../host/volumes/index.ts'
 import {
-  containersOf,
+  AppDirectory,
+  DATA_DIR,
+  renameOrDelete,
+  filterWritableMounts,
+} from '../../../host/volumes/index.ts'
+import {
+  listReplicaContainers,
   type DataPlace,
-  dataPlaceOf,
-  lastLayerOf,
-  namedPathsIn,
+  createDataPlace,
+  findLastLayer,
+  listDeclaredPathsInRelease,
   readReleaseIfAny,
-  readRunning,
-  readSaved,
+  readRunningRelease,
+  readSavedApplication,
   readVolumes,
 } from '../../../replicas/applications/index.ts'
-import { buildUserOf, pathsOf, type Release, userOf } from '../../../replicas/applications/schema.ts'
-import { releasesOfRuns } from '../../../replicas/cron/index.ts'
+import {
+  builderUserName,
+  applicationPaths,
+  type Release,
+  applicationUserName,
+} from '../../../replicas/applications/schema.ts'
+import { readReleasesUsedByRuns } from '../../../replicas/cron/index.ts'
 import type { RequestFor } from '../../protocol/operations.ts'
-import { addToLayer, addToServed, copyOutOfImage } from './assets.ts'
-import { BUILD_LABEL, killAll, lockBuild, runBuild } from './build.ts'
-import { Disk, isRecent, newestFirst, remove } from './disk.ts'
+import { addAssetsToLayer, addServedAssets, copyAssetsFromImage } from './assets.ts'
+import { BUILD_LABEL, killApplicationProcesses, lockBuild, runBuild } from './build.ts'
+import { Disk, isRecent, listNewestFirst, removeRecursively } from './disk.ts'
 import {
   copyTree,
-  entriesIn,
-  listFolder,
+  selectEntries,
+  listTreeEntries,
   LocalTree,
   type TreeReceiver,
 } from '../../protocol/drivers/tree.ts'
 import { Transfers } from './transfers.ts'
-import { partOf, TreeStore } from './tree-store.ts'
-import { startOver } from './volume-copies.ts'
+import { parseTreePart, TreeStore } from './tree-store.ts'
+import { resetUnusedVolume } from './volume-copies.ts'
 import { DEPLOY_LABEL, WritableLayers } from './writable-layers.ts'
-import { type Leaving, setContainersAside, setLayerAside } from './written-files.ts'
+import { type SetAsideOptions, setContainersAside, setLayerAside } from './written-files.ts'
 
 type Work = Pick<RunOptions, 'onLine'> & { readonly signal: AbortSignal }
 
@@ -69,21 +79,21 @@ const ROOT = { uid: 0, gid: 0 }
  * How many recent releases to keep even though no deploy refers to them, because another deploy may
  * have stored a release but not offered it yet.
  */
-const UNNAMED_MAX = 3
+const UNREFERENCED_RELEASES_MAX = 3
 /**
  * The range of user and group IDs for applications. The usual system range isn't safe, because the
  * PostgreSQL and Redis images run as user 999, and an application with that ID could send signals to
  * them.
  */
-const IDS = { MIN: 60_001, MAX: LAYER_GIDS.first - 1 }
+const APPLICATION_ID_RANGE = { MIN: 60_001, MAX: LAYER_GIDS.first - 1 }
 /**
  * How often to freeze the application again, because the agent replaces frozen instances and the
  * replacements must be frozen too.
  */
-const FREEZE_MS = 100
+const FREEZE_INTERVAL_MS = 100
 
 export class HostFiles {
-  readonly paths: ReturnType<typeof pathsOf>
+  readonly paths: ReturnType<typeof applicationPaths>
   readonly trees: TreeStore
   readonly data: DataPlace
   readonly transfers: Transfers
@@ -99,11 +109,11 @@ export class HostFiles {
   #freezing: NodeJS.Timeout | undefined
 
   constructor(stateDir: string, application: string, dockerSocket?: string) {
-    this.data = dataPlaceOf(stateDir, application, dockerSocket)
+    this.data = createDataPlace(stateDir, application, dockerSocket)
     this.transfers = new Transfers(this.data, ({ release, movedFiles: moved }, onLine) =>
-      this.setAside({ named: namedPathsIn(this.#read(release)), moved, onLine }),
+      this.setAside({ named: listDeclaredPathsInRelease(this.#readRelease(release)), moved, onLine }),
     )
-    this.paths = pathsOf(stateDir, application)
+    this.paths = applicationPaths(stateDir, application)
     this.#stateDir = stateDir
     this.#application = application
     this.#disk = new Disk(dirname(this.paths.folder))
@@ -121,7 +131,7 @@ export class HostFiles {
     this.#isPrepared = true
     if (isClean && (this.#disk.isFull || isSliceFull(this.#application))) await this.#freeze()
     this.#disk.freeBallast()
-    this.#account ??= await this.#addUser(userOf(this.#application))
+    this.#account ??= await this.#addUser(applicationUserName(this.#application))
     if (!existsSync(layers)) {
       const user = this.#account.name
       await run(['install', '-d', '-m', '711', dirname(folder)])
@@ -141,9 +151,10 @@ export class HostFiles {
    * application's user, because otherwise that user couldn't write to its layer.
    * @param isNew True to discard an earlier attempt to receive the tree.
    */
-  receiverOf(tree: string, isNew = false): TreeReceiver {
+  getTreeReceiver(tree: string, isNew = false): TreeReceiver {
     const known = isNew ? undefined : this.#receivers.get(tree)
-    const receiver = known ?? this.trees.receive(tree, partOf(tree) === 'app' ? this.#user() : ROOT)
+    const receiver =
+      known ?? this.trees.receive(tree, parseTreePart(tree) === 'app' ? this.#getUser() : ROOT)
     this.#receivers.set(tree, receiver)
     return receiver
   }
@@ -156,27 +167,31 @@ export class HostFiles {
   async build({ code, commands, prefix, only }: RequestFor<'build'>, work: Work): Promise<string> {
     const layer = this.paths.layer('build')
     using _lock = await lockBuild(layer, work.signal)
-    const done = this.trees.names().find(name => name.startsWith(`${prefix}.`))
+    const done = this.trees.listNames().find(name => name.startsWith(`${prefix}.`))
     if (done !== undefined) return done
-    const user = await this.#addUser(buildUserOf(this.#application), '--groups', this.#user().name)
-    const keep = async (folder: string, all: LocalTree['entries'] = listFolder(folder)) => {
+    const user = await this.#addUser(
+      builderUserName(this.#application),
+      '--groups',
+      this.#getUser().name,
+    )
+    const keep = async (folder: string, all: LocalTree['entries'] = listTreeEntries(folder)) => {
       const result = new LocalTree(
         folder,
-        only ? entriesIn(all, only, `${this.paths.current}/app`) : all,
+        only ? selectEntries(all, only, `${this.paths.current}/app`) : all,
         0,
       )
       const name = `${prefix}.${result.digest}`
-      await copyTree(result, this.receiverOf(name, true))
+      await copyTree(result, this.getTreeReceiver(name, true))
       return name
     }
     if (commands.length === 0)
       return await keep(this.trees.open(code).folder, this.trees.open(code).entries)
     try {
-      const gid = this.#layers.freeGid(commands.some(({ cloudMetadata }) => cloudMetadata))
+      const gid = this.#layers.chooseFreeGid(commands.some(({ cloudMetadata }) => cloudMetadata))
       const options = { ...work, application: this.#application, layer, gid, user, disk: this.#disk }
       return await runBuild(this.trees.open(code), commands, options, keep)
     } catch (failure) {
-      if (!this.#namedTrees().includes(code)) await this.trees.delete(code)
+      if (!this.#listReferencedTrees().includes(code)) await this.trees.delete(code)
       throw failure
     }
   }
@@ -187,16 +202,18 @@ export class HostFiles {
    */
   async createVolumes(
     { release, acceptsLoss = [], leftovers = [] }: RequestFor<'store'>,
-    onLine: Leaving['onLine'],
+    onLine: SetAsideOptions['onLine'],
   ): Promise<void> {
-    await this.#rememberVolumes()
+    await this.#saveVolumeTable()
     const { volumes } = this.data
     const known = readVolumes(this.#stateDir, this.#application).volumes.map(({ name }) => name)
     for (const name of leftovers.filter(each => !known.includes(each))) {
-      await startOver(this.data, name, onLine)
+      await resetUnusedVolume(this.data, name, onLine)
       await volumes.create(name, true)
     }
-    const mounts = Object.values(release.settings.services).flatMap(service => writable(service.mounts))
+    const mounts = Object.values(release.settings.services).flatMap(service =>
+      filterWritableMounts(service.mounts),
+    )
     const names = new Set(mounts.map(({ volume }) => volume))
     for (const name of names)
       await volumes.create(name, acceptsLoss.includes(name)).catch(failure => {
@@ -222,9 +239,9 @@ export class HostFiles {
   ) {
     const { trees = [], writableLayer, dataPaths } = release
     const [running, tried] = [report.complete[0], report.lease].map(
-      deploy => deploy && this.#read(deploy.release),
+      deploy => deploy && this.#readRelease(deploy.release),
     )
-    for (const tree of trees) await this.#load(tree, work) // `docker image prune` may have removed the image
+    for (const tree of trees) await this.#loadImage(tree, work) // `docker image prune` may have removed the image
     await this.#writeSecrets(release)
     const isInUse = [running, tried].some(other => other?.writableLayer === writableLayer)
     if (writableLayer !== undefined && !isInUse) {
@@ -233,20 +250,20 @@ export class HostFiles {
       )
       await this.#layers.renew(
         writableLayer,
-        this.trees.open(appOf(release)),
-        this.#user(),
+        this.trees.open(findAppTree(release)),
+        this.#getUser(),
         hasMetadata,
       )
       if (dataPaths?.length)
-        await this.#layers.linkData(writableLayer, dataPaths, movedPaths, this.#user())
+        await this.#layers.linkData(writableLayer, dataPaths, movedPaths, this.#getUser())
     }
     for (const plan of assets) await this.#shareAssets(plan, release, running, work)
-    if (running?.writableLayer !== undefined) this.#layers.keep(running.writableLayer)
+    if (running?.writableLayer !== undefined) this.#layers.markComplete(running.writableLayer)
   }
 
   /** Returns true if a release's file, trees and writable layer all still exist on this host. */
   isReady(id: string): boolean {
-    const release = this.#read(id)
+    const release = this.#readRelease(id)
     if (release === undefined) return false
     const { trees = [], writableLayer } = release
     const layers = writableLayer === undefined ? [] : [this.paths.layer(writableLayer)]
@@ -255,7 +272,7 @@ export class HostFiles {
 
   /** Kills any remaining processes of the application. Its services must already be stopped. */
   async killProcesses(): Promise<void> {
-    await killAll(this.#application, this.#user())
+    await killApplicationProcesses(this.#application, this.#getUser())
     this.#thaw()
   }
 
@@ -263,15 +280,15 @@ export class HostFiles {
    * Sets aside all files that the application wrote outside its volumes, and removes its containers.
    * The application must be completely stopped.
    */
-  async setAside(leaving: Leaving): Promise<void> {
-    const layer = lastLayerOf(this.data)
+  async setAside(leaving: SetAsideOptions): Promise<void> {
+    const layer = findLastLayer(this.data)
     if (layer !== undefined) await this.#setLayerAside(layer, leaving)
     if (this.#hasContainers()) await setContainersAside(this.data, [], leaving)
   }
 
   /** Deletes the application's PHP sessions, which otherwise persist from one release to the next. */
   async deleteSessions(): Promise<void> {
-    const sessions = sessionsFolderOf(this.#application)
+    const sessions = resolvePhpSessionsDirectory(this.#application)
     if (sessions !== undefined) await renameOrDelete({ deleteContents: new AppDirectory(sessions) })
   }
 
@@ -280,9 +297,9 @@ export class HostFiles {
    * completed deploy.
    */
   async setFence(isFenced: boolean): Promise<void> {
-    if (!isFenced) return await remove(this.paths.fence)
+    if (!isFenced) return await removeRecursively(this.paths.fence)
     this.#disk.freeBallast()
-    await writeFileAtomic(this.paths.fence, String(this.#saved().complete[0]?.number))
+    await writeFileAtomic(this.paths.fence, String(this.#readSavedDeploys().complete[0]?.number))
   }
 
   /**
@@ -290,15 +307,17 @@ export class HostFiles {
    * that nothing can write to its volumes.
    */
   async stopWriters(): Promise<void> {
-    const containers = this.#hasContainers() ? [...(await containersOf(this.data)).values()].flat() : []
+    const containers = this.#hasContainers()
+      ? [...(await listReplicaContainers(this.data)).values()].flat()
+      : []
     for (const { Id, State } of containers)
       if (State.Running)
-        await this.data.volumes.docker.tell('POST', `/containers/${Id}/stop`, { query: { t: 30 } })
-    await killAll(this.#application, this.#user())
+        await this.data.volumes.docker.execute('POST', `/containers/${Id}/stop`, { query: { t: 30 } })
+    await killApplicationProcesses(this.#application, this.#getUser())
   }
 
   /** Deletes the build caches. */
-  async forgetBuilds({ signal }: Work): Promise<void> {
+  async deleteBuildCaches({ signal }: Work): Promise<void> {
     using _lock = await lockBuild(this.paths.layer('build'), signal)
     await renameOrDelete({ delete: new AppDirectory(this.paths.layer('build')) })
   }
@@ -319,41 +338,44 @@ export class HostFiles {
    * Deletes the releases, layers, trees and images that the agent no longer refers to. Any files that
    * the application wrote in them are set aside first.
    */
-  async prune(onLine: Leaving['onLine'] = () => {}): Promise<void> {
+  async prune(onLine: SetAsideOptions['onLine'] = () => {}): Promise<void> {
     this.#mustPrune = false
-    const { complete, offers, ids } = this.#saved()
+    const { complete, offers, ids } = this.#readSavedDeploys()
     // Prune nothing if the active release's file is unreadable, because it is then unknown which trees
     // and layer are in use.
-    if (complete[0] !== undefined && this.#read(complete[0].release) === undefined) return
-    await this.#rememberVolumes()
-    const running = readRunning(this.#stateDir, this.#application)
-    const leaving = { named: namedPathsIn(running), moved: [], onLine }
+    if (complete[0] !== undefined && this.#readRelease(complete[0].release) === undefined) return
+    await this.#saveVolumeTable()
+    const running = readRunningRelease(this.#stateDir, this.#application)
+    const leaving = { named: listDeclaredPathsInRelease(running), moved: [], onLine }
     // Keep the most recent layer even if the application is stopped, because the next deploy must still
     // find the files that were written to it.
-    const last = lastLayerOf(this.data)
+    const last = findLastLayer(this.data)
     const setAside = async (layer: string) =>
       basename(layer) !== basename(last ?? '') && (await this.#setLayerAside(layer, leaving))
     if (running?.origin && this.#hasContainers()) {
-      const wanted = [running, ...offers.flatMap(({ release }) => this.#read(release) ?? [])]
+      const wanted = [running, ...offers.flatMap(({ release }) => this.#readRelease(release) ?? [])]
       await setContainersAside(this.data, wanted, leaving).catch(failure =>
         onLine(`warning: could not clean up the old containers: ${messageOf(failure)}`),
       )
     }
     const { releases } = this.paths
-    const unnamed = newestFirst(releases).filter(file => !ids.includes(file.replace('.json', '')))
-    for (const [index, file] of unnamed.entries())
-      if (index >= UNNAMED_MAX || !isRecent(`${releases}/${file}`)) await remove(`${releases}/${file}`)
+    const unreferenced = listNewestFirst(releases).filter(
+      file => !ids.includes(file.replace('.json', '')),
+    )
+    for (const [index, file] of unreferenced.entries())
+      if (index >= UNREFERENCED_RELEASES_MAX || !isRecent(`${releases}/${file}`))
+        await removeRecursively(`${releases}/${file}`)
     const layersOf = (deploys: typeof complete) =>
-      deploys.flatMap(({ release }) => this.#read(release)?.writableLayer ?? [])
+      deploys.flatMap(({ release }) => this.#readRelease(release)?.writableLayer ?? [])
     await this.#layers.prune(
       layersOf([...complete.slice(0, 1), ...offers]),
       layersOf(complete),
       setAside,
     )
-    for (const tree of this.trees.unused(this.#namedTrees())) {
-      const image = imageNameOf(this.#application, tree)
+    for (const tree of this.trees.listUnused(this.#listReferencedTrees())) {
+      const image = toImageName(this.#application, tree)
       // This fails if the image is gone, or if a container still uses it.
-      if (image !== undefined) await succeeds(['docker', 'rmi', image])
+      if (image !== undefined) await commandSucceeds(['docker', 'rmi', image])
       await this.trees.delete(tree)
     }
     await this.#pruneSecrets()
@@ -369,7 +391,7 @@ export class HostFiles {
       const path = `${this.paths.secrets}/${name}`
       mkdirSync(this.paths.secrets, { recursive: true, mode: 0o700 })
       if (!statSync(path, { throwIfNoEntry: false })?.isFile()) {
-        await remove(path) // Docker creates a directory in place of a missing bind-mounted file
+        await removeRecursively(path) // Docker creates a directory in place of a missing bind-mounted file
         await writeFileAtomic(path, value)
       }
       chmodSync(path, 0o444)
@@ -383,36 +405,39 @@ export class HostFiles {
    * a temporary file that is still being written is kept too.
    */
   async #pruneSecrets(): Promise<void> {
-    const names = newestFirst(this.paths.secrets)
-    const used = this.#stored().flatMap(({ secretFiles = {} }) => Object.keys(secretFiles))
+    const names = listNewestFirst(this.paths.secrets)
+    const used = this.#readStoredReleases().flatMap(({ secretFiles = {} }) => Object.keys(secretFiles))
     for (const name of names)
-      if (!used.some(file => name.includes(file))) await remove(`${this.paths.secrets}/${name}`)
+      if (!used.some(file => name.includes(file)))
+        await removeRecursively(`${this.paths.secrets}/${name}`)
   }
 
   /**
    * Saves the list of volumes, so that it survives the deletion of the releases from which it was
    * derived.
    */
-  async #rememberVolumes(): Promise<void> {
+  async #saveVolumeTable(): Promise<void> {
     const table = readVolumes(this.#stateDir, this.#application)
     if (table.volumes.length > 0) await writeFileAtomic(this.paths.volumes, JSON.stringify(table))
   }
 
-  #setLayerAside(layer: string, leaving: Leaving): Promise<boolean> {
-    const release = this.#stored().find(({ writableLayer }) =>
+  #setLayerAside(layer: string, leaving: SetAsideOptions): Promise<boolean> {
+    const release = this.#readStoredReleases().find(({ writableLayer }) =>
       basename(layer).startsWith(`${writableLayer}.`),
     )
     return setLayerAside(this.data, layer, release, leaving)
   }
 
   #hasContainers(): boolean {
-    return this.#stored().some(({ settings }) =>
+    return this.#readStoredReleases().some(({ settings }) =>
       Object.values(settings.services).some(({ image }) => image),
     )
   }
 
-  #stored(): Release[] {
-    return newestFirst(this.paths.releases).flatMap(file => this.#read(file.replace('.json', '')) ?? [])
+  #readStoredReleases(): Release[] {
+    return listNewestFirst(this.paths.releases).flatMap(
+      file => this.#readRelease(file.replace('.json', '')) ?? [],
+    )
   }
 
   /**
@@ -423,13 +448,15 @@ export class HostFiles {
     const application = this.#application
     const freeze = () => {
       const all = findScopes({ application })
-      const own = [BUILD_LABEL, DEPLOY_LABEL].flatMap(label => findScopes({ application, label }))
-      const services = all.filter(scope => !own.includes(scope))
+      const deployScopes = [BUILD_LABEL, DEPLOY_LABEL].flatMap(label =>
+        findScopes({ application, label }),
+      )
+      const services = all.filter(scope => !deployScopes.includes(scope))
       setFrozen(services, true)
       if (isSliceFull(application)) killScopes(services)
     }
     freeze()
-    this.#freezing ??= setInterval(freeze, FREEZE_MS)
+    this.#freezing ??= setInterval(freeze, FREEZE_INTERVAL_MS)
     await this.#layers.emptyTmp()
   }
 
@@ -447,19 +474,19 @@ export class HostFiles {
    */
   async #shareAssets(plan: AssetsPlan, release: Release, running: Release | undefined, work: Work) {
     const { folder, tree, earlier } = plan
-    const image = imageNameOf(this.#application, tree)
-    const copyOf = (name: string) => assetsFolderOf(this.paths.tree(name), folder)
-    if (image !== undefined) await copyOutOfImage(image, folder, copyOf(tree))
+    const image = toImageName(this.#application, tree)
+    const copyOf = (name: string) => resolveAssetsDirectory(this.paths.tree(name), folder)
+    if (image !== undefined) await copyAssetsFromImage(image, folder, copyOf(tree))
     const add = async (from: string, to: Release) => {
-      const own = to.trees?.find(name => partOf(name) === partOf(tree))
-      if (own === undefined || own === from) return
+      const targetTree = to.trees?.find(name => parseTreePart(name) === parseTreePart(tree))
+      if (targetTree === undefined || targetTree === from) return
       if (image !== undefined) {
-        await this.#load(from, work)
-        await copyOutOfImage(imageNameOf(this.#application, from) ?? '', folder, copyOf(from))
-        if (existsSync(copyOf(own))) addToServed(copyOf(from), copyOf(own))
+        await this.#loadImage(from, work)
+        await copyAssetsFromImage(toImageName(this.#application, from) ?? '', folder, copyOf(from))
+        if (existsSync(copyOf(targetTree))) addServedAssets(copyOf(from), copyOf(targetTree))
       } else if (to.writableLayer !== undefined) {
         const place = { layer: this.paths.layer(to.writableLayer), app: `${this.paths.current}/app` }
-        await addToLayer(this.trees.open(from), plan, { ...place, user: this.#user().name })
+        await addAssetsToLayer(this.trees.open(from), plan, { ...place, user: this.#getUser().name })
       }
     }
     const warn = (failure: unknown) =>
@@ -470,11 +497,11 @@ export class HostFiles {
     if (running !== undefined) await add(tree, running).catch(warn)
   }
 
-  async #load(tree: string, work: Work): Promise<void> {
-    const image = imageNameOf(this.#application, tree)
+  async #loadImage(tree: string, work: Work): Promise<void> {
+    const image = toImageName(this.#application, tree)
     if (image === undefined) return
     await this.#loads.run(async () => {
-      if (await succeeds(['docker', 'image', 'inspect', image])) return
+      if (await commandSucceeds(['docker', 'image', 'inspect', image])) return
       const { folder, entries } = this.trees.open(tree)
       // Only count files with a single hard link, because the others also belong to an earlier image
       // that Docker already has. This is only an estimate, since Docker may use a different disk.
@@ -493,28 +520,29 @@ export class HostFiles {
    * Returns the agent's completed and offered deploys, and the IDs of all the releases that it still
    * refers to.
    */
-  #saved() {
-    const { complete, offers, databases } = readSaved(this.#stateDir, this.#application)
+  #readSavedDeploys() {
+    const { complete, offers, databases } = readSavedApplication(this.#stateDir, this.#application)
     const ids = [...complete, ...offers]
       .map(({ release }) => release)
-      .concat(databases ?? [], releasesOfRuns(this.#stateDir, this.#application))
+      .concat(databases ?? [], readReleasesUsedByRuns(this.#stateDir, this.#application))
     return { complete, offers, ids }
   }
 
-  #namedTrees(): string[] {
-    return this.#saved().ids.flatMap(id => {
-      const { trees = [], standbyTrees = [] } = this.#read(id) ?? {}
+  #listReferencedTrees(): string[] {
+    return this.#readSavedDeploys().ids.flatMap(id => {
+      const { trees = [], standbyTrees = [] } = this.#readRelease(id) ?? {}
       return [...trees, ...standbyTrees]
     })
   }
 
-  #read(id: string): Release | undefined {
+  #readRelease(id: string): Release | undefined {
     return readReleaseIfAny(this.#stateDir, this.#application, id)
   }
 
-  #user(): Account {
-    this.#account ??= findAccount(userOf(this.#application))
-    if (this.#account === undefined) throw new Error(`there is no user ${userOf(this.#application)}`)
+  #getUser(): Account {
+    this.#account ??= findAccount(applicationUserName(this.#application))
+    if (this.#account === undefined)
+      throw new Error(`there is no user ${applicationUserName(this.#application)}`)
     return this.#account
   }
 
@@ -522,7 +550,7 @@ export class HostFiles {
     const known = findAccount(name)
     const kind = ['--system', '--user-group', '--no-create-home', '--shell', '/usr/sbin/nologin']
     const home = ['--home-dir', `${this.paths.current}/home`]
-    const ids = Object.entries(IDS).flatMap(([end, id]) => [
+    const ids = Object.entries(APPLICATION_ID_RANGE).flatMap(([end, id]) => [
       `-KSYS_UID_${end}=${id}`,
       `-KSYS_GID_${end}=${id}`,
     ])
@@ -537,30 +565,31 @@ export class HostFiles {
   }
 }
 
-function appOf({ trees = [] }: Release): string {
-  return trees.find(name => partOf(name) === 'app') ?? ''
+function findAppTree({ trees = [] }: Release): string {
+  return trees.find(name => parseTreePart(name) === 'app') ?? ''
 }
 
 /**
  * Deletes the runtimes on this host that no release refers to. Recently installed runtimes are kept,
  * because they may belong to a deploy that is still building.
  */
-async function pruneRuntimes(applicationsFolder: string): Promise<void> {
-  const old = newestFirst(RUNTIMES_FOLDER).filter(
-    name => runtimeOf(name.replace(/\.new$/, '')) && !isRecent(`${RUNTIMES_FOLDER}/${name}`),
+async function pruneRuntimes(applicationsDirectory: string): Promise<void> {
+  const old = listNewestFirst(RUNTIMES_DIRECTORY).filter(
+    name =>
+      parseRuntimePackageName(name.replace(/\.new$/, '')) && !isRecent(`${RUNTIMES_DIRECTORY}/${name}`),
   )
   if (old.length === 0) return
   // Search the release files as plain text, so that a damaged release still protects its runtimes.
-  const releases = readdirSync(applicationsFolder).flatMap(name => {
-    const folder = `${applicationsFolder}/${name}/releases`
-    return newestFirst(folder).flatMap(file =>
-      existsSync(`${folder}/${file}`) ? readFileSync(`${folder}/${file}`, 'utf8') : [],
+  const releases = readdirSync(applicationsDirectory).flatMap(name => {
+    const directory = `${applicationsDirectory}/${name}/releases`
+    return listNewestFirst(directory).flatMap(file =>
+      existsSync(`${directory}/${file}`) ? readFileSync(`${directory}/${file}`, 'utf8') : [],
     )
   })
   for (const name of old.filter(each => !releases.some(text => text.includes(`"${each}"`)))) {
-    const path = `${RUNTIMES_FOLDER}/${name}`
+    const path = `${RUNTIMES_DIRECTORY}/${name}`
     // Rename first, so that a half-deleted runtime doesn't look installed.
     if (!name.endsWith('.new')) await run(['mv', '-T', path, `${path}.new`])
-    await remove(path, `${path}.new`)
+    await removeRecursively(path, `${path}.new`)
   }
 }

@@ -14,27 +14,27 @@ import {
   ipFromBytes,
   poll,
   run,
-  scriptText,
+  readScript,
   shell,
-  stableIpv6s,
-  succeeds,
+  listStableIpv6Addresses,
+  commandSucceeds,
   writeFileAtomic,
 } from '../../../base/tools/index.ts'
-import { GOSSIP_PORT, ownIps } from '../../../init/index.ts'
+import { GOSSIP_PORT, listLocalIps } from '../../../init/index.ts'
 import type { Survey } from '../../protocol/survey.ts'
-import { endpointOf, subnetOf, TUNNEL, Tunnel } from '../../protocol/tunnel.ts'
+import { choosePeerEndpoint, toSubnet, TUNNEL_INTERFACE, Tunnel } from '../../protocol/tunnel.ts'
 
-const FOLDER = '/etc/wireguard'
+const WIREGUARD_DIRECTORY = '/etc/wireguard'
 const PATHS = {
-  key: `${FOLDER}/${TUNNEL}.key`,
-  config: `${FOLDER}/${TUNNEL}.conf`,
+  key: `${WIREGUARD_DIRECTORY}/${TUNNEL_INTERFACE}.key`,
+  config: `${WIREGUARD_DIRECTORY}/${TUNNEL_INTERFACE}.conf`,
   /**
    * Everything that the next deploy needs to know about the tunnel. It is a separate file because
    * WireGuard's configuration has no fields for this data.
    */
   state: '/etc/muster/tunnel.json',
 }
-const UNIT = `wg-quick@${TUNNEL}`
+const UNIT = `wg-quick@${TUNNEL_INTERFACE}`
 const FIRST_PORT = 51_820
 /**
  * A conservative MTU, because a network path can silently drop large packets regardless of what the
@@ -45,8 +45,8 @@ const MTU = 1_280
  * How long to wait for handshakes. WireGuard retries a handshake every 5 seconds, so this allows for
  * three retries.
  */
-const HANDSHAKE_MS = 16_000
-const DIAL_MS = 3_000
+const HANDSHAKE_TIMEOUT_MS = 16_000
+const DIAL_TIMEOUT_MS = 3_000
 
 /** Describes this host's network. Changes nothing. */
 export async function observeNetwork(): Promise<Survey['network']> {
@@ -55,19 +55,19 @@ export async function observeNetwork(): Promise<Survey['network']> {
   const isOwn = (ip: string) => !all['lo']?.some(({ address }) => address === ip)
   const tunnel = readTunnel()
   return {
-    ips: [...(await ownIps()), ...stableIpv6s()].filter(isOwn),
-    routes: routes(),
+    ips: [...(await listLocalIps()), ...listStableIpv6Addresses()].filter(isOwn),
+    routes: listRoutedNetworks(),
     tunnelKey: tunnel?.self ?? (await readTunnelKey()),
     tunnel,
   }
 }
 
 /**
- * Listens for TCP connections and responds to each with `word`, until the signal aborts. It uses the
+ * Listens for TCP connections and responds to each with `token`, until the signal aborts. It uses the
  * gossip port if that is free, and a random port otherwise.
  */
-export async function listenForDial(word: string, signal: AbortSignal): Promise<{ port: number }> {
-  const server = createServer(socket => socket.on('error', () => undefined).end(word)).unref()
+export async function listenForDial(token: string, signal: AbortSignal): Promise<{ port: number }> {
+  const server = createServer(socket => socket.on('error', () => undefined).end(token)).unref()
   await once(server.listen({ port: GOSSIP_PORT, signal }), 'listening').catch(() =>
     once(server.listen({ port: 0, signal }), 'listening'),
   )
@@ -75,17 +75,17 @@ export async function listenForDial(word: string, signal: AbortSignal): Promise<
 }
 
 /**
- * Connects to each of `ips`, to find one at which the other host responds with `word` (see
+ * Connects to each of `ips`, to find one at which the other host responds with `token` (see
  * `listenForDial`).
  * @returns The first such address as `ip`, and this host's address on that connection as `from`.
  *   Undefined if no address responds.
  */
-export async function dial(ips: readonly string[], port: number, word: string) {
+export async function dial(ips: readonly string[], port: number, token: string) {
   const ask = async (ip: string) => {
-    const socket = connect({ host: ip, port, signal: AbortSignal.timeout(DIAL_MS) })
+    const socket = connect({ host: ip, port, signal: AbortSignal.timeout(DIAL_TIMEOUT_MS) })
     await once(socket, 'connect')
     const from = socket.localAddress ?? ''
-    return (await text(socket)) === word ? [{ ip, from }] : []
+    return (await text(socket)) === token ? [{ ip, from }] : []
   }
   return (await Promise.all(ips.map(ip => ask(ip).catch(() => [])))).flat()[0]
 }
@@ -94,7 +94,7 @@ export async function dial(ips: readonly string[], port: number, word: string) {
  * Generates this host's private WireGuard key, unless it already exists. The key never leaves the host.
  */
 export async function makeTunnelKey(): Promise<void> {
-  mkdirSync(FOLDER, { recursive: true, mode: 0o700 })
+  mkdirSync(WIREGUARD_DIRECTORY, { recursive: true, mode: 0o700 })
   if (!existsSync(PATHS.key)) await writeFileAtomic(PATHS.key, await run(['wg', 'genkey']), 0o600)
 }
 
@@ -112,7 +112,7 @@ async function readTunnelKey(): Promise<Survey['network']['tunnelKey']> {
   if (!existsSync(PATHS.key) || !hasProgram('wg')) return undefined
   const publicKey = await run(['wg', 'pubkey'], { input: readFileSync(PATHS.key, 'utf8') })
   let port = FIRST_PORT
-  while (!(await isFree(port))) port++
+  while (!(await isUdpPortFree(port))) port++
   return { publicKey: publicKey.trim(), port }
 }
 
@@ -123,43 +123,44 @@ async function readTunnelKey(): Promise<Survey['network']['tunnelKey']> {
  */
 export async function configureTunnel(tunnel: Tunnel): Promise<void> {
   const before = readTunnel()
-  await writeFileAtomic(PATHS.config, configOf(tunnel), 0o600)
+  await writeFileAtomic(PATHS.config, formatWireGuardConfig(tunnel), 0o600)
   const failure = shell`WireGuard failed to start. To see why, run this on the host: journalctl -u ${UNIT}`
   // Restart the tunnel if its address changed, because a reload doesn't apply a new address.
-  const isUp = before?.self.ip === tunnel.self.ip && (await succeeds(['wg', 'show', TUNNEL]))
+  const isUp =
+    before?.self.ip === tunnel.self.ip && (await commandSucceeds(['wg', 'show', TUNNEL_INTERFACE]))
   const overrides = `/etc/systemd/system/${UNIT}.service.d`
   mkdirSync(overrides, { recursive: true })
-  await writeFileAtomic(`${overrides}/restart.conf`, scriptText('wireguard-restart.conf'), 0o644)
+  await writeFileAtomic(`${overrides}/restart.conf`, readScript('wireguard-restart.conf'), 0o644)
   await run(['systemctl', 'daemon-reload'])
   await run(['systemctl', isUp ? 'reload-or-restart' : 'restart', UNIT], { failure })
   await run(['systemctl', 'enable', UNIT])
   // Update the routes by hand, because a reload neither adds nor removes them.
   for (const { ip } of before?.peers ?? [])
     if (!tunnel.peers.some(peer => peer.ip === ip))
-      await succeeds(['ip', 'route', 'del', ip, 'dev', TUNNEL])
+      await commandSucceeds(['ip', 'route', 'del', ip, 'dev', TUNNEL_INTERFACE])
   for (const { ip } of tunnel.peers.filter(peer => !(peer.isInside && tunnel.self.isInside)))
-    await run(['ip', 'route', 'replace', ip, 'dev', TUNNEL])
+    await run(['ip', 'route', 'replace', ip, 'dev', TUNNEL_INTERFACE])
   mkdirSync('/etc/muster', { recursive: true })
   await writeFileAtomic(PATHS.state, JSON.stringify(tunnel, undefined, 2))
 }
 
 /**
- * Waits up to `HANDSHAKE_MS` for a WireGuard handshake with each of the given peers.
+ * Waits up to `HANDSHAKE_TIMEOUT_MS` for a WireGuard handshake with each of the given peers.
  * @returns The public keys of the peers that didn't complete a handshake.
  */
 export async function awaitHandshakes(keys: readonly string[], signal: AbortSignal): Promise<string[]> {
   let silent = [...keys]
   const haveAll = async () => {
-    const lines = (await run(['wg', 'show', TUNNEL, 'latest-handshakes'])).split('\n')
+    const lines = (await run(['wg', 'show', TUNNEL_INTERFACE, 'latest-handshakes'])).split('\n')
     silent = keys.filter(key => !lines.some(line => line.startsWith(key) && !line.endsWith('\t0')))
     return silent.length === 0
   }
-  await poll(haveAll, { pauseMs: 200, timeoutMs: HANDSHAKE_MS, signal })
+  await poll(haveAll, { pauseMs: 200, timeoutMs: HANDSHAKE_TIMEOUT_MS, signal })
   return silent
 }
 
-function configOf({ self, peers }: Tunnel): string {
-  const own = [
+function formatWireGuardConfig({ self, peers }: Tunnel): string {
+  const interfaceLines = [
     '# muster deploy writes this file.',
     '[Interface]',
     `PrivateKey = ${readFileSync(PATHS.key, 'utf8').trim()}`,
@@ -171,10 +172,10 @@ function configOf({ self, peers }: Tunnel): string {
     ...[self, ...peers]
       .filter(({ isInside }) => isInside)
       .slice(0, 1)
-      .map(({ ip }) => shell`PostUp = ip route replace unreachable ${subnetOf(ip)} metric 4096`),
+      .map(({ ip }) => shell`PostUp = ip route replace unreachable ${toSubnet(ip)} metric 4096`),
   ]
-  const others = peers.map(peer => {
-    const ip = endpointOf(peer, self)
+  const peerSections = peers.map(peer => {
+    const ip = choosePeerEndpoint(peer, self)
     return [
       '[Peer]',
       `PublicKey = ${peer.publicKey}`,
@@ -183,24 +184,24 @@ function configOf({ self, peers }: Tunnel): string {
       'PersistentKeepalive = 25', // keeps NAT mappings open
     ]
   })
-  return [own, ...others].map(lines => `${lines.join('\n')}\n`).join('\n')
+  return [interfaceLines, ...peerSections].map(lines => `${lines.join('\n')}\n`).join('\n')
 }
 
 /**
  * Returns the IPv4 networks that this host has a route to, such as `10.0.0.0/8`. The default route and
  * the tunnel's own routes are excluded.
  */
-function routes(): string[] {
+function listRoutedNetworks(): string[] {
   const rows = readFileSync('/proc/net/route', 'utf8').trim().split('\n').slice(1)
   return rows.flatMap(row => {
     const [name, destination = '', , , , , , mask = ''] = row.split('\t')
     const bits = Number.parseInt(mask, 16).toString(2).replaceAll('0', '').length
-    const isOwn = name === TUNNEL || name === '*'
+    const isOwn = name === TUNNEL_INTERFACE || name === '*'
     return isOwn || bits < 8 ? [] : `${ipFromBytes(Buffer.from(destination, 'hex').reverse())}/${bits}`
   })
 }
 
-async function isFree(port: number): Promise<boolean> {
+async function isUdpPortFree(port: number): Promise<boolean> {
   const socket = createSocket('udp4')
   return await once(socket.bind(port), 'listening')
     .then(

@@ -2,9 +2,9 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { isDeepStrictEqual } from 'node:util'
-import { hostNamesOf } from '../../../balancer/haproxy/index.ts'
+import { listPublicDomains } from '../../../balancer/haproxy/index.ts'
 import {
-  electedAddressesOf,
+  listElectedAddresses,
   failover as failoverSchema,
   sharedAddresses,
 } from '../../../balancer/vip/schema.ts'
@@ -32,7 +32,7 @@ import {
   waitForStart,
 } from '../../../init/index.ts'
 import {
-  checkOffsite,
+  ensureOffsiteWritable,
   isBackedUp,
   listSnapshots,
   Repository,
@@ -40,33 +40,33 @@ import {
 } from '../../../replicas/backups/index.ts'
 import { describeTransfers } from '../../../balancer/drain/sentences.ts'
 import type { DeployReport } from '../../../replicas/rollout/responses.ts'
-import { applicationOf, isBalancer } from '../../../cluster/tags/tags.ts'
+import { getApplicationPrefix, isBalancer } from '../../../cluster/tags/tags.ts'
 import {
-  applicationsIn,
+  listApplications,
   findWrittenFiles,
-  lastReleaseOf,
-  namedPathsIn,
+  findLastRelease,
+  listDeclaredPathsInRelease,
   readPublicIps,
   readRelease,
   readReleaseIfAny,
-  readRunning,
-  readSaved,
+  readRunningRelease,
+  readSavedApplication,
   readVolumes,
 } from '../../../replicas/applications/index.ts'
 import {
   EMPTY_RELEASE,
-  isPartial,
-  publicIpsFileOf,
+  isPartialRelease,
+  publicIpsPath,
   type Release,
 } from '../../../replicas/applications/schema.ts'
-import { askThrough, waitForRollout } from '../../../replicas/rollout/client.ts'
-import { releasesOfRuns } from '../../../replicas/cron/index.ts'
+import { createSocketAsk, waitForRollout } from '../../../replicas/rollout/client.ts'
+import { readReleasesUsedByRuns } from '../../../replicas/cron/index.ts'
 import type { Operation, RequestFor, ResponseFor } from '../../protocol/operations.ts'
-import { summaryOf, type Survey } from '../../protocol/survey.ts'
-import { askPatiently } from './ask-patiently.ts'
+import { summarizeApplication, type Survey } from '../../protocol/survey.ts'
+import { retryOnAgentTimeout } from './ask-patiently.ts'
 import { BuildLease } from './build-lease.ts'
 import { deleteSnapshot, deleteVolume } from './deletions.ts'
-import { findVolumes } from './found-volumes.ts'
+import { inspectVolumes } from './found-volumes.ts'
 import { HostFiles } from './host-files.ts'
 import { inspectHost } from './inspection.ts'
 import {
@@ -78,9 +78,9 @@ import {
   observeNetwork,
 } from './network.ts'
 import { demote, promote, readJoinList, setJoinList } from './role.ts'
-import { keepCopy } from './volume-copies.ts'
-import { INSTALL_LOCK, ownDigest } from '../../protocol/drivers/own-files.ts'
-import { sentenceFor } from '../../../init/sentences.ts'
+import { snapshotVolume } from './volume-copies.ts'
+import { INSTALL_LOCK, computeBuildDigest } from '../../protocol/drivers/own-files.ts'
+import { formatInitMessage } from '../../../init/sentences.ts'
 
 export interface OperationContext {
   readonly application: string
@@ -112,17 +112,20 @@ export class HostState {
 
   /**
    * Returns the application's `HostFiles`. The first call asks the agent for the state directory.
-   * @param usualDir The state directory to assume if the agent doesn't respond. Without it, the call
+   * @param fallbackStateDir The state directory to assume if the agent doesn't respond. Without it, the call
    *   fails in that case.
    */
-  async files(usualDir?: string): Promise<HostFiles> {
+  async files(fallbackStateDir?: string): Promise<HostFiles> {
     const [application, socket] = [this.#application, this.#socket]
     if (this.#files !== undefined) return this.#files
     const { stateDir, dockerSocket } =
-      usualDir === undefined
-        ? await hostOf({ application, socket })
-        : await hostOf({ application, socket }, AbortSignal.timeout(SILENT_MS)).catch(() => ({
-            stateDir: usualDir,
+      fallbackStateDir === undefined
+        ? await fetchHostReport({ application, socket })
+        : await fetchHostReport(
+            { application, socket },
+            AbortSignal.timeout(AGENT_RESPONSE_TIMEOUT_MS),
+          ).catch(() => ({
+            stateDir: fallbackStateDir,
             dockerSocket: undefined,
           }))
     return (this.#files ??= new HostFiles(stateDir, application, dockerSocket))
@@ -140,9 +143,9 @@ const FOLLOW_WAIT_MS = 5_000
  * How long a clean deploy waits for the services to stop before it kills their processes, because an
  * intruder could delay the stop indefinitely.
  */
-const CLEAN_STOP_MS = 15_000
+const CLEAN_STOP_TIMEOUT_MS = 15_000
 /** An agent that doesn't respond within this time is considered to be hung. */
-const SILENT_MS = 5_000
+const AGENT_RESPONSE_TIMEOUT_MS = 5_000
 const AGENT_WAIT_MS = 60_000
 
 type Result<Name extends Operation> =
@@ -159,19 +162,19 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
   listen: ({ word }, { host }) => listenForDial(word, (host.listening = new AbortController()).signal),
   dial: async ({ ips, port, word }) => ({ way: await dial(ips, port, word) }),
   stopListening: async (_, { host }) => host.listening.abort(),
-  makeTunnelKey: (_, context) => alone(context, makeTunnelKey),
-  tunnel: (tunnel, context) => alone(context, () => configureTunnel(tunnel)),
+  makeTunnelKey: (_, context) => withInstallLock(context, makeTunnelKey),
+  tunnel: (tunnel, context) => withInstallLock(context, () => configureTunnel(tunnel)),
   handshakes: async ({ keys }, { signal }) => ({ silent: await awaitHandshakes(keys, signal) }),
-  init: (request, context) => alone(context, () => init(request, context)),
-  promote: (request, context) => alone(context, () => promote(request, context)),
-  demote: (_, context) => alone(context, () => demote(context)),
-  setJoinList: (request, context) => alone(context, () => setJoinList(request, context)),
+  init: (request, context) => withInstallLock(context, () => init(request, context)),
+  promote: (request, context) => withInstallLock(context, () => promote(request, context)),
+  demote: (_, context) => withInstallLock(context, () => demote(context)),
+  setJoinList: (request, context) => withInstallLock(context, () => setJoinList(request, context)),
   setPublicIps,
   async prepare({ salt, isClean }, context) {
     const files = await context.host.files()
     await files.prepare(salt, isClean)
     await apiRequest(context.socket, 'POST /internal/firewall')
-    if (isClean) await files.forgetBuilds(context)
+    if (isClean) await files.deleteBuildCaches(context)
   },
   listTree: async ({ tree }, { host }) => ({
     payload: await (await host.files()).trees.open(tree).list(),
@@ -180,11 +183,11 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
     payload: await (await host.files()).trees.open(tree).read(ranges),
   }),
   beginTree: async ({ tree, payload }, { host }) => ({
-    batches: await (await host.files()).receiverOf(tree, true).begin(payload),
+    batches: await (await host.files()).getTreeReceiver(tree, true).begin(payload),
   }),
   writeTree: async ({ tree, ranges, payload }, { host }) =>
-    void (await (await host.files()).receiverOf(tree).write(ranges, payload)),
-  endTree: async ({ tree }, { host }) => void (await (await host.files()).receiverOf(tree).end()),
+    void (await (await host.files()).getTreeReceiver(tree).write(ranges, payload)),
+  endTree: async ({ tree }, { host }) => void (await (await host.files()).getTreeReceiver(tree).end()),
   build: async (request, context) => ({
     tree: await (await context.host.files()).build(request, context),
   }),
@@ -206,14 +209,14 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
   interrupt: async ({ id }, { socket }) =>
     void (await apiRequest(socket, 'POST /internal/deploy-interrupt', { id })),
   async settle({ services }, { socket, signal }) {
-    const ask = askThrough(socket, undefined)
+    const ask = createSocketAsk(socket, undefined)
     const waits = services.map(service => waitForRollout({ ask, clock: systemClock, service }, signal))
     return { outcomes: await Promise.all(waits) }
   },
   vacate,
   async setBackups({ settings, checks, keepsOffsite }, { host, application, signal, onLine }) {
     if (checks && settings.offsite) {
-      await checkOffsite(settings.offsite, signal).catch((cause: unknown) => {
+      await ensureOffsiteWritable(settings.offsite, signal).catch((cause: unknown) => {
         throw new Error(
           `cannot use backup.repository. Check that setting, backup.password and backup.env: ${messageOf(cause)}`,
           { cause },
@@ -238,7 +241,7 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
     return { atMs }
   },
   async keepCopy(request, { host, onLine }) {
-    const snapshot = await keepCopy((await host.files()).data, { ...request, reason: 'replaced' })
+    const snapshot = await snapshotVolume((await host.files()).data, { ...request, reason: 'replaced' })
     if (snapshot)
       onLine(
         `this host's copy of the volume ${request.volume} was saved as the pinned snapshot ${shortIdOf(snapshot)}`,
@@ -248,7 +251,7 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
     const { data } = await host.files(stateDir)
     const [{ volumes, deploy }, found] = [
       readVolumes(data.stateDir, application),
-      await findVolumes(data, {}),
+      await inspectVolumes(data, {}),
     ]
     return {
       volumes: volumes.filter(
@@ -263,7 +266,7 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
   deleteVolume: async (request, context) =>
     deleteVolume((await context.host.files()).data, request, {
       ...context,
-      ip: (await hostOf(context)).ip,
+      ip: (await fetchHostReport(context)).ip,
     }),
   backUp,
   pullImages: async (request, context) =>
@@ -282,9 +285,9 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
   }),
   async prune(_, context) {
     const files = await context.host.files()
-    await keepIfRemoved(context)
+    await preserveDataIfRemoved(context)
     await files.prune(context.onLine)
-    await files.transfers.sweep(context.onLine)
+    await files.transfers.removeAbandonedStaging(context.onLine)
   },
   certificates: async ({ hosts, awaitsDns }, { socket, onLine }) => ({
     areValid: await waitForCertificates(socket, onLine, hosts, awaitsDns),
@@ -319,19 +322,19 @@ const TRANSFERS_POLL_MS = 2_000
  * Runs `work` while holding the install lock, so that only one deploy at a time changes this host's
  * setup.
  */
-async function alone<T>({ signal }: OperationContext, work: () => Promise<T>): Promise<T> {
+async function withInstallLock<T>({ signal }: OperationContext, work: () => Promise<T>): Promise<T> {
   using _lock = await waitForLock(INSTALL_LOCK, Number.POSITIVE_INFINITY, systemClock, signal)
   return await work()
 }
 
 async function survey({ next }: RequestFor<'survey'>, context: OperationContext): Promise<Survey> {
   const { application, socket } = context
-  const own = { version: VERSION, digest: ownDigest(), network: await observeNetwork() }
-  const host = await hostOf(context).catch((failure: unknown) => {
+  const baseSurvey = { version: VERSION, digest: computeBuildDigest(), network: await observeNetwork() }
+  const host = await fetchHostReport(context).catch((failure: unknown) => {
     if (failure instanceof AgentUnreachableError) return undefined
     throw failure
   })
-  if (host === undefined) return own
+  if (host === undefined) return baseSurvey
   const files = await context.host.files()
   const { members } = await apiRequest(socket, 'GET /v1/members')
   const { stateDir } = host
@@ -349,25 +352,27 @@ async function survey({ next }: RequestFor<'survey'>, context: OperationContext)
     wallMs: Date.now(),
     publicIps: readPublicIps(stateDir),
     salt: existsSync(files.paths.salt) ? readFileSync(files.paths.salt, 'utf8') : undefined,
-    trees: files.trees.names(),
+    trees: files.trees.listNames(),
     // Only report a stored release if it is still usable. Another deploy may have deleted it when it
     // finished, or replaced a volume with contents that lack a path that the release needs.
     stored: [...context.host.stored].flatMap(([id, deploy]) =>
       deploy === volumes.deploy && files.isReady(id) ? id : [],
     ),
     staged: files.transfers.verified,
-    hasDatabase: applicationsIn(stateDir).some(name => readRunning(stateDir, name)?.databases.length),
-    applications: applicationsIn(stateDir).flatMap(name => readSummary(name, stateDir)),
+    hasDatabase: listApplications(stateDir).some(
+      name => readRunningRelease(stateDir, name)?.databases.length,
+    ),
+    applications: listApplications(stateDir).flatMap(name => readSummary(name, stateDir)),
     releases: releases.map(release => release ?? null),
-    running: readRunning(stateDir, application),
+    running: readRunningRelease(stateDir, application),
     databaseRelease: readReleaseIfAny(
       stateDir,
       application,
-      readSaved(stateDir, application).databases ?? '',
+      readSavedApplication(stateDir, application).databases ?? '',
     ),
     volumes,
-    otherVolumes: applicationsIn(stateDir).flatMap(name => readUsedVolumes(name, stateDir)),
-    found: next ? await findVolumes(files.data, next.volumes, counted, files.transfers.copied) : {},
+    otherVolumes: listApplications(stateDir).flatMap(name => readUsedVolumes(name, stateDir)),
+    found: next ? await inspectVolumes(files.data, next.volumes, counted, files.transfers.copied) : {},
     written: next ? await findWrittenFiles(files.data, next.named) : [],
     backups: {
       password: repository.password,
@@ -382,12 +387,12 @@ async function survey({ next }: RequestFor<'survey'>, context: OperationContext)
       isBalancer: isBalancer(tags),
     })),
   }
-  return { ...own, agent }
+  return { ...baseSurvey, agent }
 }
 
-async function init(given: RequestFor<'init'>, { socket }: OperationContext) {
+async function init(request: RequestFor<'init'>, { socket }: OperationContext) {
   if (existsSync(CONFIG_FILE)) return { wasSetUp: true }
-  const options = { ...DEFAULTS, ...given }
+  const options = { ...DEFAULTS, ...request }
   await assertIsNewHost(false)
   const cluster = await observeCluster(options)
   if (cluster?.state === 'silent')
@@ -398,7 +403,7 @@ async function init(given: RequestFor<'init'>, { socket }: OperationContext) {
     // Replace the message of an `InitRefusedError`, which says that nothing was changed, because this
     // deploy has already installed packages.
     throw failure instanceof InitRefusedError
-      ? new Error(failure.problems.map(sentenceFor).join('\n'))
+      ? new Error(failure.problems.map(formatInitMessage).join('\n'))
       : failure
   })
   if (!(await startUnit()))
@@ -412,14 +417,15 @@ async function setPublicIps(
   request: RequestFor<'setPublicIps'>,
   context: OperationContext,
 ): Promise<void> {
-  const { stateDir } = await hostOf(context)
-  await writeFileAtomic(publicIpsFileOf(stateDir), JSON.stringify(request))
+  const { stateDir } = await fetchHostReport(context)
+  await writeFileAtomic(publicIpsPath(stateDir), JSON.stringify(request))
   context.onLine(`its public address is ${request.ips.join(' and ')}`)
   // Offer each release that has a failover hook again, because the agent only reads the public IPs file
   // when it loads such a release.
-  for (const application of applicationsIn(stateDir)) {
-    if (readRunning(stateDir, application)?.settings.balancer?.['failover'] === undefined) continue
-    const release = readSaved(stateDir, application).complete[0]?.release ?? ''
+  for (const application of listApplications(stateDir)) {
+    if (readRunningRelease(stateDir, application)?.settings.balancer?.['failover'] === undefined)
+      continue
+    const release = readSavedApplication(stateDir, application).complete[0]?.release ?? ''
     await apiRequest(context.socket, 'POST /internal/offer', {
       application,
       release,
@@ -433,12 +439,12 @@ async function store(request: RequestFor<'store'>, context: OperationContext): P
   const { application, socket } = context
   const { id, release, keepsDatabases } = request
   const files = await context.host.files()
-  const host = await hostOf(context)
+  const host = await fetchHostReport(context)
   const write = (part: Release) => writeFileAtomic(files.paths.release(id), JSON.stringify(part))
   const read = (name: string | undefined) =>
     name === undefined ? undefined : readReleaseIfAny(host.stateDir, application, name)
   const [stored, running] = [read(id), read(host.application.complete[0]?.release)]
-  const isReplaced = isPartial(stored, host.isBalancer)
+  const isReplaced = isPartialRelease(stored, host.isBalancer)
   const { deploy } = readVolumes(host.stateDir, application)
   if (stored === undefined || isReplaced) await write(release)
   const offer = { application, release: id, keepsDatabases }
@@ -468,13 +474,13 @@ async function vacate(
   context: OperationContext,
 ): Promise<void> {
   const { signal, onLine } = context
-  const [files, { stateDir }] = [await context.host.files(), await hostOf(context)]
+  const [files, { stateDir }] = [await context.host.files(), await fetchHostReport(context)]
   const waitForStop = async (timeoutMs = Number.POSITIVE_INFINITY) => {
     const result = await poll(() => isStopped(context, stateDir), { pauseMs: 200, timeoutMs, signal })
     signal.throwIfAborted()
     return result
   }
-  if (!(await waitForStop(CLEAN_STOP_MS)))
+  if (!(await waitForStop(CLEAN_STOP_TIMEOUT_MS)))
     onLine("waiting for all of the application's services to stop")
   if (isClean) await files.killProcesses()
   await waitForStop()
@@ -488,10 +494,10 @@ async function isStopped(
   { application, socket }: OperationContext,
   stateDir: string,
 ): Promise<boolean> {
-  const { services } = await askPatiently(() => apiRequest(socket, 'GET /v1/status'))
+  const { services } = await retryOnAgentTimeout(() => apiRequest(socket, 'GET /v1/status'))
   return (
-    releasesOfRuns(stateDir, application).length === 0 &&
-    services.every(({ name }) => applicationOf(name) !== application)
+    readReleasesUsedByRuns(stateDir, application).length === 0 &&
+    services.every(({ name }) => getApplicationPrefix(name) !== application)
   )
 }
 
@@ -500,11 +506,11 @@ async function isStopped(
  * containers. Otherwise `docker system prune` could destroy that data, because it deletes stopped
  * containers and can delete unused volumes.
  */
-async function keepIfRemoved(context: OperationContext): Promise<void> {
+async function preserveDataIfRemoved(context: OperationContext): Promise<void> {
   const { host, application, signal, onLine } = context
   const files = await host.files()
   const { stateDir, volumes } = files.data
-  const [last] = readSaved(stateDir, application).complete
+  const [last] = readSavedApplication(stateDir, application).complete
   if (last?.release !== EMPTY_RELEASE) return
   const warn = (failure: unknown) =>
     onLine(
@@ -515,16 +521,16 @@ async function keepIfRemoved(context: OperationContext): Promise<void> {
     return warn("the application's services have not stopped yet")
   await files.killProcesses()
   await files
-    .setAside({ named: namedPathsIn(lastReleaseOf(files.data)), moved: [], onLine })
+    .setAside({ named: listDeclaredPathsInRelease(findLastRelease(files.data)), moved: [], onLine })
     .catch(warn)
-  const { ip } = await hostOf(context)
+  const { ip } = await fetchHostReport(context)
   const removal = last.number
   for (const { name: volume, generation, ip: own } of readVolumes(stateDir, application).volumes) {
     const isKept = volumes.snapshots
       .list()
       .some(each => each.volume === volume && each.removal === removal)
     if (own !== ip || isBindMount(volume) || isKept) continue
-    const snapshot = await keepCopy(files.data, {
+    const snapshot = await snapshotVolume(files.data, {
       volume,
       generation,
       reason: 'removed',
@@ -545,7 +551,7 @@ async function keepIfRemoved(context: OperationContext): Promise<void> {
  */
 async function withdrawOffers(stop: number, context: OperationContext): Promise<void> {
   const { application, socket } = context
-  const { application: report, node: job } = await hostOf(context)
+  const { application: report, node: job } = await fetchHostReport(context)
   const offers = report.offers.filter(({ number }) => number > stop)
   if (report.lease || offers.some(({ number }) => number === report.inCluster?.number))
     throw new Error('a deploy is still finishing on this host. Try again in a minute')
@@ -573,7 +579,7 @@ async function snapshots(_: unknown, { application, socket }: OperationContext) 
 
 async function backUp({ volume }: RequestFor<'backUp'>, context: OperationContext): Promise<void> {
   const { application, socket, signal } = context
-  const { stateDir, ip } = await hostOf(context)
+  const { stateDir, ip } = await fetchHostReport(context)
   const repository = new Repository(stateDir, application)
   const settings = repository.readSettings()
   if (settings === undefined || !isBackedUp(volume, settings)) return
@@ -607,12 +613,15 @@ async function fence(
   await files.setFence(isFenced)
   if (!isFenced) return
   const hasStopped = async () => {
-    const status = await apiRequest(socket, 'GET /v1/status', {}, AbortSignal.timeout(SILENT_MS)).catch(
-      () => undefined,
-    )
-    return (status?.services ?? []).every(({ name }) => applicationOf(name) !== application)
+    const status = await apiRequest(
+      socket,
+      'GET /v1/status',
+      {},
+      AbortSignal.timeout(AGENT_RESPONSE_TIMEOUT_MS),
+    ).catch(() => undefined)
+    return (status?.services ?? []).every(({ name }) => getApplicationPrefix(name) !== application)
   }
-  await poll(hasStopped, { pauseMs: 200, timeoutMs: CLEAN_STOP_MS })
+  await poll(hasStopped, { pauseMs: 200, timeoutMs: CLEAN_STOP_TIMEOUT_MS })
   await files.stopWriters()
   if (!(await poll(hasStopped, { pauseMs: 200, timeoutMs: AGENT_WAIT_MS })))
     throw new Error(
@@ -640,12 +649,12 @@ async function follow({ id, node }: RequestFor<'follow'>, context: OperationCont
   }
 }
 
-function hostOf(
+function fetchHostReport(
   { socket, application }: Pick<OperationContext, 'socket' | 'application'>,
   signal?: AbortSignal,
 ) {
   const ask = () => apiRequest(socket, 'GET /internal/application', { application }, signal)
-  return signal ? ask() : askPatiently(ask)
+  return signal ? ask() : retryOnAgentTimeout(ask)
 }
 
 /**
@@ -659,7 +668,7 @@ async function checkHook(
   node: string,
   { signal, onLine }: OperationContext,
 ): Promise<void> {
-  const [inputs, before] = [release, running].map(each => hookInputsOf(each, node))
+  const [inputs, before] = [release, running].map(each => buildHookInputs(each, node))
   if (isDeepStrictEqual(inputs, before)) return
   const { callHook } = await import('../../../balancer/vip/index.ts')
   for (const input of inputs ?? []) {
@@ -669,18 +678,18 @@ async function checkHook(
   }
 }
 
-function hookInputsOf(release: Release | undefined, node: string) {
+function buildHookInputs(release: Release | undefined, node: string) {
   const { address = [], failover, pools } = release?.settings.balancer ?? { pools: {} }
   const settings = { address: sharedAddresses.parse(address), failover: failoverSchema.parse(failover) }
   const { hook: command, env, public_ips: publicIps } = settings.failover
   if (command === null) return []
-  return electedAddressesOf(settings).map(ip => ({
+  return listElectedAddresses(settings).map(ip => ({
     command,
     env,
     ip,
     node,
     publicIps,
-    domains: hostNamesOf(pools),
+    domains: listPublicDomains(pools),
   }))
 }
 
@@ -690,9 +699,9 @@ function hookInputsOf(release: Release | undefined, node: string) {
  */
 function readSummary(name: string, stateDir: string) {
   try {
-    const [deploy] = readSaved(stateDir, name).complete
+    const [deploy] = readSavedApplication(stateDir, name).complete
     if (deploy === undefined || deploy.release.startsWith(EMPTY_RELEASE)) return []
-    return summaryOf(name, readRelease(stateDir, name, deploy.release))
+    return summarizeApplication(name, readRelease(stateDir, name, deploy.release))
   } catch {
     return []
   }
@@ -703,5 +712,5 @@ function readUsedVolumes(application: string, stateDir: string) {
   const volumes = table.volumes.filter(({ deploy }) => deploy === table.deploy)
   return volumes.length === 0
     ? []
-    : { ...table, volumes, application, isRemoved: !readRunning(stateDir, application)?.origin }
+    : { ...table, volumes, application, isRemoved: !readRunningRelease(stateDir, application)?.origin }
 }

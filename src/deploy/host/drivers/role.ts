@@ -8,15 +8,15 @@ import { type Document, parseDocument } from 'yaml'
 import { parseHostPort, poll, writeFileAtomic } from '../../../base/tools/index.ts'
 import { apiRequest } from '../../../cluster/api/index.ts'
 import {
-  balancerProblems,
+  listBalancerProblems,
   CONFIG_FILE,
   DEFAULTS,
   observeHost,
   stopIdleHaproxy,
 } from '../../../init/index.ts'
-import { sentenceFor } from '../../../init/sentences.ts'
+import { formatInitMessage } from '../../../init/sentences.ts'
 import type { RequestFor } from '../../protocol/operations.ts'
-import { remove } from './disk.ts'
+import { removeRecursively } from './disk.ts'
 
 interface Context {
   readonly application: string
@@ -43,12 +43,12 @@ export async function promote(
   const file = readConfig()
   if (!file.has('balancer')) {
     await stopIdleHaproxy()
-    const problems = balancerProblems({ ...DEFAULTS, listen }, await observeHost(DEFAULTS))
-    if (problems.length > 0) throw new Error(problems.map(sentenceFor).join('\n'))
+    const problems = listBalancerProblems({ ...DEFAULTS, listen }, await observeHost(DEFAULTS))
+    if (problems.length > 0) throw new Error(problems.map(formatInitMessage).join('\n'))
     file.set('balancer', file.createNode({ frontends: { http: { bind: listen } }, pools: {} }))
   }
   file.setIn(['cluster', 'balancer_key'], balancerKey)
-  await activate(file, context)
+  await applyConfig(file, context)
 }
 
 /**
@@ -61,12 +61,12 @@ export async function demote(context: Context): Promise<void> {
   const { frontends: _, pools = {}, ...more } = file.toJS().balancer ?? {}
   if (Object.keys({ ...pools, ...more }).length > 0)
     throw new Error(`${CONFIG_FILE} has a "balancer" section that was written manually`)
-  const { node, stateDir } = await hostOf(context)
-  await moveVisitorsAway(node, context)
+  const { node, stateDir } = await fetchHostInfo(context)
+  await moveTrafficAway(node, context)
   file.delete('balancer')
   file.deleteIn(['cluster', 'balancer_key'])
-  await activate(file, context)
-  await remove(join(stateDir, 'certificates'))
+  await applyConfig(file, context)
+  await removeRecursively(join(stateDir, 'certificates'))
 }
 
 /** Returns the addresses in `cluster.join`, without their ports. */
@@ -79,19 +79,19 @@ export function readJoinList(): string[] {
 export async function setJoinList(request: RequestFor<'setJoinList'>, context: Context): Promise<void> {
   const file = readConfig()
   file.setIn(['cluster', 'join'], request.join)
-  await activate(file, context)
+  await applyConfig(file, context)
 }
 
-async function moveVisitorsAway(node: string, { socket, signal, onLine }: Context): Promise<void> {
+async function moveTrafficAway(node: string, { socket, signal, onLine }: Context): Promise<void> {
   const list = async () => (await apiRequest(socket, 'GET /v1/addresses', { node })).addresses
   for (const { ip: address, active } of await list())
     if (active.includes(node)) {
       onLine('moving the traffic to another load balancer')
       await apiRequest(socket, 'POST /v1/move-address', { address, yes: true })
     }
-  const hasNone = async () =>
+  const isDrained = async () =>
     (await list()).every(({ balancers }) => !balancers.some(own => own.name === node && own.isDraining))
-  if (!(await poll(hasNone, { pauseMs: 500, timeoutMs: MOVE_MS_MAX, signal })))
+  if (!(await poll(isDrained, { pauseMs: 500, timeoutMs: MOVE_MS_MAX, signal })))
     throw new Error('clients may still be connecting to this host')
 }
 
@@ -108,19 +108,19 @@ function readConfig(): Document {
  * @throws if the new agent doesn't apply the configuration in time. The previous file is restored
  *   first.
  */
-async function activate(file: Document, { socket }: Context): Promise<void> {
+async function applyConfig(file: Document, { socket }: Context): Promise<void> {
   const former = readFileSync(CONFIG_FILE, 'utf8')
   await writeFileAtomic(CONFIG_FILE, file.toString({ lineWidth: 0 }), 0o600)
   await apiRequest(socket, 'POST /v1/handover')
-  const isTaken = async () =>
+  const isApplied = async () =>
     (await apiRequest(socket, 'GET /v1/plan').catch(() => undefined))?.restart.length === 0
-  if (await poll(isTaken, { pauseMs: 200, timeoutMs: HANDOVER_MS })) return
+  if (await poll(isApplied, { pauseMs: 200, timeoutMs: HANDOVER_MS })) return
   await writeFileAtomic(CONFIG_FILE, former, 0o600)
   throw new Error(
     'the agent did not apply the change. To see why, run this on the host: journalctl -u muster -n 30',
   )
 }
 
-function hostOf({ socket, application }: Context) {
+function fetchHostInfo({ socket, application }: Context) {
   return apiRequest(socket, 'GET /internal/application', { application })
 }

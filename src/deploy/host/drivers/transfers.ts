@@ -6,32 +6,32 @@ import { mkdirSync } from 'node:fs'
 import { PassThrough } from 'node:stream'
 import { pullImage } from '../../../base/docker/index.ts'
 import { type FileLock, groupBy } from '../../../base/tools/index.ts'
-import { shortNameOf } from '../../../cluster/tags/tags.ts'
+import { toShortName } from '../../../cluster/tags/tags.ts'
 import {
-  fromArchive,
-  fromItself,
-  fromWrittenFiles,
+  createArchiveSource,
+  createVolumeCopySource,
+  createWrittenFilesSource,
   isServerMount,
-  ownerOfImport,
+  resolveImportOwner,
   readImageId,
   removePrivateServers,
   Replacement,
   type Source,
-  writable,
+  filterWritableMounts,
 } from '../../../host/volumes/index.ts'
 import type { MovedFiles, PendingCommit, VolumeImage } from '../../../host/volumes/schema.ts'
 import {
   type DataPlace,
   readRelease,
-  readSaved,
+  readSavedApplication,
   readVolumes,
-  serverOn,
+  findDatabaseServer,
 } from '../../../replicas/applications/index.ts'
 import type { Release } from '../../../replicas/applications/schema.ts'
 import { Repository } from '../../../replicas/backups/index.ts'
 import type { RequestFor, ResponseFor } from '../../protocol/operations.ts'
 import { fromPiece, LAST_PIECE, type Piece, toPieces } from '../../protocol/pieces.ts'
-import { fromSnapshot, openArchive, privateServerOf, type Stores } from './archives.ts'
+import { createSnapshotSource, openArchive, toPrivateServer, type Stores } from './archives.ts'
 import { Disk } from './disk.ts'
 import { readWrittenFiles } from './written-files.ts'
 
@@ -88,7 +88,7 @@ export class Transfers {
    */
   async recover(withdraw: (stop: number) => Promise<void>, onLine: Work['onLine']): Promise<void> {
     if (this.pending === undefined) return
-    this.#lock ??= await this.#stores.repository.takeLock(AbortSignal.timeout(RECOVERY_WAIT_MS))
+    this.#lock ??= await this.#stores.repository.waitForLock(AbortSignal.timeout(RECOVERY_WAIT_MS))
     if (this.#lock === undefined)
       throw new Error('another command is replacing the contents of a volume')
     const { pending } = this
@@ -97,21 +97,21 @@ export class Transfers {
   }
 
   /** Deletes the contents that an interrupted command staged, unless another command holds the lock. */
-  async sweep(onLine: Work['onLine']): Promise<void> {
-    if (this.pending !== undefined || !(await this.#replacement.isUnsettled())) return
-    this.#lock ??= await this.#stores.repository.lock()
+  async removeAbandonedStaging(onLine: Work['onLine']): Promise<void> {
+    if (this.pending !== undefined || !(await this.#replacement.hasUnfinishedWork())) return
+    this.#lock ??= await this.#stores.repository.tryLock()
     await this.settle(onLine)
   }
 
   async pullImages({ release }: RequestFor<'pullImages'>, { signal }: Work): Promise<void> {
-    for (const { image } of Object.values(this.#read(release).settings.services))
+    for (const { image } of Object.values(this.#readRelease(release).settings.services))
       if (image !== undefined) await pullImage(this.#stores.volumes.docker, image, false, signal)
   }
 
   async stage({ volume, source }: RequestFor<'stage'>, work: Work): Promise<void> {
     await this.#takeLock(work)
     if (source.kind === 'in-place') return this.#replacement.stageInPlace(volume)
-    await this.#stage(volume, await this.#sourceOf(volume, source), work.signal)
+    await this.#stage(volume, await this.#createSource(volume, source), work.signal)
     if (source.kind === 'written') this.#moved.set(volume, source)
   }
 
@@ -134,10 +134,14 @@ export class Transfers {
   async beginWrite({ volume, format, importFor }: RequestFor<'beginWrite'>, work: Work): Promise<void> {
     await this.#endStreams()
     await this.#takeLock(work)
-    const owner = importFor && (await this.#findOwner(volume, this.#read(importFor)))
+    const owner = importFor && (await this.#findOwner(volume, this.#readRelease(importFor)))
     const stream = new PassThrough().on('error', () => undefined)
     const stop = new AbortController()
-    const staged = this.#stage(volume, fromArchive({ format, chunks: stream }, owner), stop.signal)
+    const staged = this.#stage(
+      volume,
+      createArchiveSource({ format, chunks: stream }, owner),
+      stop.signal,
+    )
     staged.catch(() => undefined) // the next call to `write` reports the error
     this.#writing = { stream, stop, staged }
   }
@@ -159,13 +163,16 @@ export class Transfers {
   async verify({ id, volumes, release: releaseId }: RequestFor<'verify'>, work: Work): Promise<void> {
     if (volumes.length > 0) await this.#takeLock(work)
     for (const volume of volumes) this.#replacement.findStaged(volume)
-    const release = this.#read(releaseId)
-    for (const own of groupBy(volumes, volume => serverOn(volume, release)?.name).values()) {
-      const [first = ''] = own
-      const found = serverOn(first, release)
+    const release = this.#readRelease(releaseId)
+    for (const serverVolumes of groupBy(
+      volumes,
+      volume => findDatabaseServer(volume, release)?.name,
+    ).values()) {
+      const [first = ''] = serverVolumes
+      const found = findDatabaseServer(first, release)
       if (found === undefined) continue
-      const server = privateServerOf(this.#stores.application, found.service, found.engine)
-      const verify = (signal: AbortSignal) => this.#replacement.verify(server, own, signal)
+      const server = toPrivateServer(this.#stores.application, found.service, found.engine)
+      const verify = (signal: AbortSignal) => this.#replacement.verify(server, serverVolumes, signal)
       const disk = this.#disks.get(first)
       await (disk ? new Disk(disk, 'the data').watch(work.signal, verify) : verify(work.signal))
     }
@@ -173,10 +180,10 @@ export class Transfers {
   }
 
   async commit({ volumes, release: id, stop }: RequestFor<'commit'>, work: Work): Promise<void> {
-    const { complete, offers } = readSaved(this.#stores.stateDir, this.#stores.application)
+    const { complete, offers } = readSavedApplication(this.#stores.stateDir, this.#stores.application)
     if (complete[0]?.number !== stop || offers.length > 0)
       throw new Error('another deploy started in the meantime')
-    const release = this.#read(id)
+    const release = this.#readRelease(id)
     const changes = []
     for (const { volume, ...replaced } of volumes)
       changes.push({ volume, replaced, images: await this.#findImages(volume, release) })
@@ -201,7 +208,7 @@ export class Transfers {
       const isFinal = pending !== undefined && this.#isRecorded(pending)
       if (isFinal && pending.movedFiles.length > 0) await this.#onMoved(pending, onLine)
       await removePrivateServers(this.#stores.volumes).catch(() => undefined) // this host may have no Docker
-      return await this.#replacement.settle(isFinal)
+      return await this.#replacement.completeOrUndo(isFinal)
     } finally {
       this.#moved.clear()
       this.#disks.clear()
@@ -220,24 +227,23 @@ export class Transfers {
     if (pending === undefined || this.#isRecorded(pending)) await this.settle(() => {})
   }
 
-  async #sourceOf(
+  async #createSource(
     volume: string,
     source: Exclude<RequestFor<'stage'>['source'], { kind: 'in-place' }>,
   ): Promise<Source> {
     const stores = this.#stores
     switch (source.kind) {
       case 'snapshot':
-        return fromSnapshot(stores, source)
+        return createSnapshotSource(stores, source)
       case 'copy':
-        return fromItself(stores.volumes)
+        return createVolumeCopySource(stores.volumes)
       case 'written':
-        return fromWrittenFiles(stores.volumes, await readWrittenFiles(stores, source))
+        return createWrittenFilesSource(stores.volumes, await readWrittenFiles(stores, source))
       case 'dump':
         return async (staged, signal) =>
-          fromArchive(await openArchive(stores, { volume, asDump: true, isStopped: true }, signal))(
-            staged,
-            signal,
-          )
+          createArchiveSource(
+            await openArchive(stores, { volume, asDump: true, isStopped: true }, signal),
+          )(staged, signal)
     }
   }
 
@@ -256,9 +262,9 @@ export class Transfers {
   async #takeLock({ signal, onLine }: Work): Promise<void> {
     const { repository } = this.#stores
     mkdirSync(repository.paths.folder, { recursive: true, mode: 0o700 })
-    this.#lock ??= await repository.lock()
+    this.#lock ??= await repository.tryLock()
     if (this.#lock === undefined) onLine('waiting for a backup or a restore on this host to finish')
-    this.#lock ??= await repository.takeLock(signal)
+    this.#lock ??= await repository.waitForLock(signal)
     signal.throwIfAborted()
   }
 
@@ -275,10 +281,16 @@ export class Transfers {
     const images: VolumeImage[] = []
     for (const service of databases) {
       const { image: name = '', mounts } = settings.services[service] ?? {}
-      const own = writable(mounts).filter(mount => mount.volume === volume)
-      const id = own.length > 0 ? await readImageId(this.#stores.volumes.docker, name) : undefined
+      const volumeMounts = filterWritableMounts(mounts).filter(mount => mount.volume === volume)
+      const id =
+        volumeMounts.length > 0 ? await readImageId(this.#stores.volumes.docker, name) : undefined
       if (id !== undefined)
-        images.push({ service: shortNameOf(service), name, id, isServer: own.some(isServerMount) })
+        images.push({
+          service: toShortName(service),
+          name,
+          id,
+          isServer: volumeMounts.some(isServerMount),
+        })
     }
     return images
   }
@@ -286,10 +298,11 @@ export class Transfers {
   async #findOwner(volume: string, release: Release): Promise<string | undefined> {
     const { image, user } =
       Object.values(release.settings.services).find(({ mounts }) =>
-        writable(mounts).some(mount => mount.volume === volume),
+        filterWritableMounts(mounts).some(mount => mount.volume === volume),
       ) ?? {}
     return (
-      image && (await ownerOfImport(this.#stores.volumes, volume, { image, user: user?.toString() }))
+      image &&
+      (await resolveImportOwner(this.#stores.volumes, volume, { image, user: user?.toString() }))
     )
   }
 
@@ -297,7 +310,7 @@ export class Transfers {
     return readVolumes(this.#stores.stateDir, this.#stores.application).deploy > stop
   }
 
-  #read(id: string): Release {
+  #readRelease(id: string): Release {
     return readRelease(this.#stores.stateDir, this.#stores.application, id)
   }
 }

@@ -16,20 +16,31 @@ import {
   writeFileSync,
   writeSync,
 } from 'node:fs'
-import { type Account, groupBy, hasCode, identify, run, sumOf } from '../../../base/tools/index.ts'
-import { isProcessTree, type pathsOf, TreeName } from '../../../replicas/applications/schema.ts'
-import { type Disk, isRecent, newestFirst, remove } from './disk.ts'
 import {
-  batchesOf,
+  type Account,
+  groupBy,
+  hasCode,
+  identifyProcess,
+  run,
+  sumOf,
+} from '../../../base/tools/index.ts'
+import {
+  isProcessTree,
+  type applicationPaths,
+  TreeName,
+} from '../../../replicas/applications/schema.ts'
+import { type Disk, isRecent, listNewestFirst, removeRecursively } from './disk.ts'
+import {
+  splitIntoBatches,
   decompress,
-  digestOf,
+  computeTreeDigest,
   type Entry,
-  hashOfFile,
+  hashFile,
   isFile,
-  lengthOf,
+  measureBatch,
   LocalTree,
   openFile,
-  parseList,
+  parseEntryList,
   type Range,
   type TreeReceiver,
 } from '../../protocol/drivers/tree.ts'
@@ -37,7 +48,7 @@ import {
 type Owner = Pick<Account, 'uid' | 'gid'>
 
 /**
- * How many unused trees are kept for a while, for each part (see `partOf`). A retry or a concurrent
+ * How many unused trees are kept for a while, for each part (see `parseTreePart`). A retry or a concurrent
  * deploy may need a tree that no release refers to.
  */
 const UNUSED_MAX = 2
@@ -51,19 +62,19 @@ const BLOCK_BYTES = 4_096
 const INCOMING = /^incoming-\d+-(\d+)$/
 
 export class TreeStore {
-  readonly #paths: ReturnType<typeof pathsOf>
+  readonly #paths: ReturnType<typeof applicationPaths>
   readonly #disk: Disk
   readonly #open = new Map<string, LocalTree>()
   #incomingCount = 0
 
-  constructor(paths: ReturnType<typeof pathsOf>, disk: Disk) {
+  constructor(paths: ReturnType<typeof applicationPaths>, disk: Disk) {
     this.#paths = paths
     this.#disk = disk
   }
 
   /** Returns the names of the complete trees, newest first. */
-  names(): string[] {
-    return newestFirst(this.#paths.trees).filter(name => TreeName.safeParse(name).success)
+  listNames(): string[] {
+    return listNewestFirst(this.#paths.trees).filter(name => TreeName.safeParse(name).success)
   }
 
   /**
@@ -86,18 +97,19 @@ export class TreeStore {
   receive(name: string, owner: Owner): TreeReceiver {
     const target = this.#paths.tree(TreeName.parse(name))
     const folder = this.#paths.tree(`incoming-${this.#incomingCount++}-${process.pid}`)
-    const donors = this.names()
-      .filter(other => partOf(other) === partOf(name))
+    const donors = this.listNames()
+      .filter(other => parseTreePart(other) === parseTreePart(name))
       .slice(0, DONORS_MAX)
     let entries: Entry[] = []
     let missing: number[] = []
     return {
       begin: async list => {
-        entries = await parseList(list)
-        if (!name.endsWith(`.${digestOf(entries)}`)) throw new Error(damaged('the list of files'))
+        entries = await parseEntryList(list)
+        if (!name.endsWith(`.${computeTreeDigest(entries)}`))
+          throw new Error(describeHashMismatch('the list of files'))
         this.#disk.assertRoom(entries.filter(({ type }) => type === 'folder').length * BLOCK_BYTES)
         mkdirSync(folder, 0o700)
-        missing = placeKnown(
+        missing = populateFromDonors(
           entries,
           `${folder}/files`,
           owner,
@@ -106,10 +118,10 @@ export class TreeStore {
         this.#disk.assertRoom(sumOf(missing, index => bytesOnDisk(entries[index])))
         for (const index of missing)
           writeFileSync(`${folder}/files/${entries[index]?.path}`, '', { flag: 'wx' })
-        return batchesOf(missing, entries)
+        return splitIntoBatches(missing, entries)
       },
       write: async (ranges, data) => {
-        const length = lengthOf(ranges, entries)
+        const length = measureBatch(ranges, entries)
         const wanted = new Set(missing)
         if (!ranges.every(([index]) => wanted.has(index)))
           throw new Error('received a file that was not requested')
@@ -121,7 +133,7 @@ export class TreeStore {
         writeFileSync(`${folder}/list.json`, JSON.stringify(entries))
         await run(['sync', '-f', folder])
         // Another deploy may have uploaded the same tree in the meantime.
-        if (existsSync(target)) await remove(folder)
+        if (existsSync(target)) await removeRecursively(folder)
         else renameSync(folder, target)
       },
     }
@@ -138,28 +150,28 @@ export class TreeStore {
     } catch (failure) {
       if (!hasCode(failure, 'ENOENT')) throw failure
     }
-    await remove(folder)
+    await removeRecursively(folder)
   }
 
   /**
    * Returns the trees that can be deleted. The newest code tree is always kept, so that the next deploy
    * only has to send its changes.
    */
-  unused(used: readonly string[]): string[] {
-    const all = this.names()
-    const code = all.find(name => partOf(name) === 'code')
+  listUnused(used: readonly string[]): string[] {
+    const all = this.listNames()
+    const code = all.find(name => parseTreePart(name) === 'code')
     const others = all.filter(name => !used.includes(name) && name !== code)
-    return [...groupBy(others, partOf).values()].flatMap(names =>
+    return [...groupBy(others, parseTreePart).values()].flatMap(names =>
       names.filter((name, index) => index >= UNUSED_MAX || !isRecent(this.#paths.tree(name))),
     )
   }
 
   /** Removes the unfinished trees that belong to this process or to a process that has exited. */
   async removeUnfinished(): Promise<void> {
-    for (const name of newestFirst(this.#paths.trees)) {
+    for (const name of listNewestFirst(this.#paths.trees)) {
       const pid = Number(INCOMING.exec(name)?.[1])
-      if (pid === process.pid || (pid > 0 && identify(pid) === undefined))
-        await remove(this.#paths.tree(name))
+      if (pid === process.pid || (pid > 0 && identifyProcess(pid) === undefined))
+        await removeRecursively(this.#paths.tree(name))
     }
   }
 }
@@ -168,7 +180,7 @@ export class TreeStore {
  * Returns the part of a release that a tree holds: `code`, `app` or an image. A `site` tree counts as
  * `app`.
  */
-export function partOf(tree: string): string {
+export function parseTreePart(tree: string): string {
   return isProcessTree(tree) ? 'app' : tree.slice(0, tree.indexOf('.'))
 }
 
@@ -177,7 +189,7 @@ export function partOf(tree: string): string {
  * already has. A linked file keeps its modification time, so that its ETag doesn't change.
  * @returns the indexes of the files that still have to be received
  */
-function placeKnown(
+function populateFromDonors(
   entries: Entry[],
   root: string,
   owner: Owner,
@@ -237,14 +249,14 @@ function writeRanges(
 }
 
 function finishFile(root: string, { path, type, content, mtime }: Entry, { uid, gid }: Owner): void {
-  const whole = `${root}/${path}`
-  if (hashOfFile(whole) !== content) throw new Error(damaged(JSON.stringify(path)))
-  lchownSync(whole, uid, gid)
-  chmodSync(whole, type === 'program' ? 0o755 : 0o644)
-  utimesSync(whole, mtime, mtime)
+  const fullPath = `${root}/${path}`
+  if (hashFile(fullPath) !== content) throw new Error(describeHashMismatch(JSON.stringify(path)))
+  lchownSync(fullPath, uid, gid)
+  chmodSync(fullPath, type === 'program' ? 0o755 : 0o644)
+  utimesSync(fullPath, mtime, mtime)
 }
 
-function damaged(what: string): string {
+function describeHashMismatch(what: string): string {
   return `${what} does not match the hash in the release, so this host rejected it`
 }
 

@@ -19,7 +19,7 @@ const SHUTDOWN_WAIT_MS = 120_000
  * @throws if something is writing to the volume, if the disk doesn't have enough space, or if the copy
  *   fails
  */
-export async function keepCopy(
+export async function snapshotVolume(
   { volumes }: DataPlace,
   description: Pick<DirectorySnapshot, 'volume' | 'generation' | 'reason' | 'removal'>,
 ): Promise<DirectorySnapshot | undefined> {
@@ -28,10 +28,10 @@ export async function keepCopy(
   const { directory, record } = state
   if (directory === undefined || state.isLost || !(await hasFiles(directory))) return undefined
   await volumes.assertNoWriter(volume)
-  const missing = await volumes.measureMissingRoom(state, 'snapshots')
+  const missing = await volumes.measureMissingSpaceForCopy(state, 'snapshots')
   if (missing > 0)
     throw new Error(`the disk needs ${formatBytes(missing)} more free space for a copy of ${volume}`)
-  const sequence = await volumes.takeSequenceNumber(volume)
+  const sequence = await volumes.allocateSequenceNumber(volume)
   const image = record?.images.find(({ isServer }) => isServer)?.name
   return await volumes.snapshots.create({ ...description, sequence, image }, files =>
     copyFiles(directory, files),
@@ -42,7 +42,7 @@ export async function keepCopy(
  * Deletes a Docker volume that no successful deploy has used, after copying it into a pinned snapshot.
  * Does nothing if the volume is lost or empty.
  */
-export async function startOver(
+export async function resetUnusedVolume(
   place: DataPlace,
   volume: string,
   onLine: (line: string) => void,
@@ -56,9 +56,9 @@ export async function startOver(
       timeoutMs: SHUTDOWN_WAIT_MS,
     })
   }
-  const snapshot = await keepCopy(place, { volume, generation: 0, reason: 'replaced' })
+  const snapshot = await snapshotVolume(place, { volume, generation: 0, reason: 'replaced' })
   if (snapshot === undefined) return
-  const holders = await listContainers(volumes.docker, { volume: [volumes.sourceOf(volume)] })
+  const holders = await listContainers(volumes.docker, { volume: [volumes.resolveMountSource(volume)] })
   await setContainersAside(
     place,
     [],

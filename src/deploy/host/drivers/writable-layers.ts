@@ -19,15 +19,25 @@ import {
   type Account,
   run,
   type RunOptions,
-  scriptCommand,
+  buildScriptCommand,
   sumOf,
-  systemProgram,
+  findSystemProgram,
 } from '../../../base/tools/index.ts'
-import { commandFor, LAYER_GIDS, makeServiceSpec, mountLayer } from '../../../host/supervisor/index.ts'
-import { AppDirectory, dataDirOf, plainPath, renameOrDelete } from '../../../host/volumes/index.ts'
-import { gidsInUse, layerDirectoriesOf } from '../../../replicas/applications/index.ts'
-import type { pathsOf } from '../../../replicas/applications/schema.ts'
-import { type Disk, isRecent, newestFirst, remove } from './disk.ts'
+import {
+  buildSpawnCommand,
+  LAYER_GIDS,
+  makeServiceSpec,
+  mountLayer,
+} from '../../../host/supervisor/index.ts'
+import {
+  AppDirectory,
+  buildDataDirPath,
+  normalizePath,
+  renameOrDelete,
+} from '../../../host/volumes/index.ts'
+import { gidsInUse, listLayerDirectories } from '../../../replicas/applications/index.ts'
+import type { applicationPaths } from '../../../replicas/applications/schema.ts'
+import { type Disk, isRecent, listNewestFirst, removeRecursively } from './disk.ts'
 import type { LocalTree } from '../../protocol/drivers/tree.ts'
 
 /**
@@ -45,10 +55,10 @@ const KEPT_MAX = 2
 export const DEPLOY_LABEL = 'deploy'
 
 export class WritableLayers {
-  readonly #paths: ReturnType<typeof pathsOf>
+  readonly #paths: ReturnType<typeof applicationPaths>
   readonly #disk: Disk
 
-  constructor(paths: ReturnType<typeof pathsOf>, disk: Disk) {
+  constructor(paths: ReturnType<typeof applicationPaths>, disk: Disk) {
     this.#paths = paths
     this.#disk = disk
   }
@@ -60,7 +70,7 @@ export class WritableLayers {
   async renew(id: string, tree: LocalTree, { uid, gid }: Account, hasMetadata: boolean): Promise<void> {
     const link = this.#paths.layer(id)
     const layer = `${link}.${Date.now()}`
-    const layerGid = this.freeGid(hasMetadata)
+    const layerGid = this.chooseFreeGid(hasMetadata)
     mkdirSync(layer, 0o700)
     try {
       chownSync(layer, 0, layerGid)
@@ -92,15 +102,15 @@ export class WritableLayers {
     { name: user }: Account,
   ): Promise<void> {
     const { folder, current, layer } = this.#paths
-    const data = dataDirOf(folder)
+    const data = buildDataDirPath(folder)
     const command = [
       'env',
       '-C',
       `${current}/app`,
-      ...scriptCommand(
+      ...buildScriptCommand(
         'link-data.sh',
         data,
-        ...paths.map(path => `${moved.includes(plainPath(path)) ? 'moved' : 'new'}:${path}`),
+        ...paths.map(path => `${moved.includes(normalizePath(path)) ? 'moved' : 'new'}:${path}`),
       ),
     ]
     await runInLayer(command, { layer: layer(id), user }, { failure: 'data:' })
@@ -111,7 +121,7 @@ export class WritableLayers {
    * Records that a deploy was completed with this layer, so that the layer is retained for as long as
    * the host keeps its release.
    */
-  keep(id: string): void {
+  markComplete(id: string): void {
     const layer = this.#paths.layer(id)
     if (existsSync(layer)) mkdirSync(`${layer}/complete`, { recursive: true })
   }
@@ -131,7 +141,7 @@ export class WritableLayers {
   ): Promise<void> {
     const gids = gidsInUse()
     const counts = new Map<string, number>()
-    for (const name of newestFirst(this.#paths.layers)) {
+    for (const name of listNewestFirst(this.#paths.layers)) {
       const [, id] = LAYER.exec(name) ?? []
       if (id === undefined) continue
       const [layer, link] = [this.#paths.layer(name), this.#paths.layer(id)]
@@ -154,7 +164,7 @@ export class WritableLayers {
 
   /** Deletes the temporary files of all layers. */
   async emptyTmp(): Promise<void> {
-    for (const name of newestFirst(this.#paths.layers))
+    for (const name of listNewestFirst(this.#paths.layers))
       if (LAYER.test(name)) await emptyTmp(this.#paths.layer(name))
   }
 
@@ -162,12 +172,12 @@ export class WritableLayers {
    * Returns a group ID that isn't used by any process, or by a layer of any application.
    * @param hasMetadata selects the range to choose from (see `LAYER_GIDS`)
    */
-  freeGid(hasMetadata: boolean): number {
+  chooseFreeGid(hasMetadata: boolean): number {
     const used = gidsInUse()
     const applications = dirname(this.#paths.folder)
     for (const application of readdirSync(applications)) {
       const layers = `${applications}/${application}/layers`
-      for (const name of newestFirst(layers))
+      for (const name of listNewestFirst(layers))
         used.add(statSync(`${layers}/${name}`, { throwIfNoEntry: false })?.gid ?? 0)
     }
     const { first, firstWithoutMetadata, last } = LAYER_GIDS
@@ -181,7 +191,7 @@ export class WritableLayers {
 
   async #copy(tree: LocalTree, layer: string): Promise<void> {
     this.#disk.assertRoom(sumOf(tree.entries, 'bytes'))
-    await remove(...['current/app', 'work', 'files'].map(name => `${layer}/${name}`))
+    await removeRecursively(...['current/app', 'work', 'files'].map(name => `${layer}/${name}`))
     await run(['cp', '-a', '--reflink=auto', tree.folder, `${layer}/current/app`])
     symlinkSync('current/app', `${layer}/files`)
   }
@@ -199,8 +209,8 @@ export async function runInLayer(
 ): Promise<string> {
   const application = basename(dirname(dirname(layer)))
   const spec = makeServiceSpec('deploy', command, { application, user, cwd: '/', writableLayer: layer })
-  const { file, args, options: spawn } = commandFor(spec, { label: DEPLOY_LABEL })
-  return await run([systemProgram('timeout'), '-s', 'KILL', '60', file, ...args], {
+  const { file, args, options: spawn } = buildSpawnCommand(spec, { label: DEPLOY_LABEL })
+  return await run([findSystemProgram('timeout'), '-s', 'KILL', '60', file, ...args], {
     ...options,
     env: spawn.env,
   })
@@ -227,7 +237,7 @@ async function unmount(layer: string): Promise<void> {
 
 /** Deletes a layer's temporary files. Errors are ignored, because a leftover file only wastes space. */
 async function emptyTmp(layer: string): Promise<void> {
-  await renameOrDelete({ deleteContents: layerDirectoriesOf(layer)['/tmp/'] }).catch(() => undefined)
+  await renameOrDelete({ deleteContents: listLayerDirectories(layer)['/tmp/'] }).catch(() => undefined)
 }
 
 async function deleteLayer(layer: string): Promise<void> {

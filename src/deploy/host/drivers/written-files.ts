@@ -8,16 +8,16 @@ import { existsSync, mkdirSync } from 'node:fs'
 import { posix } from 'node:path'
 import { type InspectedContainer, listContainers } from '../../../base/docker/index.ts'
 import { groupBy, messageOf, printable, run, shell } from '../../../base/tools/index.ts'
-import { fullNameOf } from '../../../cluster/tags/tags.ts'
+import { toFullName } from '../../../cluster/tags/tags.ts'
 import {
-  anonymousVolumesOf,
+  listAnonymousVolumes,
   ASIDE_PREFIX,
   findContainerData,
   isAside,
   mountLayer,
   removeContainer,
-  scratchPlacesOf,
-  withOwnPaths,
+  findScratchLocations,
+  resolveContainerPaths,
 } from '../../../host/supervisor/index.ts'
 import {
   AppDirectory,
@@ -34,21 +34,25 @@ import {
 } from '../../../host/volumes/index.ts'
 import type { MovedFiles } from '../../../host/volumes/schema.ts'
 import {
-  containersOf,
-  dataOfLayer,
+  listReplicaContainers,
+  findLayerData,
   type DataPlace,
   isWrittenVolume,
-  lastLayerOf,
-  layerDirectoriesOf,
-  type NamedByService,
+  findLastLayer,
+  listLayerDirectories,
+  type DeclaredPathsByService,
   NO_PATHS,
   PROCESSES,
-  releasedFilesOf,
+  createReleaseFileMatcher,
   serviceOfReplica,
   withLayerPaths,
-  writtenVolumeOf,
+  toWrittenVolumeName,
 } from '../../../replicas/applications/index.ts'
-import { pathsOf, type Release, type ReleasedService } from '../../../replicas/applications/schema.ts'
+import {
+  applicationPaths,
+  type Release,
+  type ReleasedService,
+} from '../../../replicas/applications/schema.ts'
 import { shortIdOf } from '../../../replicas/backups/index.ts'
 import { Disk } from './disk.ts'
 
@@ -56,8 +60,8 @@ import { Disk } from './disk.ts'
  * Identifies the files that don't need to be set aside, because the configuration lists their paths or
  * they were moved into a volume.
  */
-export interface Leaving {
-  readonly named: NamedByService
+export interface SetAsideOptions {
+  readonly named: DeclaredPathsByService
   readonly moved: readonly MovedFiles[]
   readonly onLine: (line: string) => void
 }
@@ -84,7 +88,7 @@ export async function readWrittenFiles(
   { replica, paths }: MovedFiles,
 ): Promise<WrittenArchive[]> {
   if (replica !== PROCESSES) {
-    const [container] = (await containersOf(place)).get(replica) ?? []
+    const [container] = (await listReplicaContainers(place)).get(replica) ?? []
     // The agent only removes a container if it exited without any data, so there is nothing to move.
     if (container === undefined) return []
     if (container.State.Running) throw new Error(`${replica} is still running`)
@@ -93,20 +97,20 @@ export async function readWrittenFiles(
       read: signal => readFromContainer(place, container, `${path}/.`, signal),
     }))
   }
-  const layer = lastLayerOf(place)
+  const layer = findLastLayer(place)
   if (layer === undefined) throw new Error('the files that the application wrote no longer exist')
   mountLayer(layer)
-  const home = layerDirectoriesOf(layer)['~/']
+  const home = listLayerDirectories(layer)['~/']
   // Read from the merged overlay, so that the files that the release shipped under these paths are
   // included.
   const code = new AppDirectory(`${layer}/current/app`)
   // The targets of these symlinks are already in the volume.
-  const exceptLinksTo = place.volumes.sourceOf(DATA_DIR)
+  const exceptLinksTo = place.volumes.resolveMountSource(DATA_DIR)
   return paths.map(path => {
     const isInHome = path.startsWith('~/')
-    const own = SQLITE_SUFFIXES.map(suffix => (isInHome ? path.slice(2) : path) + suffix)
+    const pathsWithSuffixes = SQLITE_SUFFIXES.map(suffix => (isInHome ? path.slice(2) : path) + suffix)
     const read = (signal: AbortSignal) =>
-      packFiles(isInHome ? home : code, { paths: own, exceptLinksTo, signal })
+      packFiles(isInHome ? home : code, { paths: pathsWithSuffixes, exceptLinksTo, signal })
     return { into: isInHome ? '~' : '.', read }
   })
 }
@@ -120,23 +124,23 @@ export async function setLayerAside(
   place: DataPlace,
   layer: string,
   release: Release | undefined,
-  leaving: Leaving,
+  options: SetAsideOptions,
 ): Promise<boolean> {
   if (existsSync(`${layer}/aside`)) return true
-  const directories = layerDirectoriesOf(layer)
-  const given = leaving.named[PROCESSES]
-  const found = await dataOfLayer(layer, release, given).catch(() => undefined)
-  const paths = found ? pathsToSave(found, PROCESSES, leaving) : Object.keys(directories)
+  const directories = listLayerDirectories(layer)
+  const given = options.named[PROCESSES]
+  const found = await findLayerData(layer, release, given).catch(() => undefined)
+  const paths = found ? choosePathsToSave(found, PROCESSES, options) : Object.keys(directories)
   const copy = (all: readonly string[]) => (files: AppDirectory, signal: AbortSignal) =>
     copyPaths(directories, all, files, prefix => LAYER_PARTS[prefix] ?? '', signal)
   try {
-    const isReleased = releasedFilesOf(layer)
-    const isScratch = scratchTest(withLayerPaths(release, given), paths)
+    const isReleased = createReleaseFileMatcher(layer)
+    const isScratch = createScratchMatcher(withLayerPaths(release, given), paths)
     const scratch = found
       ? await findScratch(directories, entry => isScratch(entry.path) && !isReleased(entry))
       : []
-    await saveData(place, { replica: PROCESSES, paths, copy: copy(paths) }, leaving)
-    await saveScratch(place, { replica: PROCESSES, paths: scratch, copy: copy(scratch) }, leaving)
+    await saveData(place, { replica: PROCESSES, paths, copy: copy(paths) }, options)
+    await saveScratch(place, { replica: PROCESSES, paths: scratch, copy: copy(scratch) }, options)
     // Don't mark a layer that hasn't been used yet as set aside, because another deploy may be about to
     // use it.
     if (found?.length !== 0 || scratch.length > 0 || existsSync(`${layer}/complete`))
@@ -144,7 +148,7 @@ export async function setLayerAside(
     await run(['sync', layer])
     return true
   } catch (failure) {
-    leaving.onLine(
+    options.onLine(
       `warning: the files that the application wrote remain in ${layer}: ${messageOf(failure)}`,
     )
     return false
@@ -161,11 +165,11 @@ export async function setLayerAside(
 export async function setContainersAside(
   place: DataPlace,
   wanted: readonly Release[],
-  leaving: Leaving,
+  options: SetAsideOptions,
   only?: readonly string[],
 ): Promise<void> {
-  for (const [replica, containers] of await containersOf(place)) {
-    const name = fullNameOf(place.application, serviceOfReplica(replica))
+  for (const [replica, containers] of await listReplicaContainers(place)) {
+    const name = toFullName(place.application, serviceOfReplica(replica))
     const services = wanted.flatMap(({ settings }) => settings.services[name] ?? [])
     for (const [index, container] of containers.entries()) {
       const isNeeded = index === 0 && services.some(service => isNeededBy(service, container))
@@ -174,9 +178,9 @@ export async function setContainersAside(
         place,
         replica,
         container,
-        index === 0 ? leaving : { ...leaving, moved: [] },
+        index === 0 ? options : { ...options, moved: [] },
       ).catch(failure =>
-        leaving.onLine(
+        options.onLine(
           `warning: the files that the application wrote remain in the stopped container ${container.Id.slice(0, 12)}: ${messageOf(failure)}`,
         ),
       )
@@ -188,7 +192,7 @@ async function setContainerAside(
   place: DataPlace,
   replica: string,
   container: InspectedContainer,
-  leaving: Leaving,
+  options: SetAsideOptions,
 ): Promise<void> {
   const { docker } = place.volumes
   // An earlier attempt to save this container's files failed. Don't retry, because that could fill the
@@ -196,8 +200,8 @@ async function setContainerAside(
   if (isAside(container))
     throw new Error('use docker cp to copy them out, or docker rm --volumes to delete them')
   const query = { name: ASIDE_PREFIX + container.Name.slice(1) }
-  await docker.tell('POST', `/containers/${container.Id}/rename`, { query })
-  const named = leaving.named[serviceOfReplica(replica)] ?? NO_PATHS
+  await docker.execute('POST', `/containers/${container.Id}/rename`, { query })
+  const named = options.named[serviceOfReplica(replica)] ?? NO_PATHS
   const found = await findContainerData(docker, container, named)
   const left: WrittenPath[] = []
   for (const each of found) {
@@ -212,35 +216,39 @@ async function setContainerAside(
         signal,
       })
   }
-  const paths = pathsToSave(left, replica, leaving)
-  await saveData(place, { replica, paths, copy: (...to) => copyOut(paths, ...to) }, leaving)
+  const paths = choosePathsToSave(left, replica, options)
+  await saveData(place, { replica, paths, copy: (...to) => copyOut(paths, ...to) }, options)
 
-  const isScratch = scratchTest(
-    withOwnPaths(container, named),
-    pathsToSave(found, replica, { moved: [] }),
+  const isScratch = createScratchMatcher(
+    resolveContainerPaths(container, named),
+    choosePathsToSave(found, replica, { moved: [] }),
   )
-  const { directories, files: others } = await scratchPlacesOf(docker, container, named)
+  const { directories, files: others } = await findScratchLocations(docker, container, named)
   const listed = await findScratch(
     directories,
     ({ path, bytes }) => bytes > 0 && isScratch(path),
   ).catch(() => [])
-  const fetched = smallestOf(others.filter(({ path, bytes }) => bytes > 0 && isScratch(path)))
+  const fetched = chooseSmallestFiles(others.filter(({ path, bytes }) => bytes > 0 && isScratch(path)))
   const copy = async (files: AppDirectory, signal: AbortSignal) => {
     await copyPaths(directories, listed, files, prefix => `.${prefix}`, signal)
     await copyOut(fetched, files, signal)
   }
-  await saveScratch(place, { replica, paths: [...listed, ...fetched], copy }, leaving)
+  await saveScratch(place, { replica, paths: [...listed, ...fetched], copy }, options)
   await removeContainer(docker, container)
 }
 
-interface Saved {
+interface FilesToSave {
   readonly replica: string
   readonly paths: readonly string[]
   readonly copy: (files: AppDirectory, signal: AbortSignal) => Promise<void>
 }
 
-async function saveData(place: DataPlace, saved: Saved, { onLine }: Leaving): Promise<void> {
-  const snapshot = await save(place, saved, 'set-aside')
+async function saveData(
+  place: DataPlace,
+  saved: FilesToSave,
+  { onLine }: SetAsideOptions,
+): Promise<void> {
+  const snapshot = await saveSnapshot(place, saved, 'set-aside')
   if (snapshot === undefined) return
   const { paths } = saved
   const names = `${paths
@@ -257,24 +265,28 @@ async function saveData(place: DataPlace, saved: Saved, { onLine }: Leaving): Pr
  * Saves caches, logs and temporary files. They are probably worthless, so a failure only causes a
  * warning, and the layer or container can still be removed.
  */
-async function saveScratch(place: DataPlace, saved: Saved, { onLine }: Leaving): Promise<void> {
-  await save(place, saved, 'scratch').catch(failure =>
+async function saveScratch(
+  place: DataPlace,
+  saved: FilesToSave,
+  { onLine }: SetAsideOptions,
+): Promise<void> {
+  await saveSnapshot(place, saved, 'scratch').catch(failure =>
     onLine(
       `warning: the old release's caches, logs and temporary files could not be saved: ${messageOf(failure)}`,
     ),
   )
 }
 
-async function save(
+async function saveSnapshot(
   { stateDir, application, volumes }: DataPlace,
-  { replica, paths, copy }: Saved,
+  { replica, paths, copy }: FilesToSave,
   reason: 'set-aside' | 'scratch',
 ) {
   if (paths.length === 0) return undefined
   const written = volumes.snapshots.list().filter(({ volume }) => isWrittenVolume(volume))
   const sequence = Math.max(0, ...written.map(each => each.sequence)) + 1
-  const disk = new Disk(pathsOf(stateDir, application).folder, 'the copy')
-  const description = { volume: writtenVolumeOf(replica), generation: 0, sequence, reason }
+  const disk = new Disk(applicationPaths(stateDir, application).folder, 'the copy')
+  const description = { volume: toWrittenVolumeName(replica), generation: 0, sequence, reason }
   return await volumes.snapshots.create(description, files =>
     disk.watch(new AbortController().signal, signal => copy(files, signal)),
   )
@@ -295,9 +307,9 @@ async function copyPaths(
   const prefixes = Object.keys(directories).sort((a, b) => b.length - a.length)
   const byPrefix = groupBy(paths, path => prefixes.find(prefix => path.startsWith(prefix)) ?? '')
   for (const [prefix, directory] of Object.entries(directories)) {
-    const own = byPrefix.get(prefix)?.map(path => path.slice(prefix.length) || '.')
-    if (own)
-      await unpackFiles(packFiles(directory, { paths: own, signal }), to, {
+    const relativePaths = byPrefix.get(prefix)?.map(path => path.slice(prefix.length) || '.')
+    if (relativePaths)
+      await unpackFiles(packFiles(directory, { paths: relativePaths, signal }), to, {
         into: placeOf(prefix),
         signal,
       })
@@ -308,7 +320,10 @@ async function copyPaths(
  * Returns a predicate that matches caches, logs and temporary files, unless they are inside one of
  * `dataPaths`.
  */
-function scratchTest(named: NamedPaths, dataPaths: readonly string[]): (path: string) => boolean {
+function createScratchMatcher(
+  named: NamedPaths,
+  dataPaths: readonly string[],
+): (path: string) => boolean {
   return path =>
     classifyPath(path, named) === 'scratch' && !dataPaths.some(data => isWithin(data, path))
 }
@@ -324,10 +339,10 @@ async function findScratch(
     if ((length += entry.path.length) > SCRATCH.pathsLengthMax) break
     files.push({ path: entry.path, bytes: entry.bytes })
   }
-  return smallestOf(files)
+  return chooseSmallestFiles(files)
 }
 
-function smallestOf(files: readonly { path: string; bytes: number }[]): string[] {
+function chooseSmallestFiles(files: readonly { path: string; bytes: number }[]): string[] {
   let total = 0
   return files
     .toSorted((a, b) => a.bytes - b.bytes)
@@ -359,14 +374,16 @@ async function* readFromContainer(
 function isNeededBy({ image }: ReleasedService, container: InspectedContainer): boolean {
   const hasImage = [image, container.Image].includes(container.Config.Image)
   return (
-    image !== undefined && !isAside(container) && (hasImage || anonymousVolumesOf(container).length > 0)
+    image !== undefined &&
+    !isAside(container) &&
+    (hasImage || listAnonymousVolumes(container).length > 0)
   )
 }
 
-function pathsToSave(
+function choosePathsToSave(
   found: readonly (WrittenPath & { files?: readonly string[] })[],
   replica: string,
-  { moved }: Pick<Leaving, 'moved'>,
+  { moved }: Pick<SetAsideOptions, 'moved'>,
 ): string[] {
   const movedPaths = moved.flatMap(each => (each.replica === replica ? each.paths : []))
   const left = found.filter(({ path }) => !movedPaths.some(each => isWithin(each, path)))

@@ -1,7 +1,7 @@
 /** The files of this installation of Muster, which `muster deploy` sends to the hosts. */
 import { createHash } from 'node:crypto'
 import { readdirSync, readFileSync } from 'node:fs'
-import { ownFolder, scriptText } from '../../../base/tools/index.ts'
+import { findInstallDirectory, readScript } from '../../../base/tools/index.ts'
 import type { ServerFiles } from '../../../application/index.ts'
 
 /**
@@ -14,17 +14,18 @@ export const INSTALL_LOCK = '/run/muster-install.lock'
  * Returns a hash that distinguishes two builds of the same Muster version. Of the bundled code, only
  * the main file is hashed, because it refers to all other files by their hashes.
  */
-export function ownDigest(): string {
-  const scripts = readdirSync(`${ownFolder()}/packaging/scripts`).sort().map(scriptText)
+export function computeBuildDigest(): string {
+  const scripts = readdirSync(`${findInstallDirectory()}/packaging/scripts`).sort().map(readScript)
   return createHash('sha256')
-    .update(readFileSync(`${ownFolder()}/dist/main.js`))
+    .update(readFileSync(`${findInstallDirectory()}/dist/main.js`))
     .update(scripts.join(''))
     .digest('hex')
     .slice(0, 12)
 }
 
 export function readServerFiles(): ServerFiles {
-  const read = (name: string) => readFileSync(`${ownFolder()}/packaging/servers/${name}`, 'utf8')
+  const read = (name: string) =>
+    readFileSync(`${findInstallDirectory()}/packaging/servers/${name}`, 'utf8')
   return {
     'static.sh': read('paths.sh') + read('static.sh'),
     'nginx.conf': read('nginx.conf'),
@@ -37,6 +38,6 @@ export function readServerFiles(): ServerFiles {
  * Returns the directory in which the manual is installed. Messages need this full path, because the
  * user's repository doesn't contain the manual.
  */
-export function manualFolder(): string {
-  return `${ownFolder()}/docs`
+export function manualDirectory(): string {
+  return `${findInstallDirectory()}/docs`
 }

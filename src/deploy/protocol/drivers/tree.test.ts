@@ -13,10 +13,17 @@ import { gzipSync } from 'node:zlib'
 import { afterEach, expect, test } from 'vitest'
 import { temporaryDirectory } from '../../../../test/support/drivers/site.ts'
 import { endAll } from '../../../../test/support/index.ts'
-import { pathsOf } from '../../../replicas/applications/schema.ts'
+import { applicationPaths } from '../../../replicas/applications/schema.ts'
 import { readMessages, writeMessage } from '../channel.ts'
 import { Disk } from '../../host/drivers/disk.ts'
-import { BATCH_BYTES, copyTree, digestOf, type Entry, LocalTree, type TreeSender } from './tree.ts'
+import {
+  BATCH_BYTES,
+  copyTree,
+  computeTreeDigest,
+  type Entry,
+  LocalTree,
+  type TreeSender,
+} from './tree.ts'
 import { TreeStore } from '../../host/drivers/tree-store.ts'
 
 const OWNER = { uid: process.getuid?.() ?? 0, gid: process.getgid?.() ?? 0 }
@@ -25,7 +32,7 @@ afterEach(endAll)
 
 function setUp() {
   const [folder, stateDir] = [temporaryDirectory(), temporaryDirectory()]
-  const paths = pathsOf(stateDir, 'shop')
+  const paths = applicationPaths(stateDir, 'shop')
   mkdirSync(paths.trees, { recursive: true })
   const store = new TreeStore(paths, new Disk(stateDir))
   const send = (tree: TreeSender, digest: string) =>
@@ -76,7 +83,7 @@ test.for<[string, Entry[]]>([
   ],
 ])('a host refuses a tree with %s, even if the digest matches', async ([, entries]) => {
   const { paths, send } = setUp()
-  await expect(send(new LocalTree('/', entries), digestOf(entries))).rejects.toThrow('invalid')
+  await expect(send(new LocalTree('/', entries), computeTreeDigest(entries))).rejects.toThrow('invalid')
   expect(readdirSync(paths.trees)).toEqual([])
 })
 

@@ -96,10 +96,10 @@ export class LocalTree implements TreeSender {
   readonly #level: number
 
   /** @param level the gzip compression level, from 0 to 9 */
-  constructor(folder: string, entries: readonly Entry[] = listFolder(folder), level = 4) {
+  constructor(folder: string, entries: readonly Entry[] = listTreeEntries(folder), level = 4) {
     this.folder = folder
     this.entries = entries
-    this.digest = digestOf(entries)
+    this.digest = computeTreeDigest(entries)
     this.#level = level
   }
 
@@ -108,7 +108,7 @@ export class LocalTree implements TreeSender {
   }
 
   async read(ranges: readonly Range[]): Promise<Buffer> {
-    const data = Buffer.alloc(lengthOf(ranges, this.entries))
+    const data = Buffer.alloc(measureBatch(ranges, this.entries))
     let position = 0
     for (const [index, offset, length] of ranges) {
       using file = openFile(`${this.folder}/${this.entries[index]?.path}`)
@@ -123,20 +123,21 @@ export class LocalTree implements TreeSender {
  * Lists a directory recursively in a deterministic order, with parents before their children. Sockets,
  * pipes and devices are omitted.
  */
-export function listFolder(folder: string): Entry[] {
+export function listTreeEntries(folder: string): Entry[] {
   const entries: Entry[] = []
   const add = (path: string) => {
-    const whole = `${folder}/${path}`
-    const stats = lstatSync(whole)
+    const fullPath = `${folder}/${path}`
+    const stats = lstatSync(fullPath)
     const empty = { path, content: '', bytes: 0, mtime: 0 }
-    if (stats.isSymbolicLink()) entries.push({ ...empty, type: 'link', content: readlinkSync(whole) })
+    if (stats.isSymbolicLink())
+      entries.push({ ...empty, type: 'link', content: readlinkSync(fullPath) })
     else if (stats.isFile()) {
       const type = stats.mode & 0o100 ? 'program' : 'file'
       const mtime = Math.max(0, Math.floor(stats.mtimeMs / 1_000))
-      entries.push({ path, type, content: hashOfFile(whole), bytes: stats.size, mtime })
+      entries.push({ path, type, content: hashFile(fullPath), bytes: stats.size, mtime })
     } else if (stats.isDirectory()) {
       entries.push({ ...empty, type: 'folder' })
-      for (const name of readdirSync(whole).sort()) add(`${path}/${name}`)
+      for (const name of readdirSync(fullPath).sort()) add(`${path}/${name}`)
     }
   }
   for (const name of readdirSync(folder).sort()) add(name)
@@ -149,7 +150,7 @@ export function listFolder(folder: string): Entry[] {
  * @param root the directory in which the tree was built. Absolute symlinks into it are made relative,
  *   so that they work on every host.
  */
-export function entriesIn(all: readonly Entry[], paths: readonly string[], root?: string): Entry[] {
+export function selectEntries(all: readonly Entry[], paths: readonly string[], root?: string): Entry[] {
   const entries = all.map(entry =>
     root && entry.type === 'link' && entry.content.startsWith(`${root}/`)
       ? { ...entry, content: posix.relative(`${root}/${entry.path}/..`, entry.content) || '.' }
@@ -158,21 +159,21 @@ export function entriesIn(all: readonly Entry[], paths: readonly string[], root?
   const links = new Map(
     entries.flatMap(({ type, path, content }) => (type === 'link' ? [[path, content]] : [])),
   )
-  const ways = new Set<string>()
-  const ends = paths.flatMap(path => {
+  const traversed = new Set<string>()
+  const prefixes = paths.flatMap(path => {
     const names = path.split('/')
     let [at, count] = ['.', 0]
     for (let name = names.shift(); name !== undefined; name = names.shift()) {
       const next = posix.join(at, name)
       const target = links.get(next)
-      ways.add(next)
+      traversed.add(next)
       if (target === undefined) at = next
       else if (target.startsWith('/') || ++count > LINKS_MAX) return []
       else names.unshift(...target.split('/'))
     }
     return at === '.' ? '' : `${at}/`
   })
-  return entries.filter(({ path }) => ways.has(path) || ends.some(end => path.startsWith(end)))
+  return entries.filter(({ path }) => traversed.has(path) || prefixes.some(end => path.startsWith(end)))
 }
 
 /**
@@ -180,7 +181,7 @@ export function entriesIn(all: readonly Entry[], paths: readonly string[], root?
  * or passes through a symlink.
  * @throws if the list is invalid
  */
-export async function parseList(list: Buffer): Promise<Entry[]> {
+export async function parseEntryList(list: Buffer): Promise<Entry[]> {
   const text = String(await decompress(list, LIST_BYTES_MAX))
   const entries = z.array(Entry).max(ENTRIES_MAX).safeParse(JSON.parse(text)).data
   const types = new Map<string, Entry['type']>([['', 'folder']])
@@ -192,7 +193,7 @@ export async function parseList(list: Buffer): Promise<Entry[]> {
   return entries
 }
 
-export function digestOf(entries: readonly Entry[]): string {
+export function computeTreeDigest(entries: readonly Entry[]): string {
   const hash = createHash('sha256')
   for (const { path, type, content, bytes } of entries)
     hash.update(JSON.stringify([path, type, content, bytes]))
@@ -200,7 +201,7 @@ export function digestOf(entries: readonly Entry[]): string {
 }
 
 /** Splits the files with the given indexes into batches of at most `BATCH_BYTES`. */
-export function batchesOf(indexes: readonly number[], entries: readonly Entry[]): Range[][] {
+export function splitIntoBatches(indexes: readonly number[], entries: readonly Entry[]): Range[][] {
   const batches: Range[][] = []
   let room = 0
   for (const index of indexes)
@@ -219,7 +220,7 @@ export function batchesOf(indexes: readonly number[], entries: readonly Entry[])
  * Returns the total length of a batch's ranges, in bytes.
  * @throws if a range lies outside its file, or if the total exceeds `BATCH_BYTES`
  */
-export function lengthOf(ranges: readonly Range[], entries: readonly Entry[]): number {
+export function measureBatch(ranges: readonly Range[], entries: readonly Entry[]): number {
   const isInside = ([index, offset, length]: Range) =>
     [index, offset, length].every(Number.isInteger) &&
     offset >= 0 &&
@@ -239,13 +240,13 @@ export function decompress(data: Buffer, bytesMax: number): Promise<Buffer> {
   return promisify(gunzip)(data, { maxOutputLength: bytesMax })
 }
 
-const piece = Buffer.allocUnsafe(2 ** 20)
+const readBuffer = Buffer.allocUnsafe(2 ** 20)
 
-export function hashOfFile(path: string): string {
+export function hashFile(path: string): string {
   using file = openFile(path)
   const hash = createHash('sha256')
-  for (let length = readSync(file.fd, piece); length > 0; length = readSync(file.fd, piece))
-    hash.update(piece.subarray(0, length))
+  for (let length = readSync(file.fd, readBuffer); length > 0; length = readSync(file.fd, readBuffer))
+    hash.update(readBuffer.subarray(0, length))
   return hash.digest('base64')
 }
 

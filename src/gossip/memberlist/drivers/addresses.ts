@@ -15,9 +15,13 @@ import { StartError, TargetError } from './errors.ts'
  * `bind` otherwise. If `bind` is a wildcard, one of the host's private addresses is used instead.
  * @throws StartError if a private address is needed, but the host has none
  */
-export function advertisedAddress(bind: Address, advertise: Address | undefined, boundPort: number) {
+export function chooseAdvertisedAddress(
+  bind: Address,
+  advertise: Address | undefined,
+  boundPort: number,
+) {
   const isWildcard = bind.ip === '0.0.0.0' || bind.ip === '::'
-  const ip = advertise?.ip ?? (isWildcard ? privateAddress() : bind.ip)
+  const ip = advertise?.ip ?? (isWildcard ? findPrivateAddress() : bind.ip)
   const port = advertise === undefined || advertise.port === 0 ? boundPort : advertise.port
   const bytes = ip === undefined ? undefined : ipToBytes(ip)
   // Reduce an address such as `::ffff:10.0.0.1` to 4 bytes, because peers would treat the 16-byte form
@@ -52,9 +56,9 @@ export async function resolveTarget(
   }
 }
 
-function privateAddress(): string | undefined {
-  const own = Object.values(networkInterfaces()).flatMap(addresses => addresses ?? [])
-  const usable = own.filter(({ address, internal }) => !internal && isPrivate(address))
+function findPrivateAddress(): string | undefined {
+  const localAddresses = Object.values(networkInterfaces()).flatMap(addresses => addresses ?? [])
+  const usable = localAddresses.filter(({ address, internal }) => !internal && isPrivate(address))
   // Prefer an address with a subnet, because a /32 address may be a virtual IP that moves between
   // hosts.
   return (usable.find(({ cidr }) => !cidr?.endsWith('/32')) ?? usable[0])?.address

@@ -19,7 +19,7 @@ export function encodeStream(message: StreamMessage, options: SealOptions): Uint
  * @throws ExchangeError if there is no valid response in time; CodecError if the message is too
  * large
  */
-export async function exchange(
+export async function exchangeOverTcp(
   to: Address,
   message: StreamMessage,
   timeoutMs: number,
@@ -65,7 +65,7 @@ export async function exchange(
  * The timeout for `askForMembers`. It is long enough to survive one lost SYN (1 s), and short enough
  * for a person to wait for.
  */
-const ASK_MS_MAX = 3_000
+const MEMBER_LIST_TIMEOUT_MS = 3_000
 
 /**
  * Asks a member for its list of all members, without joining the cluster.
@@ -76,10 +76,16 @@ export async function askForMembers(
   peer: Address,
   config: Omit<StreamConfig, 'compress'>,
 ): Promise<readonly PushPullNode[] | undefined> {
-  const question = { type: 'pushPull', join: false, nodes: [], userState: new Uint8Array(0) } as const
+  const request = { type: 'pushPull', join: false, nodes: [], userState: new Uint8Array(0) } as const
   const { signal } = new AbortController() // never aborted
   try {
-    const response = await exchange(peer, question, ASK_MS_MAX, { ...config, compress: true }, signal)
+    const response = await exchangeOverTcp(
+      peer,
+      request,
+      MEMBER_LIST_TIMEOUT_MS,
+      { ...config, compress: true },
+      signal,
+    )
     return response.type === 'pushPull' ? response.nodes : undefined
   } catch (thrown) {
     if (thrown instanceof ExchangeError && thrown.cause instanceof PacketRefusedError) return undefined

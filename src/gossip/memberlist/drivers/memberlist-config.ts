@@ -5,7 +5,7 @@ import { type Member, MEMBERS_MAX } from '../member.ts'
 import type { Versions } from '../wire/messages.ts'
 import { PROFILES, type Profile, type Timing } from '../profiles.ts'
 import { ENCRYPTION_OVERHEAD_BYTES } from '../wire/encryption.ts'
-import { advertisedAddress } from './addresses.ts'
+import { chooseAdvertisedAddress } from './addresses.ts'
 
 export interface MemberlistConfig {
   /** This node's name, which must be unique in the cluster. */
@@ -61,11 +61,11 @@ export interface JoinResult {
  * Builds the protocol's configuration from the timing profile, its overrides and this node's identity.
  * @throws StartError if there is no address to advertise
  */
-export function swimConfigOf(config: MemberlistConfig, boundPort: number): SwimConfig {
+export function buildSwimConfig(config: MemberlistConfig, boundPort: number): SwimConfig {
   return {
     ...PROFILES[config.profile],
     ...config.overrides,
-    ...advertisedAddress(config.bind, config.advertise, boundPort),
+    ...chooseAdvertisedAddress(config.bind, config.advertise, boundPort),
     name: config.name,
     meta: config.meta,
     vsn: config.versions,

@@ -24,10 +24,10 @@ import {
   type JoinResult,
   type MemberlistConfig,
   type MemberlistDeps,
-  swimConfigOf,
+  buildSwimConfig,
 } from './memberlist-config.ts'
 import { PacketSocket } from './packet-socket.ts'
-import { exchange, type StreamConfig } from './exchange.ts'
+import { exchangeOverTcp, type StreamConfig } from './exchange.ts'
 import { type StreamResponse, StreamServer } from './stream-server.ts'
 
 /** Serf's default for `broadcast_timeout`. */
@@ -42,12 +42,12 @@ const PING_TIMEOUT_MS = 2_000
  * The number of distinct sequence numbers for pings. Go's memberlist reads a sequence number as an
  * unsigned 32-bit integer.
  */
-const PING_NUMBERS = 2 ** 32
+const PING_SEQUENCE_NUMBER_COUNT = 2 ** 32
 /**
  * How many members of a push/pull message are merged before yielding to the event loop. Merging 2,048
  * members in one go took half a second.
  */
-const MERGED_AT_ONCE = 250
+const MERGE_BATCH_SIZE = 250
 const UNKNOWN_KEY_WARNING =
   'dropped a packet: it is encrypted with a key that this node does not have. All hosts need the same `encrypt` ' +
   'in muster.yaml, or the same keyring file. Run `muster keys -list` to compare the keys. Fix the host that has the wrong key, then restart its agent'
@@ -110,7 +110,7 @@ export class Memberlist implements AsyncDisposable {
     this.keyring = config.keyring
     const { clock, random, delegate } = deps
     const { keyring, compress = true } = config
-    const swimConfig = swimConfigOf(config, sockets.port)
+    const swimConfig = buildSwimConfig(config, sockets.port)
     this.#tcpTimeoutMs = swimConfig.tcpTimeoutMs
     this.#streamConfig = { keyring, compress, random, clock }
     this.#swim = new Swim(swimConfig, { random, delegate, wallMs: () => clock.wallMs() }, clock.nowMs())
@@ -159,12 +159,12 @@ export class Memberlist implements AsyncDisposable {
     readonly member: string | undefined
     readonly isUntrusted: boolean
   }[] {
-    const ips = this.#unknownKeySenders.recent(this.#deps.clock.nowMs())
-    const troubled = this.members().filter(({ state }) => state === 'suspect' || state === 'dead')
+    const ips = this.#unknownKeySenders.listRecentIps(this.#deps.clock.nowMs())
+    const suspectOrDead = this.members().filter(({ state }) => state === 'suspect' || state === 'dead')
     return ips.map(ip => {
       const isUntrusted =
-        !this.#unknownKeySenders.wasAsked(ip) && !troubled.some(member => member.ip === ip)
-      return { ip, member: this.#nameAt(ip), isUntrusted }
+        !this.#unknownKeySenders.wasAsked(ip) && !suspectOrDead.some(member => member.ip === ip)
+      return { ip, member: this.#findMemberNameByIp(ip), isUntrusted }
     })
   }
 
@@ -206,7 +206,7 @@ export class Memberlist implements AsyncDisposable {
     const updateNumber = ++this.#lastUpdateNumber
     const { promise, resolve } = deferred()
     this.#updateWaiters.set(updateNumber, resolve)
-    this.#perform(this.#swim.updateMeta(meta, directTo, updateNumber, this.#deps.clock.nowMs()))
+    this.#performEffects(this.#swim.updateMeta(meta, directTo, updateNumber, this.#deps.clock.nowMs()))
     try {
       await this.#waitForBroadcast(promise, timeoutMs, 'the update was not gossiped in time')
     } finally {
@@ -229,7 +229,7 @@ export class Memberlist implements AsyncDisposable {
    * after 30, 90 and 200 ms.
    */
   sendUserUntilAcked(names: readonly string[], body: Uint8Array): void {
-    this.#perform(this.#swim.sendUserUntilAcked(names, body, this.#deps.clock.nowMs()))
+    this.#performEffects(this.#swim.sendUserUntilAcked(names, body, this.#deps.clock.nowMs()))
   }
 
   /** Call this when the delegate has a new message to gossip. */
@@ -243,12 +243,12 @@ export class Memberlist implements AsyncDisposable {
    * prompts it to request this node's member list.
    */
   pingMember(node: string): void {
-    this.#perform(this.#swim.pingMember(node, this.#deps.clock.nowMs()))
+    this.#performEffects(this.#swim.pingMember(node, this.#deps.clock.nowMs()))
   }
 
   /** Pings a failed member, and joins it again if it responds. */
   pingFailedMember(node: string, to: Address): void {
-    this.#perform(this.#swim.pingFailedMember(node, to, this.#deps.clock.nowMs()))
+    this.#performEffects(this.#swim.pingFailedMember(node, to, this.#deps.clock.nowMs()))
   }
 
   /**
@@ -259,7 +259,7 @@ export class Memberlist implements AsyncDisposable {
   async leave(timeoutMs: number): Promise<void> {
     const { promise, resolve } = deferred()
     this.#leaveWaiters.add(resolve)
-    this.#perform(this.#swim.leave(this.#deps.clock.nowMs()))
+    this.#performEffects(this.#swim.leave(this.#deps.clock.nowMs()))
     try {
       await this.#waitForBroadcast(promise, timeoutMs, 'the leave message was not gossiped in time')
     } finally {
@@ -272,7 +272,7 @@ export class Memberlist implements AsyncDisposable {
    * so that a replayed ack does not match. Never throws.
    */
   async ping(node: string, address: Address): Promise<PingResult> {
-    const seqNo = this.#deps.random.below(PING_NUMBERS)
+    const seqNo = this.#deps.random.below(PING_SEQUENCE_NUMBER_COUNT)
     return this.#pingOverTcp(address, { type: 'ping', seqNo, node }, PING_TIMEOUT_MS)
   }
 
@@ -324,12 +324,12 @@ export class Memberlist implements AsyncDisposable {
    */
   async #merge(list: PushPull, join: boolean, peerIp: string): Promise<string | undefined> {
     const { clock, delegate } = this.#deps
-    for (let from = 0; from < list.nodes.length || from === 0; from += MERGED_AT_ONCE) {
-      if (list.nodes.length > MERGED_AT_ONCE) await sleep(clock, 0)
+    for (let from = 0; from < list.nodes.length || from === 0; from += MERGE_BATCH_SIZE) {
+      if (list.nodes.length > MERGE_BATCH_SIZE) await sleep(clock, 0)
       if (this.#stopping.signal.aborted || this.#isPaused) return 'stopped'
-      const part = list.nodes.slice(from, from + MERGED_AT_ONCE)
-      const { effects, refused } = this.#swim.merge(list, clock.nowMs(), part)
-      this.#perform(effects)
+      const batch = list.nodes.slice(from, from + MERGE_BATCH_SIZE)
+      const { effects, refused } = this.#swim.merge(list, clock.nowMs(), batch)
+      this.#performEffects(effects)
       if (refused !== undefined) return refused
     }
     if (list.userState.length > 0) delegate.mergeState(list.userState, join, peerIp)
@@ -344,7 +344,7 @@ export class Memberlist implements AsyncDisposable {
         delegate.userMessage(message.body)
         return {}
       case 'ping':
-        return { response: this.#swim.answerStreamPing(message) }
+        return { response: this.#swim.respondToStreamPing(message) }
       case 'pushPull':
         return {
           response: this.#swim.createPushPull(message.join),
@@ -360,13 +360,13 @@ export class Memberlist implements AsyncDisposable {
   }
 
   #tick(): void {
-    if (!this.#isPaused) this.#perform(this.#swim.tick(this.#deps.clock.nowMs()))
+    if (!this.#isPaused) this.#performEffects(this.#swim.tick(this.#deps.clock.nowMs()))
   }
 
   #handlePacket(parts: Uint8Array[], from: Address): void {
     if (this.#isPaused) return
     this.#unknownKeySenders.remove(from.ip)
-    this.#perform(this.#swim.receive(parts, from, this.#deps.clock.nowMs()))
+    this.#performEffects(this.#swim.receive(parts, from, this.#deps.clock.nowMs()))
   }
 
   #handleInvalidPacket(thrown: unknown, from: Address): void {
@@ -377,19 +377,19 @@ export class Memberlist implements AsyncDisposable {
   #reportUnknownKey(ip: string, wasAsked = false): void {
     const { clock, log } = this.#deps
     if (this.#unknownKeySenders.add(ip, clock.nowMs(), wasAsked))
-      log.warn({ from: ip, member: this.#nameAt(ip) }, UNKNOWN_KEY_WARNING)
+      log.warn({ from: ip, member: this.#findMemberNameByIp(ip) }, UNKNOWN_KEY_WARNING)
   }
 
-  #nameAt(ip: string): string | undefined {
+  #findMemberNameByIp(ip: string): string | undefined {
     return this.members().find(member => member.ip === ip && member !== this.local)?.name
   }
 
-  #perform(effects: readonly SwimEffect[]): void {
-    for (const effect of effects) this.#performOne(effect)
+  #performEffects(effects: readonly SwimEffect[]): void {
+    for (const effect of effects) this.#performEffect(effect)
     this.#tickTimer.schedule(this.#swim.nextTickMs())
   }
 
-  #performOne(effect: SwimEffect): void {
+  #performEffect(effect: SwimEffect): void {
     const { delegate, log } = this.#deps
     switch (effect.kind) {
       case 'send':
@@ -418,7 +418,8 @@ export class Memberlist implements AsyncDisposable {
   #handleSendError(failure: unknown, node: string | undefined): void {
     if (this.#stopping.signal.aborted) return
     this.#deps.log.debug({ member: node, reason: messageOf(failure) }, 'could not send a packet')
-    if (node !== undefined) this.#perform(this.#swim.handleSendError(node, this.#deps.clock.nowMs()))
+    if (node !== undefined)
+      this.#performEffects(this.#swim.handleSendError(node, this.#deps.clock.nowMs()))
   }
 
   #handleStreamError(reason: string, peer: string | undefined, thrown?: unknown): void {
@@ -428,7 +429,7 @@ export class Memberlist implements AsyncDisposable {
 
   async #exchange(to: Address, message: StreamMessage, timeoutMs: number): Promise<StreamMessage> {
     try {
-      return await exchange(to, message, timeoutMs, this.#streamConfig, this.#stopping.signal)
+      return await exchangeOverTcp(to, message, timeoutMs, this.#streamConfig, this.#stopping.signal)
     } catch (thrown) {
       if (isUndecryptable(thrown)) this.#reportUnknownKey(to.ip, true)
       throw thrown
@@ -443,7 +444,7 @@ export class Memberlist implements AsyncDisposable {
   async #pingOverTcp(to: Address, ping: Ping, timeoutMs: number): Promise<PingResult> {
     try {
       const config = { ...this.#streamConfig, compress: false } // compression isn't worth the effort for a ping
-      const response = await exchange(to, ping, timeoutMs, config, this.#stopping.signal)
+      const response = await exchangeOverTcp(to, ping, timeoutMs, config, this.#stopping.signal)
       return response.type === 'ack' && response.seqNo === ping.seqNo ? 'answered' : 'refused'
     } catch (thrown) {
       const fields = { member: ping.node, at: formatAddress(to), reason: messageOf(thrown) }

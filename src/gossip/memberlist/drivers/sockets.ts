@@ -54,7 +54,7 @@ async function listenTcp(bind: Address): Promise<Server> {
     await once(server, 'listening')
     return server
   } catch (failure) {
-    throw listenError(bind, 'tcp', failure)
+    throw createListenError(bind, 'tcp', failure)
   }
 }
 
@@ -67,11 +67,11 @@ async function listenUdp(bind: Address): Promise<Socket> {
     return socket
   } catch (failure) {
     socket.close()
-    throw listenError(bind, 'udp', failure)
+    throw createListenError(bind, 'udp', failure)
   }
 }
 
-function listenError(bind: Address, protocol: 'tcp' | 'udp', cause: unknown): StartError {
+function createListenError(bind: Address, protocol: 'tcp' | 'udp', cause: unknown): StartError {
   const address = `${formatAddress(bind)} (${protocol})`
   if (!hasCode(cause, 'EADDRINUSE'))
     return new StartError(`cannot listen on ${address}: ${messageOf(cause)}`, { cause })

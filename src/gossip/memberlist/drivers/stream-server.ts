@@ -56,16 +56,16 @@ export class StreamServer {
   #accept(socket: Socket): void {
     const { keyring, clock, timeoutMs, handleError } = this.#config
     const reader = new StreamReader({ keyring })
-    const peer = peerOf(socket)
+    const peer = getPeerIp(socket)
     this.#sockets.set(socket, 0)
     const deadline = clock.after(timeoutMs, () => socket.destroy())
     socket.on('error', failure => handleError(failure.message, peer))
     socket.on('close', () => {
       deadline.cancel()
-      this.#forget(socket)
+      this.#untrackSocket(socket)
     })
     socket.on('data', chunk => {
-      this.#count(socket, chunk.length)
+      this.#countReceivedBytes(socket, chunk.length)
       if (socket.destroyed) return
       const message = this.#read(reader, chunk, socket)
       if (socket.destroyed) return // the message was invalid
@@ -78,16 +78,16 @@ export class StreamServer {
    * `PENDING_BYTES_MAX`, the connection that has sent the most is closed, so that a flood doesn't block
    * small messages.
    */
-  #count(socket: Socket, bytes: number): void {
+  #countReceivedBytes(socket: Socket, bytes: number): void {
     this.#sockets.set(socket, (this.#sockets.get(socket) ?? 0) + bytes)
     this.#pendingBytes += bytes
     if (this.#pendingBytes <= PENDING_BYTES_MAX) return
     const [largest] = [...this.#sockets].reduce((a, b) => (b[1] > a[1] ? b : a))
-    this.#forget(largest)
+    this.#untrackSocket(largest)
     this.#refuse(largest, 'too many bytes pending')
   }
 
-  #forget(socket: Socket): void {
+  #untrackSocket(socket: Socket): void {
     this.#pendingBytes -= this.#sockets.get(socket) ?? 0
     this.#sockets.delete(socket)
   }
@@ -97,7 +97,7 @@ export class StreamServer {
       return reader.push(chunk)
     } catch (thrown) {
       const reason = messageOf(thrown)
-      this.#config.handleError(reason, peerOf(socket), thrown)
+      this.#config.handleError(reason, getPeerIp(socket), thrown)
       if (thrown instanceof StreamRefusedError)
         socket.end(encodeStream({ type: 'err', error: reason }, this.#config))
       else socket.destroy()
@@ -107,7 +107,7 @@ export class StreamServer {
 
   /** Handles a message, sends the response if there is one, and closes the connection. */
   #respond(socket: Socket, message: StreamMessage): void {
-    const peerIp = peerOf(socket) ?? ''
+    const peerIp = getPeerIp(socket) ?? ''
     const { response, afterResponse } = this.#config.handleMessage(message, peerIp)
     try {
       if (response === undefined) socket.end()
@@ -119,11 +119,11 @@ export class StreamServer {
   }
 
   #refuse(socket: Socket, reason: string): void {
-    this.#config.handleError(reason, peerOf(socket))
+    this.#config.handleError(reason, getPeerIp(socket))
     socket.destroy()
   }
 }
 
-function peerOf({ remoteAddress }: Socket): string | undefined {
+function getPeerIp({ remoteAddress }: Socket): string | undefined {
   return remoteAddress && unmappedIp(remoteAddress)
 }

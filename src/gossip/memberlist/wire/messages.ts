@@ -192,10 +192,10 @@ export function encodeStreamMessage(message: StreamMessage): Uint8Array {
  * @throws CodecError
  */
 export function decodeMessage(part: Uint8Array): PacketMessage {
-  const type = typeOf(part)
+  const type = parseMessageType(part)
   if (type === 'user') return { type, body: new Uint8Array(part.subarray(1)) }
   // `err` is also a record, but it is only valid over TCP.
-  if (type === 'err' || !isRecord(type))
+  if (type === 'err' || !isRecordMessageType(type))
     throw new CodecError(`msg type (${part[0] ?? 'none'}) not supported`)
   return decodeRecord(type, part) as PacketMessage
 }
@@ -225,27 +225,27 @@ export class StreamMessageDecoder {
    * @throws NeedMoreError if the message isn't complete yet, or CodecError if it is invalid
    */
   decode(message: Uint8Array): StreamMessage {
-    const type = typeOf(message)
+    const type = parseMessageType(message)
     if (type === 'ping' || type === 'ack' || type === 'err')
       return decodeRecord(type, message) as StreamMessage
     if (type === 'user') {
       const { value, end } = decodeMsgpack(message, 1)
       const length = userHeader.decode(value).bytes
-      checkLimit('the size of the user message', length, USER_BYTES_MAX)
-      return { type, body: bytesAt(message, end, length) }
+      assertWithinLimit('the size of the user message', length, USER_BYTES_MAX)
+      return { type, body: copyBytes(message, end, length) }
     }
     if (type !== 'pushPull')
       throw new CodecError(`this message type is not allowed in a stream (${message[0] ?? 'none'})`)
     this.#header ??= this.#decodeNext(pushPullHeader, message)
     const { join, nodeCount, userStateBytes } = this.#header
-    checkLimit('the count of members', nodeCount, NODES_MAX)
-    checkLimit('the size of the user state', userStateBytes, USER_BYTES_MAX)
+    assertWithinLimit('the count of members', nodeCount, NODES_MAX)
+    assertWithinLimit('the size of the user state', userStateBytes, USER_BYTES_MAX)
     while (this.#nodes.length < nodeCount) this.#nodes.push(this.#decodeNext(pushPullNode, message))
     return {
       type,
       join,
       nodes: this.#nodes,
-      userState: bytesAt(message, this.#position, userStateBytes),
+      userState: copyBytes(message, this.#position, userStateBytes),
     }
   }
 
@@ -277,11 +277,11 @@ const TYPES_BY_BYTE = new Map(
   Object.entries(MessageType).map(([type, byte]) => [byte as number, type as keyof typeof MessageType]),
 )
 
-function typeOf(message: Uint8Array): keyof typeof MessageType | undefined {
+function parseMessageType(message: Uint8Array): keyof typeof MessageType | undefined {
   return TYPES_BY_BYTE.get(message[0] ?? -1)
 }
 
-function isRecord(type: string | undefined): type is keyof typeof RECORDS {
+function isRecordMessageType(type: string | undefined): type is keyof typeof RECORDS {
   return type !== undefined && Object.hasOwn(RECORDS, type)
 }
 
@@ -289,11 +289,11 @@ function decodeRecord(type: keyof typeof RECORDS, message: Uint8Array): Messages
   return { type, ...RECORDS[type].decode(decodeMsgpack(message, 1).value) } as Messages[keyof Messages]
 }
 
-function checkLimit(subject: string, value: number, max: number): void {
+function assertWithinLimit(subject: string, value: number, max: number): void {
   if (value < 0 || value > max) throw new CodecError(`${subject} (${value}) is out of range`)
 }
 
-function bytesAt(message: Uint8Array, start: number, length: number): Uint8Array {
+function copyBytes(message: Uint8Array, start: number, length: number): Uint8Array {
   const missing = start + length - message.length
   if (missing > 0) throw new NeedMoreError(missing)
   return new Uint8Array(message.subarray(start, start + length))

@@ -105,7 +105,7 @@ function groupParts(parts: readonly Uint8Array[]): Uint8Array[][] {
   return groups
 }
 
-function compound(parts: readonly Uint8Array[]): Uint8Array {
+function encodeCompound(parts: readonly Uint8Array[]): Uint8Array {
   const header = new Uint8Array(2 + 2 * parts.length)
   header[0] = MessageType.compound
   header[1] = parts.length
@@ -117,17 +117,17 @@ function compound(parts: readonly Uint8Array[]): Uint8Array {
 }
 
 function sealGroup(group: readonly Uint8Array[], options: PacketOptions): Uint8Array {
-  const message = group.length === 1 ? (group[0] as Uint8Array) : compound(group)
+  const message = group.length === 1 ? (group[0] as Uint8Array) : encodeCompound(group)
   const compressed = options.compress ? compress(message) : message
   const shorter = compressed.length < message.length ? compressed : message
-  const body = options.crc ? concat([crcHeader(shorter), shorter]) : shorter
+  const body = options.crc ? concat([buildCrcHeader(shorter), shorter]) : shorter
   const key = options.keyring?.primary
   return key === undefined
     ? body
     : encryptPayload(body, { key, nonce: options.random.bytes(NONCE_BYTES) })
 }
 
-function crcHeader(message: Uint8Array): Uint8Array {
+function buildCrcHeader(message: Uint8Array): Uint8Array {
   const header = Buffer.of(MessageType.crc, 0, 0, 0, 0)
   header.writeUInt32BE(crc32(message), 1)
   return header

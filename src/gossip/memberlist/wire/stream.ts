@@ -103,7 +103,7 @@ export class StreamReader {
     if (this.#decoder !== undefined) return this.#decoder.decode(bytes)
     if (bytes[0] === MessageType.encrypt) {
       const plain = this.#decrypt(bytes)
-      return decodeComplete(() =>
+      return decodeCompleteMessage(() =>
         plain[0] === MessageType.compress ? decompressMessage(plain) : plain,
       )
     }
@@ -111,7 +111,7 @@ export class StreamReader {
       throw new StreamRefusedError('the receiver has a key, but the sender does not encrypt')
     if (bytes[0] === MessageType.compress) {
       const plain = decompressMessage(bytes) // throws NeedMoreError until all bytes are here
-      return decodeComplete(() => plain)
+      return decodeCompleteMessage(() => plain)
     }
     this.#decoder = new StreamMessageDecoder()
     return this.#decoder.decode(bytes)
@@ -130,7 +130,7 @@ export class StreamReader {
     const end = HEADER_BYTES + length
     if (bytes.length < end) throw new NeedMoreError(end - bytes.length)
     const header = bytes.subarray(0, HEADER_BYTES)
-    return refuseInvalid(() => decryptPayload(bytes.subarray(HEADER_BYTES, end), keyring, header))
+    return decodeOrRefuse(() => decryptPayload(bytes.subarray(HEADER_BYTES, end), keyring, header))
   }
 
   #append(chunk: Uint8Array): void {
@@ -164,7 +164,7 @@ export class StreamReader {
  * @throws NeedMoreError if bytes are missing, or StreamRefusedError if the message is invalid
  */
 function decompressMessage(message: Uint8Array): Uint8Array {
-  return refuseInvalid(() => {
+  return decodeOrRefuse(() => {
     const plain = decompress(message, DECOMPRESSED_BYTES_MAX)
     if (plain.length === 0) throw new CodecError('the message is empty after decompression')
     return plain
@@ -175,7 +175,7 @@ function decompressMessage(message: Uint8Array): Uint8Array {
  * Calls `decode`, and rethrows a `CodecError` as a `StreamRefusedError`, so that the peer is told the
  * reason. A `NeedMoreError` passes through unchanged.
  */
-function refuseInvalid<T>(decode: () => T): T {
+function decodeOrRefuse<T>(decode: () => T): T {
   try {
     return decode()
   } catch (cause) {
@@ -188,7 +188,7 @@ function refuseInvalid<T>(decode: () => T): T {
  * Decodes a message whose bytes have all arrived. Since no more bytes will follow, a truncated message
  * is reported as invalid rather than incomplete.
  */
-function decodeComplete(unpack: () => Uint8Array): StreamMessage {
+function decodeCompleteMessage(unpack: () => Uint8Array): StreamMessage {
   try {
     return new StreamMessageDecoder().decode(unpack())
   } catch (cause) {

@@ -48,8 +48,8 @@ export function isValidCoordinate({ vec, error, adjustment, height }: Coordinate
  * Returns the estimated round trip time between two coordinates in seconds, truncated to whole
  * nanoseconds as in Serf.
  */
-export function distanceS(a: Coordinate, b: Coordinate): number {
-  const unadjusted = unadjustedDistanceS(a, b)
+export function estimateRttS(a: Coordinate, b: Coordinate): number {
+  const unadjusted = estimateUnadjustedRttS(a, b)
   const adjusted = unadjusted + a.adjustment + b.adjustment
   return Math.trunc((adjusted > 0 ? adjusted : unadjusted) * NANOS_PER_S) / NANOS_PER_S
 }
@@ -57,8 +57,8 @@ export function distanceS(a: Coordinate, b: Coordinate): number {
 /**
  * Estimates the round trip time in seconds as plain Vivaldi does, without either node's `adjustment`.
  */
-export function unadjustedDistanceS(a: Coordinate, b: Coordinate): number {
-  return lengthOf(difference(a.vec, b.vec)) + a.height + b.height
+export function estimateUnadjustedRttS(a: Coordinate, b: Coordinate): number {
+  return vectorLength(difference(a.vec, b.vec)) + a.height + b.height
 }
 
 /** Moves `own` away from `other` by `seconds`. A negative number moves it closer. */
@@ -69,20 +69,20 @@ export function moveAway(
   random: Random,
 ): Coordinate {
   const direction = difference(own.vec, other.vec)
-  const distance = lengthOf(direction)
+  const distance = vectorLength(direction)
   if (distance <= NEARLY_ZERO) {
     // The two coordinates are at the same position, so pick a random direction to separate them.
     const randomDirection = direction.map(() => random.float() - 0.5)
-    return { ...own, vec: shifted(own.vec, randomDirection, seconds) }
+    return { ...own, vec: shiftPoint(own.vec, randomDirection, seconds) }
   }
   // As in Serf, scale the height as well, so that `distance` and the sum of the two heights change by
   // the same factor.
   const height = Math.max(((own.height + other.height) * seconds) / distance + own.height, HEIGHT_MIN_S)
-  return { ...own, vec: shifted(own.vec, direction, seconds), height }
+  return { ...own, vec: shiftPoint(own.vec, direction, seconds), height }
 }
 
-function shifted(point: readonly number[], direction: readonly number[], seconds: number): number[] {
-  const length = lengthOf(direction)
+function shiftPoint(point: readonly number[], direction: readonly number[], seconds: number): number[] {
+  const length = vectorLength(direction)
   return point.map((x, i) => x + ((direction[i] ?? 0) / length) * seconds)
 }
 
@@ -90,7 +90,7 @@ function difference(p: readonly number[], q: readonly number[]): number[] {
   return p.map((x, i) => x - (q[i] ?? 0))
 }
 
-function lengthOf(vec: readonly number[]): number {
+function vectorLength(vec: readonly number[]): number {
   return Math.sqrt(vec.reduce((sum, x) => sum + x * x, 0))
 }
 

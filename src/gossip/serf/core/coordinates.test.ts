@@ -6,7 +6,7 @@ import { CodecError } from '../../../base/codec/index.ts'
 import {
   type Coordinate,
   decodePingPayload,
-  distanceS,
+  estimateRttS,
   encodePingPayload,
   isValidCoordinate,
   ORIGIN,
@@ -93,7 +93,7 @@ test('two nodes that start at the same place move apart until their distance equ
     a.observe('b', b.own, 0.08)
     b.observe('a', a.own, 0.08)
   }
-  expect(distanceS(a.own, b.own)).toBeCloseTo(0.08, 3)
+  expect(estimateRttS(a.own, b.own)).toBeCloseTo(0.08, 3)
   expect(a.own.error).toBeLessThan(0.1)
   expect(isValidCoordinate(a.own)).toBe(true)
 })
@@ -126,7 +126,7 @@ test('nodes across a continent estimate round trips that they never measured, wi
   const errors = nodes.flatMap(a =>
     nodes
       .filter(b => b !== a)
-      .map(b => Math.abs(distanceS(a.coordinates.own, b.coordinates.own) / rttS(a, b) - 1)),
+      .map(b => Math.abs(estimateRttS(a.coordinates.own, b.coordinates.own) / rttS(a, b) - 1)),
   )
   errors.sort((a, b) => a - b)
   expect(errors[errors.length >> 1]).toBeLessThan(0.1)

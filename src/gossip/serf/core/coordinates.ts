@@ -1,19 +1,19 @@
 import type { Random } from '../../../base/tools/index.ts'
 import {
   type Coordinate,
-  distanceS,
+  estimateRttS,
   ERROR_MAX,
   isValidCoordinate,
   ORIGIN,
   moveAway,
-  unadjustedDistanceS,
+  estimateUnadjustedRttS,
   NEARLY_ZERO,
 } from './coordinate.ts'
 
 /** How much a new measurement changes the error. Vivaldi calls it c_e. */
-const ERROR_SHARE = 0.25
+const ERROR_GAIN = 0.25
 /** How much a new measurement changes the position. Vivaldi calls it c_c. */
-const POSITION_SHARE = 0.25
+const POSITION_GAIN = 0.25
 /**
  * The number of samples for a coordinate's `adjustment`. Each sample is the measured minus the
  * estimated round trip time. The adjustment is half of their mean.
@@ -76,25 +76,25 @@ export class Coordinates {
 
   #updateErrorAndPosition(other: Coordinate, rttS: number): void {
     const own = this.#own
-    const estimatedS = distanceS(own, other)
+    const estimatedS = estimateRttS(own, other)
     const measuredS = Math.max(rttS, NEARLY_ZERO)
     const relativeError = Math.abs(estimatedS - measuredS) / measuredS
     const weight = own.error / Math.max(own.error + other.error, NEARLY_ZERO)
-    const share = ERROR_SHARE * weight
+    const share = ERROR_GAIN * weight
     const error = Math.min(share * relativeError + own.error * (1 - share), ERROR_MAX)
-    const moveS = POSITION_SHARE * weight * (measuredS - estimatedS)
+    const moveS = POSITION_GAIN * weight * (measuredS - estimatedS)
     this.#own = moveAway({ ...own, error }, moveS, other, this.#random)
   }
 
   #updateAdjustment(other: Coordinate, rttS: number): void {
-    this.#differencesS[this.#nextDifferenceIndex] = rttS - unadjustedDistanceS(this.#own, other)
+    this.#differencesS[this.#nextDifferenceIndex] = rttS - estimateUnadjustedRttS(this.#own, other)
     this.#nextDifferenceIndex = (this.#nextDifferenceIndex + 1) % ADJUSTMENT_WINDOW
     const sum = this.#differencesS.reduce((total, differenceS) => total + differenceS, 0)
     this.#own = { ...this.#own, adjustment: sum / (2 * ADJUSTMENT_WINDOW) }
   }
 
   #pullToOrigin(): void {
-    const moveS = -((distanceS(ORIGIN, this.#own) / GRAVITY_RHO) ** 2)
+    const moveS = -((estimateRttS(ORIGIN, this.#own) / GRAVITY_RHO) ** 2)
     this.#own = moveAway(this.#own, moveS, ORIGIN, this.#random)
   }
 }

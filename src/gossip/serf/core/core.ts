@@ -1,5 +1,5 @@
-import { type Address, crowdPauseMs, type Random } from '../../../base/tools/index.ts'
-import { ifValid } from '../../../base/codec/index.ts'
+import { type Address, computeLargeClusterDelayMs, type Random } from '../../../base/tools/index.ts'
+import { tryDecode } from '../../../base/codec/index.ts'
 import {
   BroadcastQueue,
   type Member,
@@ -8,7 +8,7 @@ import {
 } from '../../memberlist/index.ts'
 import { type Coordinate, decodePingPayload, encodePingPayload } from './coordinate.ts'
 import { Coordinates } from './coordinates.ts'
-import { type SerfEffect, tooFarAhead, warning } from '../effects.ts'
+import { type SerfEffect, warnAboutImplausibleTime, warning } from '../effects.ts'
 import type { SerfState } from '../serf-types.ts'
 import { LamportClock, type LTime } from '../lamport.ts'
 import type { SerfMember } from '../member.ts'
@@ -131,7 +131,7 @@ export class SerfCore {
     const effects = this.#members.apply(change, member, nowMs)
     // If a leave message arrived before this node knew the member, the message may be outdated. Give
     // the member a chance to refute it.
-    return change === 'join' ? [...effects, ...this.#verifyLeave(member.name)] : effects
+    return change === 'join' ? [...effects, ...this.#askMemberToConfirmLeave(member.name)] : effects
   }
 
   /** Returns the payload of this node's acks: its coordinate. */
@@ -144,7 +144,7 @@ export class SerfCore {
     if (payload === undefined || payload.length === 0) return []
     // Nothing would ever delete an unknown member's coordinate.
     if (this.#members.get(name) === undefined) return []
-    const other = ifValid(() => decodePingPayload(payload))
+    const other = tryDecode(() => decodePingPayload(payload))
     if (other !== undefined && this.#coordinates.observe(name, other, rttMs / 1000)) return []
     const fields = { member: name, rttMs, bytes: payload.length }
     return [warning("ignored a member's invalid coordinate or round trip time", fields)]
@@ -153,7 +153,7 @@ export class SerfCore {
   /** Handles a Serf message from another node. */
   receive(body: Uint8Array, nowMs: number): SerfEffect[] {
     if (body.length === 0) return []
-    const message = ifValid(() => decodeSerfMessage(body))
+    const message = tryDecode(() => decodeSerfMessage(body))
     if (message === undefined)
       return [warning('ignored a malformed message', { type: body[0], bytes: body.length })]
     switch (message.type) {
@@ -184,7 +184,7 @@ export class SerfCore {
     const packet: Uint8Array[] = []
     let bytesLeft = budgetBytes
     for (const queue of [this.#intents, this.queries.queue, this.events.queue]) {
-      const messages = queue.fill(overheadPerMessage, bytesLeft, limit)
+      const messages = queue.takeForPacket(overheadPerMessage, bytesLeft, limit)
       for (const message of messages) bytesLeft -= message.length + overheadPerMessage
       packet.push(...messages)
     }
@@ -216,7 +216,7 @@ export class SerfCore {
    * @param isJoin true if this node or the peer is joining the cluster
    */
   mergeState(bytes: Uint8Array, isJoin: boolean, nowMs: number): SerfEffect[] {
-    const state = ifValid(() => decodeSerfMessage(bytes))
+    const state = tryDecode(() => decodeSerfMessage(bytes))
     if (state?.type !== 'pushPull')
       return [warning('ignored a malformed push/pull state', { bytes: bytes.length })]
     // The peer sends the Lamport times of its next messages, whereas `witness` expects the time of a
@@ -253,7 +253,7 @@ export class SerfCore {
   broadcastJoin(nowMs: number): SerfEffect[] {
     const message = { type: 'join', ltime: this.clock.time(), node: this.#config.name } as const
     this.clock.increment()
-    const { effects } = this.#members.joinIntent(message.node, message.ltime, nowMs)
+    const { effects } = this.#members.applyJoinIntent(message.node, message.ltime, nowMs)
     this.#intents.add({ message: encodeSerfMessage(message) })
     return effects
   }
@@ -277,10 +277,10 @@ export class SerfCore {
       return this.broadcastJoin(nowMs)
     }
     const body = encodeSerfMessage({ type: 'leave', ltime, node, prune })
-    // Check for an alive peer before calling `leaveIntent`, which may mark the only peer as leaving.
+    // Check for an alive peer before calling `applyLeaveIntent`, which may mark the only peer as leaving.
     // That peer must still get the message, so that it can refute it.
     const hasPeer = this.hasAlivePeer()
-    const { effects } = this.#members.leaveIntent(node, ltime, prune, nowMs)
+    const { effects } = this.#members.applyLeaveIntent(node, ltime, prune, nowMs)
     if (hasPeer) this.#intents.add({ message: body, done: onTransmitted })
     else onTransmitted()
     if (directTo.length === 0) return effects
@@ -295,31 +295,33 @@ export class SerfCore {
       effects.push(...this.#members.reap(nowMs))
       // A member that is marked as leaving may never have received the leave message about itself, so
       // give it a chance to refute the message.
-      effects.push(...this.members().flatMap(({ name }) => this.#verifyLeave(name)))
+      effects.push(...this.members().flatMap(({ name }) => this.#askMemberToConfirmLeave(name)))
     }
     if (nowMs >= this.#reconnectAtMs) {
       this.#reconnectAtMs = nowMs + this.#config.reconnectIntervalMs
       if (this.state === 'alive') effects.push(...this.#members.rejoinFailedMember(this.#random))
     }
-    if (nowMs >= this.#failedMemberPingAtMs && this.#pingsFailedMembers()) {
+    if (nowMs >= this.#failedMemberPingAtMs && this.#shouldPingFailedMembers()) {
       this.#failedMemberPingAtMs =
-        nowMs + FAILED_MEMBER_PING_INTERVAL_MS + crowdPauseMs(this.#members.all())
+        nowMs + FAILED_MEMBER_PING_INTERVAL_MS + computeLargeClusterDelayMs(this.#members.all())
       effects.push(...this.#members.pingFailedMember(this.#failedMemberPingCounter++))
     }
     if (nowMs >= this.#queueCheckAtMs) {
       this.#queueCheckAtMs = nowMs + QUEUE_CHECK_INTERVAL_MS
-      effects.push(...this.#checkQueues())
+      effects.push(...this.#warnAboutLongQueues())
     }
     return effects
   }
 
   nextTickMs(): number {
-    const pingAtMs = this.#pingsFailedMembers() ? this.#failedMemberPingAtMs : Number.POSITIVE_INFINITY
-    const ownAtMs = Math.min(this.#reapAtMs, this.#reconnectAtMs, this.#queueCheckAtMs)
-    return Math.min(ownAtMs, pingAtMs, this.#members.nextTickMs(), this.queries.nextTickMs())
+    const pingAtMs = this.#shouldPingFailedMembers()
+      ? this.#failedMemberPingAtMs
+      : Number.POSITIVE_INFINITY
+    const periodicTaskAtMs = Math.min(this.#reapAtMs, this.#reconnectAtMs, this.#queueCheckAtMs)
+    return Math.min(periodicTaskAtMs, pingAtMs, this.#members.nextTickMs(), this.queries.nextTickMs())
   }
 
-  #pingsFailedMembers(): boolean {
+  #shouldPingFailedMembers(): boolean {
     return this.state === 'alive' && this.#members.hasFailedMember()
   }
 
@@ -333,7 +335,7 @@ export class SerfCore {
       const ltime = (state.statusLTimes.get(node) ?? 0) + 1
       const outcome = this.#applyIntent({ type: 'leave', ltime, node, prune: false }, nowMs)
       effects.push(...outcome.effects)
-      if (outcome.isAccepted) effects.push(...this.#verifyLeave(node))
+      if (outcome.isAccepted) effects.push(...this.#askMemberToConfirmLeave(node))
     }
     for (const [node, ltime] of state.statusLTimes) {
       if (leftMembers.has(node)) continue
@@ -347,7 +349,7 @@ export class SerfCore {
    * message if it is outdated. Serf lacks this step, so in Serf a member can stay marked as leaving
    * forever.
    */
-  #verifyLeave(node: string): SerfEffect[] {
+  #askMemberToConfirmLeave(node: string): SerfEffect[] {
     const member = this.#members.get(node)
     if (member?.status !== 'leaving' || node === this.#config.name) return []
     const body = encodeSerfMessage({ type: 'leave', ltime: member.statusLTime, node, prune: false })
@@ -364,10 +366,10 @@ export class SerfCore {
     const { node, ltime } = message
     if (node.length > NAME_LENGTH_MAX) return { effects: [], isAccepted: false }
     if (!this.clock.witness(ltime))
-      return { effects: tooFarAhead(message.type, ltime), isAccepted: false }
-    if (message.type === 'join') return this.#members.joinIntent(node, ltime, nowMs)
+      return { effects: warnAboutImplausibleTime(message.type, ltime), isAccepted: false }
+    if (message.type === 'join') return this.#members.applyJoinIntent(node, ltime, nowMs)
     if (!this.#mustRefuteLeave(node, ltime))
-      return this.#members.leaveIntent(node, ltime, message.prune, nowMs)
+      return this.#members.applyLeaveIntent(node, ltime, message.prune, nowMs)
     return { effects: this.broadcastJoin(nowMs), isAccepted: false }
   }
 
@@ -381,7 +383,7 @@ export class SerfCore {
     return self?.name === node && this.state === 'alive' && ltime >= self.statusLTime
   }
 
-  #checkQueues(): SerfEffect[] {
+  #warnAboutLongQueues(): SerfEffect[] {
     const queues = { intent: this.#intents, query: this.queries.queue, event: this.events.queue }
     return Object.entries(queues).flatMap(([name, queue]) => {
       const depth = queue.size

@@ -39,7 +39,7 @@ export class FlapDamper {
    * Returns how long a member should still count as failed after it recovers, or 0 if it isn't
    * flapping.
    */
-  holdMs(name: string, nowMs: number): number {
+  computeHoldMs(name: string, nowMs: number): number {
     const penalty = this.penalty(name, nowMs)
     if (penalty < HOLD_PENALTY_MIN) return 0
     return backoffMs(HOLD, Math.floor(penalty - HOLD_PENALTY_MIN))

@@ -101,7 +101,7 @@ test('5,000 corrupted snapshot files are read as far as possible, and compacting
     const record = new Snapshot(n % 2 === 0)
     expect(record.replay(text)).toBeLessThanOrEqual(text.split('\n').length)
     const again = new Snapshot(false)
-    expect(again.replay(record.compacted())).toBe(0)
+    expect(again.replay(record.formatCompacted())).toBe(0)
     expect([again.clocks, [...again.nodes]]).toEqual([record.clocks, [...record.nodes]])
     Snapshot.isForeign(text)
   }

@@ -53,7 +53,7 @@ const ESTIMATED_SIZE_MAX = 4 * PROGRAM_SIZE_MAX
  * Matches one token of a regular expression: a character class, an escaped character, a repetition
  * `{n,m}` or a single character.
  */
-const PIECE = /\[\^?\]?(?:\[:\w*:\]|\\.|[^\]\\])*\]|\\.|\{(\d+)(?:,(\d*))?\}|./gs
+const TOKEN_PATTERN = /\[\^?\]?(?:\[:\w*:\]|\\.|[^\]\\])*\]|\\.|\{(\d+)(?:,(\d*))?\}|./gs
 
 /**
  * Estimates the size of the compiled expression without compiling it. The counts of nested repetitions
@@ -68,14 +68,14 @@ function estimateSize(expression: string): number {
    * follow and multiply it.
    */
   let lastSize = 0
-  for (const [piece, min, max] of expression.matchAll(PIECE)) {
+  for (const [token, min, max] of expression.matchAll(TOKEN_PATTERN)) {
     if (min !== undefined) {
       lastSize *= Math.max(1, Number(max || min)) // `{3,}` has no maximum
-    } else if (piece === '(') {
+    } else if (token === '(') {
       sizesBeforeGroup.push(size + lastSize)
       size = 0
       lastSize = 0
-    } else if (piece === ')') {
+    } else if (token === ')') {
       lastSize += size + 1
       size = sizesBeforeGroup.pop() ?? 0
     } else {

@@ -89,12 +89,12 @@ export class MemberTable {
   /** Applies a change that memberlist reports. */
   apply(change: 'join' | 'leave' | 'update', member: Member, nowMs: number): SerfEffect[] {
     const known = this.#members.get(member.name)
-    if (change === 'join') return this.#handleFound(known, member, nowMs)
+    if (change === 'join') return this.#handleMemberUp(known, member, nowMs)
     if (known === undefined) return []
-    return change === 'leave' ? this.#handleLost(known, nowMs) : this.#updateFields(known, member)
+    return change === 'leave' ? this.#handleMemberDown(known, nowMs) : this.#updateFields(known, member)
   }
 
-  joinIntent(node: string, ltime: LTime, nowMs: number): IntentOutcome {
+  applyJoinIntent(node: string, ltime: LTime, nowMs: number): IntentOutcome {
     const member = this.#members.get(node)
     if (member === undefined)
       return { effects: [], isAccepted: this.#intents.add(node, 'join', ltime, nowMs) }
@@ -108,7 +108,7 @@ export class MemberTable {
     }
   }
 
-  leaveIntent(node: string, ltime: LTime, prune: boolean, nowMs: number): IntentOutcome {
+  applyLeaveIntent(node: string, ltime: LTime, prune: boolean, nowMs: number): IntentOutcome {
     const member = this.#members.get(node)
     if (member === undefined)
       return { effects: [], isAccepted: this.#intents.add(node, 'leave', ltime, nowMs) }
@@ -138,7 +138,7 @@ export class MemberTable {
       // Let the flap count decay over time. A held member keeps its count, because the count shows why
       // the member is held.
       else if (member.flaps !== undefined && member.isHeld !== true)
-        this.#update(member, { flaps: this.#flaps(member.name, nowMs) })
+        this.#update(member, { flaps: this.#countRecentFlaps(member.name, nowMs) })
     }
     return effects
   }
@@ -149,17 +149,17 @@ export class MemberTable {
    */
   tick(nowMs: number): SerfEffect[] {
     const effects: SerfEffect[] = []
-    for (const name of takeDue(this.#pruneAtMs, nowMs)) {
+    for (const name of removeDueNames(this.#pruneAtMs, nowMs)) {
       const member = this.#members.get(name)
       // Unlike Serf, don't remove a member that still responds, because nothing would add it to the
       // table again.
       if (member !== undefined && isGone(member)) effects.push(this.#remove(member))
     }
-    for (const name of takeDue(this.#heldUntilMs, nowMs)) {
+    for (const name of removeDueNames(this.#heldUntilMs, nowMs)) {
       const member = this.#members.get(name)
       if (member?.status !== 'failed') continue
       const alive = this.#update(member, { status: 'alive', goneAtMs: 0, isHeld: false })
-      effects.push(memberEvent('member-join', alive))
+      effects.push(createMemberEventEffect('member-join', alive))
     }
     return effects
   }
@@ -174,7 +174,7 @@ export class MemberTable {
    * none, so that the cluster as a whole tries each failed member about once per interval.
    */
   rejoinFailedMember(random: Random): SerfEffect[] {
-    const failed = this.#unreachable()
+    const failed = this.#listUnreachableMembers()
     if (failed.length === 0) return []
     const reachableCount = Math.max(1, this.size - failed.length - this.count('left'))
     if (random.float() > failed.length / reachableCount) return []
@@ -189,7 +189,7 @@ export class MemberTable {
    * @param counter must increase by 1 with each call, so that the failed members are pinged in turn
    */
   pingFailedMember(counter: number): SerfEffect[] {
-    const failed = this.#unreachable()
+    const failed = this.#listUnreachableMembers()
     const member = failed[counter % failed.length]
     if (member === undefined) return []
     return [{ kind: 'ping-failed-member', node: member.name, to: { ip: member.ip, port: member.port } }]
@@ -199,15 +199,16 @@ export class MemberTable {
    * Returns the failed members that really are unreachable. This excludes members with `isHeld`, which
    * have recovered and only keep the status `failed` because they are flapping.
    */
-  #unreachable(): SerfMember[] {
+  #listUnreachableMembers(): SerfMember[] {
     return [...this.#failed.values()].filter(member => member.isHeld !== true)
   }
 
-  #handleFound(known: SerfMember | undefined, reported: Member, nowMs: number): SerfEffect[] {
-    const holdMs = known?.status === 'failed' ? this.#damper.holdMs(reported.name, nowMs) : 0
-    if (known !== undefined && holdMs > 0) return this.#hold(known, reported, holdMs, nowMs)
+  #handleMemberUp(known: SerfMember | undefined, reported: Member, nowMs: number): SerfEffect[] {
+    const holdMs = known?.status === 'failed' ? this.#damper.computeHoldMs(reported.name, nowMs) : 0
+    if (known !== undefined && holdMs > 0)
+      return this.#holdFlappingMember(known, reported, holdMs, nowMs)
     const intent = known === undefined ? this.#intents.get(reported.name) : undefined
-    const { fields, effects } = fieldsOf(reported)
+    const { fields, effects } = toSerfMemberFields(reported)
     const member: SerfMember = {
       ...fields,
       status: intent?.kind === 'leave' ? 'leaving' : 'alive',
@@ -215,40 +216,50 @@ export class MemberTable {
       goneAtMs: 0,
     }
     this.#store(member)
-    return [...effects, memberEvent('member-join', member)]
+    return [...effects, createMemberEventEffect('member-join', member)]
   }
 
   /**
    * Handles memberlist's report that a member is gone. If the member was leaving, it has now left.
    * Otherwise, it has failed.
    */
-  #handleLost(known: SerfMember, nowMs: number): SerfEffect[] {
+  #handleMemberDown(known: SerfMember, nowMs: number): SerfEffect[] {
     const wasHeld = this.#heldUntilMs.delete(known.name)
     if (known.status === 'leaving')
-      return [memberEvent('member-leave', this.#update(known, { status: 'left', goneAtMs: nowMs }))]
+      return [
+        createMemberEventEffect(
+          'member-leave',
+          this.#update(known, { status: 'left', goneAtMs: nowMs }),
+        ),
+      ]
     if (known.status !== 'alive' && !wasHeld) return [] // the member had already failed or left
     this.#damper.recordFailure(known.name, nowMs)
-    const flaps = this.#flaps(known.name, nowMs)
+    const flaps = this.#countRecentFlaps(known.name, nowMs)
     const member = this.#update(known, { status: 'failed', goneAtMs: nowMs, flaps })
-    if (!wasHeld) return [memberEvent('member-failed', member)]
+    if (!wasHeld) return [createMemberEventEffect('member-failed', member)]
     // A held member was already reported as failed, so don't emit a second `member-failed` event.
     return [{ kind: 'member-changed', member: this.#update(member, { isHeld: false }) }]
   }
 
   /** Returns how many times a member has failed recently, or undefined if it failed at most once. */
-  #flaps(name: string, nowMs: number): number | undefined {
+  #countRecentFlaps(name: string, nowMs: number): number | undefined {
     const flaps = Math.floor(this.#damper.penalty(name, nowMs))
     return flaps > 1 ? flaps : undefined
   }
 
   /** Keeps a flapping member that has just recovered in the status `failed` for another `holdMs`. */
-  #hold(known: SerfMember, reported: Member, holdMs: number, nowMs: number): SerfEffect[] {
+  #holdFlappingMember(
+    known: SerfMember,
+    reported: Member,
+    holdMs: number,
+    nowMs: number,
+  ): SerfEffect[] {
     this.#heldUntilMs.set(known.name, nowMs + holdMs)
-    const { fields, effects } = fieldsOf(reported)
+    const { fields, effects } = toSerfMemberFields(reported)
     const member = this.#update(known, {
       ...fields,
       isHeld: true,
-      flaps: this.#flaps(known.name, nowMs),
+      flaps: this.#countRecentFlaps(known.name, nowMs),
     })
     const sentence = 'a member is flapping; treating it as failed for a while'
     const details = { member: member.name, forMs: Math.round(holdMs), flaps: member.flaps }
@@ -256,10 +267,10 @@ export class MemberTable {
   }
 
   #updateFields(known: SerfMember, reported: Member): SerfEffect[] {
-    const { fields, effects } = fieldsOf(reported)
+    const { fields, effects } = toSerfMemberFields(reported)
     const member = this.#update(known, fields)
     if (member.isHeld === true) return [...effects, { kind: 'member-changed', member }]
-    return [...effects, memberEvent('member-update', member)]
+    return [...effects, createMemberEventEffect('member-update', member)]
   }
 
   /**
@@ -273,7 +284,7 @@ export class MemberTable {
       return [{ kind: 'member-changed', member: this.#update(member, changes) }]
     }
     if (member.status !== 'failed') return []
-    return [memberEvent('member-leave', this.#update(member, { status: 'left' }))]
+    return [createMemberEventEffect('member-leave', this.#update(member, { status: 'left' }))]
   }
 
   #prune(name: string, nowMs: number): SerfEffect[] {
@@ -290,7 +301,7 @@ export class MemberTable {
     this.#heldUntilMs.delete(member.name)
     this.#damper.forget(member.name)
     this.#onRemove(member.name)
-    return memberEvent('member-reap', member)
+    return createMemberEventEffect('member-reap', member)
   }
 
   #update(member: SerfMember, changes: Partial<SerfMember>): SerfMember {
@@ -314,13 +325,13 @@ function isGone({ status, isHeld }: SerfMember): boolean {
   return status === 'left' || (status === 'failed' && isHeld !== true)
 }
 
-function takeDue(times: Map<string, number>, nowMs: number): string[] {
+function removeDueNames(times: Map<string, number>, nowMs: number): string[] {
   const names = [...times].flatMap(([name, atMs]) => (atMs <= nowMs ? [name] : []))
   for (const name of names) times.delete(name)
   return names
 }
 
-function memberEvent(kind: MemberEventKind, member: SerfMember): SerfEffect {
+function createMemberEventEffect(kind: MemberEventKind, member: SerfMember): SerfEffect {
   return { kind: 'event', event: { kind, members: [member] } }
 }
 
@@ -328,7 +339,7 @@ function memberEvent(kind: MemberEventKind, member: SerfMember): SerfEffect {
  * Converts a memberlist member to the corresponding fields of a `SerfMember`. `effects` contains a
  * warning if the member's tags are malformed.
  */
-function fieldsOf({ name, addr, ip, port, meta, vsn }: Member) {
+function toSerfMemberFields({ name, addr, ip, port, meta, vsn }: Member) {
   const { tags, isValid } = decodeTags(meta)
   const [protocolMin, protocolMax, protocolCur, delegateMin, delegateMax, delegateCur] = vsn
   const versions = { protocolMin, protocolMax, protocolCur, delegateMin, delegateMax, delegateCur }

@@ -1,5 +1,5 @@
 import { ipFromBytes } from '../../../base/tools/index.ts'
-import { ifValid } from '../../../base/codec/index.ts'
+import { tryDecode } from '../../../base/codec/index.ts'
 import type { ConflictLostEvent } from '../events.ts'
 import type { LTime } from '../lamport.ts'
 import { type SerfMember, STATUSES } from '../member.ts'
@@ -33,8 +33,8 @@ export class NameVote {
   }
 
   /** Counts one response to the query for votes. Responses that are not votes are ignored. */
-  count(payload: Uint8Array, self: SerfMember | undefined): void {
-    const vote = ifValid(() => decodeSerfMessage(payload))
+  countResponse(payload: Uint8Array, self: SerfMember | undefined): void {
+    const vote = tryDecode(() => decodeSerfMessage(payload))
     if (vote?.type !== 'conflictResponse' || self === undefined) return
     this.#votes++
     if (vote.member?.port === self.port && ipFromBytes(vote.member.addr) === self.ip) this.#votesForUs++

@@ -3,7 +3,7 @@ import { seededRandom } from '../../../base/tools/index.ts'
 import type { Member } from '../../memberlist/index.ts'
 import { Keyring } from '../../memberlist/index.ts'
 import { SerfCore, type SerfCoreConfig } from './core.ts'
-import { answerKeyQuery } from '../keys/drivers/key-responses.ts'
+import { handleKeyQuery } from '../keys/drivers/key-responses.ts'
 import type { ReceivedQuery, SerfEffect } from '../effects.ts'
 import { encodeFilters } from './query-filters.ts'
 import {
@@ -265,7 +265,7 @@ test('a list of keys that is too long is shortened, and says how many keys it sh
   const c = core()
   const keyring = new Keyring(Array.from({ length: 60 }, (_, i) => new Uint8Array(32).fill(i)))
   const query = { ...asked, name: '_serf_list-keys' }
-  const payload = await answerKeyQuery(query, { keyring }, bytes =>
+  const payload = await handleKeyQuery(query, { keyring }, bytes =>
     c.queries.responseFits(query, bytes),
   )
   expect(c.queries.responseFits(query, payload)).toBe(true)

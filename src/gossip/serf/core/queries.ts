@@ -1,6 +1,6 @@
 import { type Address, formatAddress, ipFromBytes, type Random } from '../../../base/tools/index.ts'
 import { BroadcastQueue, sameBytes } from '../../memberlist/index.ts'
-import { type ReceivedQuery, type SerfEffect, tooFarAhead, warning } from '../effects.ts'
+import { type ReceivedQuery, type SerfEffect, warnAboutImplausibleTime, warning } from '../effects.ts'
 import type { QueryParams } from '../serf-types.ts'
 import { MessageTooLargeError, ResponseRefusedError, SerfStateError } from '../errors.ts'
 import { encodeFilters, filtersMatch } from './query-filters.ts'
@@ -37,7 +37,7 @@ const QUERY_TIMEOUT_MULT = 16
  * memberlist time to notice that one of the two conflicting nodes is dead, for example because its
  * container was replaced.
  */
-const VOTE_DELAY_SHARE = 0.8
+const VOTE_DELAY_FRACTION = 0.8
 /** The maximum delay before this node votes, regardless of the query's timeout. */
 const VOTE_DELAY_MS_MAX = 60_000
 /** The maximum number of votes that can be waiting to be sent. Further requests to vote are ignored. */
@@ -176,7 +176,7 @@ export class Queries {
    */
   receive(message: QueryMessage, body: Uint8Array, nowMs: number): SerfEffect[] {
     const { ltime, name } = message
-    if (!this.clock.witness(ltime)) return tooFarAhead(message.type, ltime)
+    if (!this.clock.witness(ltime)) return warnAboutImplausibleTime(message.type, ltime)
     if (ltime < this.#ltimeMin) return []
     if (ltime < this.clock.time() - LTIMES_REMEMBERED)
       return [warning('ignored a query that is too old', { name, ltime })]
@@ -190,7 +190,7 @@ export class Queries {
     const tags = this.#members.get(this.#config.name)?.tags ?? {}
     if (!filtersMatch(message.filters, this.#config.name, tags)) return []
     const wantsAck = (message.flags & QueryFlag.ack) !== 0
-    const ack = wantsAck ? this.#answer(message, new Uint8Array(0), QueryFlag.ack, nowMs) : []
+    const ack = wantsAck ? this.#sendResponse(message, new Uint8Array(0), QueryFlag.ack, nowMs) : []
     // Copy `addr` and `payload`, because they are views into the packet's buffer.
     const copy = { ...message, addr: message.addr.slice(), payload: message.payload.slice() }
     const deadlineMs = nowMs + message.timeoutNs / 1e6
@@ -206,7 +206,7 @@ export class Queries {
     if (senders.has(message.from) || senders.size >= query.responsesMax) return []
     senders.add(message.from)
     if (this.#nameVote?.ltime === message.ltime && kind === 'response')
-      this.#nameVote.count(message.payload, this.#members.get(this.#config.name))
+      this.#nameVote.countResponse(message.payload, this.#members.get(this.#config.name))
     const response = { kind, from: message.from, payload: message.payload.slice() } as const
     return [{ kind: 'query-response', ltime: message.ltime, response }]
   }
@@ -224,7 +224,7 @@ export class Queries {
     if (query.hasResponded) throw new ResponseRefusedError('response already sent')
     if (nowMs > query.deadlineMs) throw new ResponseRefusedError('response is past the deadline')
     query.hasResponded = true
-    return this.#answer(query.message, payload, 0, nowMs)
+    return this.#sendResponse(query.message, payload, 0, nowMs)
   }
 
   responseFits(query: QueryMessage, payload: Uint8Array): boolean {
@@ -234,7 +234,7 @@ export class Queries {
 
   /** Unpacks the response in a relay message, and sends it to the node that sent the query. */
   forward(relay: Relay): SerfEffect[] {
-    const to = addressOf(relay.destAddr.ip, relay.destAddr.port)
+    const to = toReplyAddress(relay.destAddr.ip, relay.destAddr.port)
     if (to === undefined || relay.inner.length === 0)
       return [warning('ignored a relay message with an invalid address or an empty payload')]
     return [{ kind: 'send', to, node: relay.destName, body: relay.inner.slice() }]
@@ -291,7 +291,7 @@ export class Queries {
           name,
         }),
       ]
-    const dueMs = nowMs + Math.min((query.deadlineMs - nowMs) * VOTE_DELAY_SHARE, VOTE_DELAY_MS_MAX)
+    const dueMs = nowMs + Math.min((query.deadlineMs - nowMs) * VOTE_DELAY_FRACTION, VOTE_DELAY_MS_MAX)
     this.#plannedVotes.push({ query, name, dueMs })
     return []
   }
@@ -318,16 +318,16 @@ export class Queries {
     return event === undefined ? [] : [{ kind: 'event', event }]
   }
 
-  #answer(query: QueryMessage, payload: Uint8Array, flags: number, nowMs: number): SerfEffect[] {
+  #sendResponse(query: QueryMessage, payload: Uint8Array, flags: number, nowMs: number): SerfEffect[] {
     const response = this.#createResponse(query, payload, flags)
     // Handle the response to this node's own query locally, because a node may be unable to reach its
     // own address.
-    if (this.#isOwn(query)) return this.receiveResponse(response, nowMs)
+    if (this.#isOwnQuery(query)) return this.receiveResponse(response, nowMs)
     const body = encodeSerfMessage(response)
-    const to = addressOf(query.addr, query.port)
+    const to = toReplyAddress(query.addr, query.port)
     if (to === undefined)
       return [warning('cannot answer a query: its reply address is invalid', { name: query.name })]
-    return [{ kind: 'send', to, node: query.sourceNode, body }, ...this.#relay(query, body)]
+    return [{ kind: 'send', to, node: query.sourceNode, body }, ...this.#relayResponse(query, body)]
   }
 
   #createResponse({ ltime, id }: QueryMessage, payload: Uint8Array, flags: number): QueryResponse {
@@ -338,7 +338,7 @@ export class Queries {
    * Returns true if this node sent the query. The address is compared as well as the name, because
    * another node may have the same name.
    */
-  #isOwn({ sourceNode, addr, port }: QueryMessage): boolean {
+  #isOwnQuery({ sourceNode, addr, port }: QueryMessage): boolean {
     const self = this.#members.get(this.#config.name)
     return sourceNode === self?.name && port === self.port && sameBytes(addr, self.addr)
   }
@@ -347,7 +347,7 @@ export class Queries {
    * Sends additional copies of a response through `relayFactor` other members. Does nothing if the
    * cluster doesn't have that many other members.
    */
-  #relay(query: QueryMessage, inner: Uint8Array): SerfEffect[] {
+  #relayResponse(query: QueryMessage, inner: Uint8Array): SerfEffect[] {
     const { addr, port, sourceNode, relayFactor } = query
     if (relayFactor === 0 || this.#members.size <= relayFactor) return []
     const destAddr = { ip: addr, port, zone: '' }
@@ -391,7 +391,7 @@ export class Queries {
   }
 }
 
-function addressOf(addr: Uint8Array, port: number): Address | undefined {
+function toReplyAddress(addr: Uint8Array, port: number): Address | undefined {
   const ip = ipFromBytes(addr)
   return ip === undefined || port === 0 ? undefined : { ip, port }
 }

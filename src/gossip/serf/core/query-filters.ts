@@ -37,7 +37,10 @@ const FILTERS_MAX = 128
  */
 export function filtersMatch(filters: readonly Uint8Array[], name: string, tags: Tags): boolean {
   const budget = { size: PROGRAM_SIZE_MAX }
-  return filters.length <= FILTERS_MAX && filters.every(filter => matches(filter, name, tags, budget))
+  return (
+    filters.length <= FILTERS_MAX &&
+    filters.every(filter => matchesEncodedFilter(filter, name, tags, budget))
+  )
 }
 
 /**
@@ -45,7 +48,12 @@ export function filtersMatch(filters: readonly Uint8Array[], name: string, tags:
  * @param budget the total size that the query's remaining compiled expressions may have, which bounds
  *   the CPU time. A tag filter deducts its size from the budget.
  */
-function matches(filter: Uint8Array, name: string, tags: Tags, budget: { size: number }): boolean {
+function matchesEncodedFilter(
+  filter: Uint8Array,
+  name: string,
+  tags: Tags,
+  budget: { size: number },
+): boolean {
   try {
     const { value } = decodeMsgpack(filter, 1) // the first byte is the type
     if (filter[0] === FilterType.node) return asArray(value).map(asText).includes(name)

@@ -10,7 +10,7 @@ export const USER_EVENT_BYTES_MAX = 9216
  * The maximum number of events that are remembered for one Lamport time. The same limit applies to
  * queries.
  */
-const PER_TIME_MAX = 256
+const PER_LTIME_MAX = 256
 /**
  * The maximum total size of the remembered events. It is limited because every push/pull includes all
  * of them.
@@ -51,7 +51,7 @@ export class SeenEvents {
     const index = ltime % LTIMES_REMEMBERED
     const slot = this.#slots[index]
     const events = slot?.ltime === ltime ? slot.events : []
-    if (events.length >= PER_TIME_MAX) return false
+    if (events.length >= PER_LTIME_MAX) return false
     if (events.some(event => event.name === name && sameBytes(event.payload, payload))) return false
     const copy = payload.slice() // because the payload is a view of the packet
     this.#replace(index, { ltime, events: [...events, { name, payload: copy }] })
@@ -68,12 +68,12 @@ export class SeenEvents {
   }
 
   #replace(index: number, slot: EventSlot): void {
-    this.#bytes += bytesOf(slot) - bytesOf(this.#slots[index])
+    this.#bytes += countSlotBytes(slot) - countSlotBytes(this.#slots[index])
     this.#slots[index] = slot
   }
 }
 
-function bytesOf(slot: EventSlot): number {
+function countSlotBytes(slot: EventSlot): number {
   return (slot?.events ?? []).reduce(
     (sum, { name, payload }) =>
       sum + Math.max(name.length + payload.length, EVENTS_BYTES_MAX / EVENTS_MAX),
@@ -94,7 +94,7 @@ export class SeenQueries {
     const slot = this.#slots[index]
     const ids = slot?.ltime === ltime ? slot.ids : new Set<number>()
     this.#slots[index] = { ltime, ids }
-    if (ids.has(id) || ids.size >= PER_TIME_MAX) return false
+    if (ids.has(id) || ids.size >= PER_LTIME_MAX) return false
     ids.add(id)
     return true
   }

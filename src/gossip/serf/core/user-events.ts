@@ -1,5 +1,5 @@
 import { BroadcastQueue } from '../../memberlist/index.ts'
-import { type SerfEffect, tooFarAhead, warning } from '../effects.ts'
+import { type SerfEffect, warnAboutImplausibleTime, warning } from '../effects.ts'
 import { MessageTooLargeError } from '../errors.ts'
 import { LamportClock, type LTime } from '../lamport.ts'
 import { encodeSerfMessage, type RecentEvents, type UserEventMessage } from '../messages.ts'
@@ -58,7 +58,7 @@ export class UserEvents {
   /** Gossips and delivers an event if it is new and not too large. */
   receive(message: UserEventMessage, body: Uint8Array): SerfEffect[] {
     const { ltime, name, coalesce } = message
-    if (!this.clock.witness(ltime)) return tooFarAhead(message.type, ltime)
+    if (!this.clock.witness(ltime)) return warnAboutImplausibleTime(message.type, ltime)
     if (ltime < this.#ltimeMin) return []
     if (ltime < this.clock.time() - LTIMES_REMEMBERED)
       return [warning('ignored a user event that is too old', { name, ltime })]

@@ -17,18 +17,18 @@ export class JoinQueue {
   }
 
   async run<T>(ignoreOldEvents: boolean, join: () => Promise<T>): Promise<T> {
-    const ended = deferred()
+    const finished = deferred()
     this.#lastStart = this.#lastStart.then(async () => {
       if (this.#ignoreOldEvents !== ignoreOldEvents) await Promise.all(this.#running)
       this.#ignoreOldEvents = ignoreOldEvents
-      this.#running.add(ended.promise)
+      this.#running.add(finished.promise)
     })
     await this.#lastStart
     try {
       return await join()
     } finally {
-      this.#running.delete(ended.promise)
-      ended.resolve()
+      this.#running.delete(finished.promise)
+      finished.resolve()
       if (this.#running.size === 0) this.#onIdle()
     }
   }

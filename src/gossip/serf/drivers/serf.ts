@@ -1,6 +1,6 @@
 import {
   type Address,
-  crowdPauseMs,
+  computeLargeClusterDelayMs,
   deferred,
   type Deps,
   Feed,
@@ -25,7 +25,7 @@ import type { LTime } from '../lamport.ts'
 import type { SerfMember } from '../member.ts'
 import { encodeTags, type Tags } from '../tags.ts'
 import { JoinQueue } from './join-queue.ts'
-import { answerKeyQuery } from '../keys/drivers/key-responses.ts'
+import { handleKeyQuery } from '../keys/drivers/key-responses.ts'
 import { rejoin } from './rejoin.ts'
 import type { CompleteSerfConfig } from './serf-config.ts'
 import type { SnapshotFile } from '../snapshot/drivers/snapshot-file.ts'
@@ -34,10 +34,10 @@ import type { SnapshotFile } from '../snapshot/drivers/snapshot-file.ts'
  * The maximum number of `untrusted-packets` alerts. The number is limited because a public address
  * receives packets from many port scanners.
  */
-const UNTRUSTED_SHOWN_MAX = 3
+const UNTRUSTED_ALERTS_MAX = 3
 
 /** How long `alerts` keeps listing a name conflict after memberlist last reported it. */
-const CONFLICT_SHOWN_MS = 10 * 60_000
+const CONFLICT_ALERT_MS = 10 * 60_000
 const CONFLICTS_MAX = 32
 const KEY_QUERIES_MAX = 64
 /**
@@ -79,7 +79,7 @@ export class Serf implements AsyncDisposable {
   readonly #stopping = new AbortController()
   #memberlist: Memberlist | undefined
   #tags: Tags
-  #extend = (member: SerfMember) => member
+  #extendMember = (member: SerfMember) => member
   readonly #tickTimer: TickTimer
   /**
    * The joins that are in progress. When the last of them finishes, `SerfCore` stops ignoring old user
@@ -102,7 +102,7 @@ export class Serf implements AsyncDisposable {
   /**
    * For each member's IP address, when it last sent a push/pull with an implausibly high Lamport time.
    */
-  readonly #poisonedAtMs = new Map<string, number>()
+  readonly #implausibleClockAtMs = new Map<string, number>()
 
   constructor(
     config: CompleteSerfConfig,
@@ -116,7 +116,7 @@ export class Serf implements AsyncDisposable {
     this.#snapshotFile = snapshotFile
     this.#tags = config.tags
     this.#tickTimer = new TickTimer(deps.clock, () => {
-      if (core.state !== 'shutdown') this.#perform(core.tick(this.#nowMs()))
+      if (core.state !== 'shutdown') this.#performEffects(core.tick(this.#nowMs()))
     })
     this.#events = new Listeners('events', deps.log)
     this.#changes = new Listeners('changes', deps.log)
@@ -131,23 +131,25 @@ export class Serf implements AsyncDisposable {
       broadcasts: (overhead, budget) => core.broadcasts(overhead, budget),
       queued: () => core.queued,
       localState: () => core.localState(),
-      userMessage: body => this.#perform(core.receive(body, this.#nowMs())),
+      userMessage: body => this.#performEffects(core.receive(body, this.#nowMs())),
       mergeState: (state, isJoin, peerIp) => {
         const effects = core.mergeState(state, isJoin, this.#nowMs())
-        this.#poisonedAtMs.delete(peerIp)
-        if (effects[0]?.kind !== 'poisoned-peer') this.#perform(effects)
+        this.#implausibleClockAtMs.delete(peerIp)
+        if (effects[0]?.kind !== 'poisoned-peer') this.#performEffects(effects)
         else if (
           this.members().some(({ ip }) => ip === peerIp) &&
-          this.#poisonedAtMs.size < CONFLICTS_MAX
+          this.#implausibleClockAtMs.size < CONFLICTS_MAX
         )
-          this.#poisonedAtMs.set(peerIp, this.#nowMs())
+          this.#implausibleClockAtMs.set(peerIp, this.#nowMs())
       },
-      changed: (change, member) => this.#perform(core.memberChanged(change, member, this.#nowMs())),
+      changed: (change, member) =>
+        this.#performEffects(core.memberChanged(change, member, this.#nowMs())),
       conflict: (member, rival) => {
         void this.#confirmConflict(member.name, member, rival)
-        this.#perform(core.conflict(member.name, rival, this.#nowMs()))
+        this.#performEffects(core.conflict(member.name, rival, this.#nowMs()))
       },
-      pingDone: (member, rttMs, payload) => this.#perform(core.pingDone(member.name, rttMs, payload)),
+      pingDone: (member, rttMs, payload) =>
+        this.#performEffects(core.pingDone(member.name, rttMs, payload)),
     }
   }
 
@@ -184,12 +186,12 @@ export class Serf implements AsyncDisposable {
     const self = this.#core.member(this.#config.name)
     if (self === undefined)
       throw new SerfStateError('this node is not in its own member list; it was pruned')
-    return this.#extend(self)
+    return this.#extendMember(self)
   }
 
   /** All known members in any state, including this node. */
   members(): SerfMember[] {
-    return this.#core.members().map(this.#extend)
+    return this.#core.members().map(this.#extendMember)
   }
 
   /**
@@ -198,7 +200,7 @@ export class Serf implements AsyncDisposable {
    * @returns a function to call when that data changes, which notifies the `onChange` listeners
    */
   extendMembers(extend: (member: SerfMember) => SerfMember): () => void {
-    this.#extend = extend
+    this.#extendMember = extend
     return () => this.#reportChange()
   }
 
@@ -224,17 +226,17 @@ export class Serf implements AsyncDisposable {
     // If the state is `shutdown` although `stop` wasn't called, this node lost the vote on its name.
     const hasLostName = this.state() === 'shutdown' && this.#stopped === undefined
     if (hasLostName) alerts.push({ code: 'name-clash', name, rival: this.#conflicts.get(name)?.rival })
-    if (this.state() === 'alive') alerts.push(...this.#nameConflicts())
-    for (const [ip, atMs] of this.#poisonedAtMs) {
+    if (this.state() === 'alive') alerts.push(...this.#listNameConflictAlerts())
+    for (const [ip, atMs] of this.#implausibleClockAtMs) {
       const member = this.members().find(other => other.ip === ip && other.status === 'alive')
-      if (member === undefined || this.#nowMs() - atMs >= CONFLICT_SHOWN_MS)
-        this.#poisonedAtMs.delete(ip)
+      if (member === undefined || this.#nowMs() - atMs >= CONFLICT_ALERT_MS)
+        this.#implausibleClockAtMs.delete(ip)
       else alerts.push({ code: 'clock-poisoned', member: member.name })
     }
     const senders = this.memberlist.unknownKeySenders()
     for (const { ip, member, isUntrusted } of senders)
       if (!isUntrusted) alerts.push({ code: 'key-mismatch', ip, member })
-    for (const { ip } of senders.filter(({ isUntrusted }) => isUntrusted).slice(-UNTRUSTED_SHOWN_MAX))
+    for (const { ip } of senders.filter(({ isUntrusted }) => isUntrusted).slice(-UNTRUSTED_ALERTS_MAX))
       alerts.push({ code: 'untrusted-packets', ip })
     return alerts
   }
@@ -258,10 +260,10 @@ export class Serf implements AsyncDisposable {
     if (oldest !== undefined && this.#conflicts.size > CONFLICTS_MAX) this.#conflicts.delete(oldest)
   }
 
-  #nameConflicts(): SerfAlert[] {
+  #listNameConflictAlerts(): SerfAlert[] {
     return [...this.#conflicts].flatMap(([name, { rival, lastSeenMs }]) => {
       const member = this.#core.member(name)
-      if (member?.status !== 'alive' || this.#nowMs() - lastSeenMs >= CONFLICT_SHOWN_MS) return []
+      if (member?.status !== 'alive' || this.#nowMs() - lastSeenMs >= CONFLICT_ALERT_MS) return []
       const address = formatAddress(member)
       if (address === rival) return [] // the member has moved, so there is no second node
       return [{ code: 'name-claimed', name, address, rival } as const]
@@ -307,13 +309,13 @@ export class Serf implements AsyncDisposable {
     const delayMs = this.#core.hasAlivePeer() ? leavePropagateDelayMs : 0
     // Send Serf's leave message before memberlist's, because the other members would otherwise consider
     // this node failed.
-    await this.#logErrors('timed out announcing that this node is leaving', () =>
+    await this.#runAndLogFailure('timed out announcing that this node is leaving', () =>
       this.#broadcastLeave(name, { prune: false, directTo }),
     )
-    await this.#logErrors('memberlist timed out announcing that this node is leaving', () =>
+    await this.#runAndLogFailure('memberlist timed out announcing that this node is leaving', () =>
       this.memberlist.leave(broadcastTimeoutMs),
     )
-    await this.#logErrors(
+    await this.#runAndLogFailure(
       'the agent was stopped before it had finished announcing that it is leaving',
       () => sleep(this.#deps.clock, delayMs, this.#stopping.signal),
     )
@@ -345,7 +347,7 @@ export class Serf implements AsyncDisposable {
    * @throws MessageTooLargeError if the event exceeds the size limit
    */
   async userEvent(name: string, payload: Uint8Array, coalesce = true): Promise<void> {
-    this.#perform(this.#core.events.send(name, payload, coalesce))
+    this.#performEffects(this.#core.events.send(name, payload, coalesce))
   }
 
   /**
@@ -362,7 +364,7 @@ export class Serf implements AsyncDisposable {
       this.#responseFeeds.delete(ltime)
     })
     this.#responseFeeds.set(ltime, responses)
-    this.#perform(effects)
+    this.#performEffects(effects)
     return responses
   }
 
@@ -401,7 +403,7 @@ export class Serf implements AsyncDisposable {
     const { signal } = options
     const result = await this.memberlist.join(addresses, signal === undefined ? {} : { signal })
     if (result.contacted > 0 && this.state() === 'alive')
-      this.#perform(this.#core.broadcastJoin(this.#nowMs()))
+      this.#performEffects(this.#core.broadcastJoin(this.#nowMs()))
     return result
   }
 
@@ -414,7 +416,7 @@ export class Serf implements AsyncDisposable {
     options: { readonly prune: boolean; readonly directTo: readonly string[] },
   ): Promise<void> {
     const { promise, resolve } = deferred()
-    this.#perform(
+    this.#performEffects(
       this.#core.broadcastLeave(name, this.#nowMs(), { ...options, onTransmitted: resolve }),
     )
     await withTimeout(promise, {
@@ -425,7 +427,7 @@ export class Serf implements AsyncDisposable {
     })
   }
 
-  async #logErrors(sentence: string, action: () => Promise<void>): Promise<void> {
+  async #runAndLogFailure(sentence: string, action: () => Promise<void>): Promise<void> {
     try {
       await action()
     } catch (failure) {
@@ -437,14 +439,14 @@ export class Serf implements AsyncDisposable {
     return this.#deps.clock.nowMs()
   }
 
-  #perform(effects: readonly SerfEffect[]): void {
-    for (const effect of effects) this.#performOne(effect)
+  #performEffects(effects: readonly SerfEffect[]): void {
+    for (const effect of effects) this.#performEffect(effect)
     if (this.#core.queued > 0) this.#memberlist?.scheduleGossip()
     this.#snapshotFile?.setClock(this.#core.clock.time())
     this.#scheduleTick()
   }
 
-  #performOne(effect: SerfEffect): void {
+  #performEffect(effect: SerfEffect): void {
     switch (effect.kind) {
       case 'event':
         return this.#deliver(effect.event)
@@ -484,7 +486,7 @@ export class Serf implements AsyncDisposable {
 
   #deliver(event: SerfEvent): void {
     this.#snapshotFile?.append(this.#snapshotFile.snapshot.recordEvent(event))
-    if (event.kind === 'conflict-lost') void this.#waitForName(event)
+    if (event.kind === 'conflict-lost') void this.#pauseUntilRivalIsGone(event)
     this.#events.notify(event)
     if (isMemberEvent(event)) this.#reportChange()
   }
@@ -500,7 +502,7 @@ export class Serf implements AsyncDisposable {
     if (startMs < this.#changePauseEndMs) return this.#changeTimer.schedule(this.#changePauseEndMs)
     // Start the pause before notifying, because a listener may change this node's tags and so trigger
     // another notification.
-    this.#changePauseEndMs = startMs + crowdPauseMs(this.members())
+    this.#changePauseEndMs = startMs + computeLargeClusterDelayMs(this.members())
     this.#changes.notify()
     this.#changePauseEndMs += 2 * (this.#nowMs() - startMs)
   }
@@ -516,7 +518,7 @@ export class Serf implements AsyncDisposable {
    * responding. Serf shuts down permanently instead, which lets anyone who forges votes take a host out
    * of the cluster until it is restarted.
    */
-  async #waitForName({ name, responses, matching }: ConflictLostEvent): Promise<void> {
+  async #pauseUntilRivalIsGone({ name, responses, matching }: ConflictLostEvent): Promise<void> {
     const { clock, log } = this.#deps
     const rival = this.#rival
     if (this.state() !== 'alive' || rival === undefined) return
@@ -525,7 +527,7 @@ export class Serf implements AsyncDisposable {
     log.error({ member: name, responses, matching }, sentence)
     this.#core.state = 'shutdown'
     this.memberlist.setPaused(true)
-    for (const answers of this.#responseFeeds.values()) answers.end()
+    for (const responseFeed of this.#responseFeeds.values()) responseFeed.end()
     let unanswered = 0
     const isRivalGone = async () => {
       unanswered = (await this.memberlist.ping(name, rival)) === 'answered' ? 0 : unanswered + 1
@@ -541,8 +543,8 @@ export class Serf implements AsyncDisposable {
     this.#conflicts.delete(name)
     this.#core.state = 'alive'
     this.memberlist.setPaused(false)
-    this.#perform(this.#core.broadcastJoin(this.#nowMs()))
-    await this.#logErrors('could not announce the tags in time', () => this.setTags(this.#tags))
+    this.#performEffects(this.#core.broadcastJoin(this.#nowMs()))
+    await this.#runAndLogFailure('could not announce the tags in time', () => this.setTags(this.#tags))
   }
 
   #createQueryEvent(query: ReceivedQuery): QueryEvent {
@@ -561,18 +563,18 @@ export class Serf implements AsyncDisposable {
   }
 
   #respond(query: ReceivedQuery, payload: Uint8Array): void {
-    this.#perform(this.#core.queries.respond(query, payload, this.#nowMs()))
+    this.#performEffects(this.#core.queries.respond(query, payload, this.#nowMs()))
   }
 
   async #answerKeyQuery(query: ReceivedQuery): Promise<void> {
     const fits = (payload: Uint8Array) => this.#core.queries.responseFits(query.message, payload)
-    await this.#logErrors('could not answer a key query', async () =>
-      this.#respond(query, await answerKeyQuery(query.message, this.#config, fits)),
+    await this.#runAndLogFailure('could not answer a key query', async () =>
+      this.#respond(query, await handleKeyQuery(query.message, this.#config, fits)),
     )
   }
 
   async #joinFailedMember(address: string): Promise<void> {
-    await this.#logErrors('could not reconnect to a failed member', async () => {
+    await this.#runAndLogFailure('could not reconnect to a failed member', async () => {
       const { contacted } = await this.memberlist.join([address])
       if (contacted > 0) this.#deps.log.info({ address }, 'a failed member is responding again')
     })

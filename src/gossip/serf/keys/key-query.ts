@@ -1,6 +1,6 @@
 import type { Keyring } from '../../memberlist/index.ts'
 import { messageOf } from '../../../base/tools/index.ts'
-import { ifValid } from '../../../base/codec/index.ts'
+import { tryDecode } from '../../../base/codec/index.ts'
 import { decodeSerfMessage, type KeyResponse } from '../messages.ts'
 
 const KEY_QUERIES = [
@@ -25,16 +25,17 @@ export function applyKeyQuery(
   keyring: Keyring | undefined,
 ): { response: KeyResponse; hasChanged: boolean } {
   if (query === '_serf_list-keys') return { response: listKeys(keyring), hasChanged: false }
-  if (keyring?.primary === undefined) return refused('No keyring to modify (encryption not enabled)')
-  const key = requestedKey(payload)
-  if (key === undefined) return refused('') // Serf also gives no reason
+  if (keyring?.primary === undefined)
+    return createRefusal('No keyring to modify (encryption not enabled)')
+  const key = decodeRequestedKey(payload)
+  if (key === undefined) return createRefusal('') // Serf also gives no reason
   try {
     if (query === '_serf_install-key') keyring.install(key)
     else if (query === '_serf_use-key') keyring.use(key)
     else keyring.remove(key)
     return { response: { ...EMPTY_RESPONSE, result: true }, hasChanged: true }
   } catch (failure) {
-    return refused(messageOf(failure))
+    return createRefusal(messageOf(failure))
   }
 }
 
@@ -60,7 +61,7 @@ const EMPTY_RESPONSE = {
   result: false,
 } as const
 
-function refused(message: string): { response: KeyResponse; hasChanged: boolean } {
+function createRefusal(message: string): { response: KeyResponse; hasChanged: boolean } {
   return { response: { ...EMPTY_RESPONSE, message }, hasChanged: false }
 }
 
@@ -78,10 +79,10 @@ function listKeys(keyring: Keyring | undefined): KeyResponse {
 
 const KEY_REQUEST_TYPE = 7
 
-function requestedKey(payload: Uint8Array): Uint8Array | undefined {
+function decodeRequestedKey(payload: Uint8Array): Uint8Array | undefined {
   if (payload.length === 0) return undefined // an empty request crashes Serf
   // Serf ignores the type in the first byte, but `decodeSerfMessage` needs the right one.
   const message = Uint8Array.of(KEY_REQUEST_TYPE, ...payload.subarray(1))
-  const request = ifValid(() => decodeSerfMessage(message))
+  const request = tryDecode(() => decodeSerfMessage(message))
   return request?.type === 'keyRequest' ? request.key : undefined
 }

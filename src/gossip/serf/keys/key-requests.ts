@@ -1,5 +1,5 @@
 import { messageOf } from '../../../base/tools/index.ts'
-import { ifValid } from '../../../base/codec/index.ts'
+import { tryDecode } from '../../../base/codec/index.ts'
 import { decodeBase64 } from './base64.ts'
 import type { ReceivedResponse } from '../effects.ts'
 import { decodeSerfMessage, encodeSerfMessage, type KeyResponse } from '../messages.ts'
@@ -83,7 +83,7 @@ const KEY_RESPONSE_TYPE = 8
 
 /** Decodes a member's response to a key query. A malformed response is returned as a failed result. */
 function decodeResponse(payload: Uint8Array): Pick<KeyResponse, 'result' | 'message' | 'keys'> {
-  const response = ifValid(() => decodeSerfMessage(payload))
+  const response = tryDecode(() => decodeSerfMessage(payload))
   if (response?.type === 'keyResponse') return response
   const hasRightType = payload[0] === KEY_RESPONSE_TYPE
   const problem = hasRightType ? 'the response is unreadable' : 'the response is not a key response'

@@ -12,18 +12,18 @@ import type { RpcBackend, RpcJoinResult, RpcQueryResponses } from './backend.ts'
 import { filterMembers } from './member-filter.ts'
 import type { KeyOperation } from '../keys/key-requests.ts'
 import { formatJoinErrors } from './join-errors.ts'
-import { logLineFilter } from './log-line-filter.ts'
+import { createLogLineFilter } from './log-line-filter.ts'
 import {
   coordinateResponse,
   encodeRecord,
-  eventRecord,
+  encodeEventRecord,
   keySummary,
   member,
   payload as payloadType,
   type Seq,
 } from './records.ts'
 import type { RpcRequest } from './requests.ts'
-import { responseHeader } from './session.ts'
+import { encodeResponseHeader } from './session.ts'
 
 /** The limits for a single RPC connection. They are high enough that no real client reaches them. */
 const STREAMS_MAX = 64
@@ -80,25 +80,25 @@ export class RpcDispatcher {
     const { seq } = request
     switch (request.command) {
       case 'members':
-        return membersResponse(seq, this.#backend.members())
+        return createMembersResponse(seq, this.#backend.members())
       case 'members-filtered':
-        return membersResponse(seq, filterMembers(this.#backend.members(), request))
+        return createMembersResponse(seq, filterMembers(this.#backend.members(), request))
       case 'stats':
         return createResponse(seq, '', encodeRecord(this.#backend.stats()))
       case 'join':
         return this.#join(seq, request.addresses, request.replay)
       case 'leave': {
-        const response = await answerAfter(seq, () => this.#backend.leave())
+        const response = await runAndRespond(seq, () => this.#backend.leave())
         return { ...response, followUp: () => this.#backend.afterLeave?.() }
       }
       case 'event': {
         const { name, payload, coalesce } = request
-        return answerAfter(seq, () => this.#backend.userEvent(name, payload, coalesce))
+        return runAndRespond(seq, () => this.#backend.userEvent(name, payload, coalesce))
       }
       case 'force-leave':
-        return answerAfter(seq, () => this.#backend.forceLeave(request.node, request.prune))
+        return runAndRespond(seq, () => this.#backend.forceLeave(request.node, request.prune))
       case 'tags':
-        return answerAfter(seq, () => this.#setTags(request.set, request.remove))
+        return runAndRespond(seq, () => this.#setTags(request.set, request.remove))
       case 'stream':
         return this.#startStream(seq, request.filters)
       case 'stop':
@@ -107,19 +107,19 @@ export class RpcDispatcher {
       case 'query':
         return this.#query(request)
       case 'respond':
-        return answerAfter(seq, () => this.#respond(request.handle, request.payload))
+        return runAndRespond(seq, () => this.#respond(request.handle, request.payload))
       case 'monitor':
         return this.#startMonitor(seq, request.level)
       case 'get-coordinate':
-        return this.#coordinate(seq, request.node)
+        return this.#handleGetCoordinate(seq, request.node)
       case 'list-keys':
-        return this.#keys(seq, 'list', '')
+        return this.#handleKeyCommand(seq, 'list', '')
       case 'install-key':
-        return this.#keys(seq, 'install', request.key)
+        return this.#handleKeyCommand(seq, 'install', request.key)
       case 'use-key':
-        return this.#keys(seq, 'use', request.key)
+        return this.#handleKeyCommand(seq, 'use', request.key)
       case 'remove-key':
-        return this.#keys(seq, 'remove', request.key)
+        return this.#handleKeyCommand(seq, 'remove', request.key)
     }
   }
 
@@ -135,14 +135,14 @@ export class RpcDispatcher {
     this.#sentQueries.clear()
   }
 
-  #coordinate(seq: Seq, node: string): Response {
+  #handleGetCoordinate(seq: Seq, node: string): Response {
     const record = coordinateResponse.encode(this.#backend.coordinate(node))
     return createResponse(seq, '', encodeRecord(record))
   }
 
   async #join(seq: Seq, addresses: readonly string[], replay: boolean): Promise<Response> {
     let result: RpcJoinResult = { contacted: 0, errors: [] }
-    const failure = await errorOf(async () => {
+    const failure = await captureErrorMessage(async () => {
       result = await this.#backend.join(addresses, { ignoreOldEvents: !replay })
     })
     const error = failure || (result.contacted === 0 ? formatJoinErrors(result) : '')
@@ -184,7 +184,7 @@ export class RpcDispatcher {
     for (const [seq, filters] of this.#streams) {
       if (!filters.some(filter => matchesFilter(filter, event))) continue
       const handle = event.kind === 'query' ? this.#createHandle(event) : 0
-      this.#pushRecord(seq, eventRecord(event, handle))
+      this.#pushRecord(seq, encodeEventRecord(event, handle))
     }
   }
 
@@ -244,7 +244,7 @@ export class RpcDispatcher {
     this.#pushRecord(seq, encodeRecord({ From: '', Payload: null, Type: 'done' }))
   }
 
-  async #keys(seq: Seq, operation: KeyOperation, key: string): Promise<Response> {
+  async #handleKeyCommand(seq: Seq, operation: KeyOperation, key: string): Promise<Response> {
     const { error, keys, ...summary } = await this.#backend.keys(operation, key)
     const record = keySummary.encode({ ...summary, keys: operation === 'list' ? keys : undefined })
     return createResponse(seq, error, encodeRecord(record))
@@ -256,7 +256,7 @@ export class RpcDispatcher {
    * @param level the lowest log level to send
    */
   #startMonitor(seq: Seq, level: string): Response {
-    const isWanted = logLineFilter(level)
+    const isWanted = createLogLineFilter(level)
     if (isWanted === undefined) return createResponse(seq, `Unknown log level: ${level.toUpperCase()}`)
     if (this.#monitorSeq !== undefined) return createResponse(seq, 'Monitor already exists')
     this.#monitorSeq = seq
@@ -280,7 +280,7 @@ export class RpcDispatcher {
 
   #pushRecord(seq: Seq, record: Uint8Array): void {
     if (this.#isEnded) return
-    if (!this.#push(Buffer.concat([responseHeader(seq, ''), record]))) {
+    if (!this.#push(Buffer.concat([encodeResponseHeader(seq, ''), record]))) {
       if (this.#droppedCount++ === 0)
         this.#log.warn({}, 'an RPC client is reading too slowly; dropping its records')
       return
@@ -295,10 +295,10 @@ export class RpcDispatcher {
 }
 
 function createResponse(seq: Seq, error = '', body: Uint8Array = new Uint8Array(0)): Response {
-  return { bytes: Buffer.concat([responseHeader(seq, error), body]) }
+  return { bytes: Buffer.concat([encodeResponseHeader(seq, error), body]) }
 }
 
-function membersResponse(seq: Seq, members: readonly SerfMember[]): Response {
+function createMembersResponse(seq: Seq, members: readonly SerfMember[]): Response {
   return createResponse(seq, '', encodeRecord({ Members: members.map(member.encode) }))
 }
 
@@ -306,12 +306,12 @@ function membersResponse(seq: Seq, members: readonly SerfMember[]): Response {
  * Runs `action`, then returns the response for the client. If the action fails, the response contains the
  * error.
  */
-async function answerAfter(seq: Seq, action: () => Promise<void>): Promise<Response> {
-  return createResponse(seq, await errorOf(action))
+async function runAndRespond(seq: Seq, action: () => Promise<void>): Promise<Response> {
+  return createResponse(seq, await captureErrorMessage(action))
 }
 
 /** Runs `action`, and returns its error message if it fails, or an empty string if it succeeds. */
-async function errorOf(action: () => Promise<void>): Promise<string> {
+async function captureErrorMessage(action: () => Promise<void>): Promise<string> {
   try {
     await action()
     return ''

@@ -5,7 +5,7 @@ import type { RpcJoinResult } from './backend.ts'
 export function formatJoinErrors({ errors }: RpcJoinResult): string {
   if (errors.length === 0) return ''
   const head = errors.length === 1 ? '1 error occurred:' : `${errors.length} errors occurred:`
-  return `${head}\n${errors.map(({ address, error }) => `\t* ${errorText(address, error)}\n`).join('')}\n`
+  return `${head}\n${errors.map(({ address, error }) => `\t* ${formatJoinError(address, error)}\n`).join('')}\n`
 }
 
 /**
@@ -13,7 +13,7 @@ export function formatJoinErrors({ errors }: RpcJoinResult): string {
  * 10.0.0.7:7946: connect: connection refused`. Errors that have no known equivalent keep their original
  * message.
  */
-function errorText(address: string, error: unknown): string {
+function formatJoinError(address: string, error: unknown): string {
   const cause = error instanceof Error ? error.cause : undefined
   const { code, syscall, hostname } = (cause ?? {}) as {
     code?: string

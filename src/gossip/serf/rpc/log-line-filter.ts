@@ -6,7 +6,7 @@ const LEVELS: readonly string[] = ['TRACE', 'DEBUG', 'INFO', 'WARN', 'ERR']
  * lines without a level. A line's level appears in brackets, such as `[INFO]` (serf-rpc §4.8).
  * @returns undefined if `level` is unknown
  */
-export function logLineFilter(level: string): ((line: string) => boolean) | undefined {
+export function createLogLineFilter(level: string): ((line: string) => boolean) | undefined {
   const lowest = LEVELS.indexOf(level.toUpperCase())
   if (lowest < 0) return undefined
   return line => {

@@ -11,11 +11,11 @@ export function filterMembers(
   members: readonly SerfMember[],
   { name, status, tags }: RequestBody<'members-filtered'>,
 ): SerfMember[] {
-  const nameRegex = name === '' ? undefined : anchored(name)
-  const statusRegex = status === '' ? undefined : anchored(status)
+  const nameRegex = name === '' ? undefined : compileAnchored(name)
+  const statusRegex = status === '' ? undefined : compileAnchored(status)
   const tagRegexes = Object.entries(tags).map(([key, expression]) => ({
     key,
-    regex: anchored(expression),
+    regex: compileAnchored(expression),
   }))
   return members.filter(
     member =>
@@ -26,7 +26,7 @@ export function filterMembers(
 }
 
 /**
- * RE2's flag for case-insensitive matching. If an expression starts with this flag, `anchored` inserts
+ * RE2's flag for case-insensitive matching. If an expression starts with this flag, `compileAnchored` inserts
  * the `^` after it.
  */
 const IGNORE_CASE = '(?i)'
@@ -35,7 +35,7 @@ const IGNORE_CASE = '(?i)'
  * Compiles an expression with `^` and `$` added around it. As in Serf, no parentheses are added, so
  * `a|b` becomes `^a|b$` and matches "ax".
  */
-function anchored(expression: string): LinearRegex {
+function compileAnchored(expression: string): LinearRegex {
   const flags = expression.startsWith(IGNORE_CASE) ? IGNORE_CASE : ''
   return new LinearRegex(`${flags}^${expression.slice(flags.length)}$`)
 }

@@ -3,7 +3,7 @@ import { type Log, silentLog, systemClock } from '../../../base/tools/index.ts'
 import { asText, decodeMsgpack } from '../../../base/codec/index.ts'
 import type { RpcBackend } from './backend.ts'
 import { RpcDispatcher } from './dispatcher.ts'
-import { logLineFilter } from './log-line-filter.ts'
+import { createLogLineFilter } from './log-line-filter.ts'
 import { decodeRecord, type Fields } from './records.ts'
 
 const textField = (fields: Fields, name: string) => asText(fields.get(name))
@@ -86,11 +86,11 @@ test('a slow monitor loses lines, which is logged once when it starts and once w
 })
 
 test('a line without a known level passes every filter, and other lines need at least the level of the filter', () => {
-  const filter = logLineFilter('err') as (line: string) => boolean
+  const filter = createLogLineFilter('err') as (line: string) => boolean
   expect(['[NOTICE] x', 'no level', '[unclosed', '[] empty', '[ERR] x'].map(filter)).toEqual(
     Array.from({ length: 5 }, () => true),
   )
   expect(['[WARN] x [ERR]', '[DEBUG] x', '[TRACE] x'].map(filter)).toEqual([false, false, false])
-  expect(logLineFilter('trace')?.('[DEBUG] x')).toBe(true)
-  expect(logLineFilter('')).toBeUndefined()
+  expect(createLogLineFilter('trace')?.('[DEBUG] x')).toBe(true)
+  expect(createLogLineFilter('')).toBeUndefined()
 })

@@ -101,7 +101,7 @@ export const member: WireType<SerfMember> = {
   },
 }
 
-export function membersFromFields(fields: Fields): SerfMember[] {
+export function decodeMembers(fields: Fields): SerfMember[] {
   return asArray(fields.get('Members')).map(member.decode)
 }
 
@@ -137,7 +137,7 @@ export const keySummary = record({
  * @param handle the number with which the client can respond to a query. It is ignored for other
  *   events.
  */
-export function eventRecord(event: HandledEvent, handle: number): Uint8Array {
+export function encodeEventRecord(event: HandledEvent, handle: number): Uint8Array {
   if (event.kind !== 'user' && event.kind !== 'query')
     return encodeRecord({ Event: event.kind, Members: event.members.map(member.encode) })
   const fields = {

@@ -14,7 +14,7 @@ import type { SerfEvent } from '../events.ts'
 import type { SerfMember } from '../member.ts'
 import type { RpcBackend } from './backend.ts'
 import { RpcDispatcher } from './dispatcher.ts'
-import { decodeRecord, encodeRecord, eventRecord, member, membersFromFields } from './records.ts'
+import { decodeRecord, encodeRecord, encodeEventRecord, member, decodeMembers } from './records.ts'
 import { ReplyReader } from './reply-reader.ts'
 import { REQUEST_BYTES_MAX, RpcSession, type SessionStep } from './session.ts'
 
@@ -118,7 +118,7 @@ test('member and event records encode to the recorded bytes', () => {
       at = end
       const kind = fields.get('Event')
       if (fields.has('Members') && kind === undefined) {
-        const encodable = membersFromFields(fields).map(member.encode)
+        const encodable = decodeMembers(fields).map(member.encode)
         expect(Buffer.from(encodeRecord({ Members: encodable })).toString('hex')).toBe(hex)
         members++
       } else if (kind instanceof Raw && kind.text === 'user') {
@@ -129,7 +129,7 @@ test('member and event records encode to the recorded bytes', () => {
           ltime: fields.get('LTime') as number,
           coalesce: fields.get('Coalesce') as boolean,
         }
-        expect(Buffer.from(eventRecord(event, 0)).toString('hex')).toBe(hex)
+        expect(Buffer.from(encodeEventRecord(event, 0)).toString('hex')).toBe(hex)
         events++
       }
     }
@@ -210,7 +210,7 @@ test('members are filtered as in Serf: ^ and $ are added without a group, missin
       tags: Object.fromEntries(tags),
     })
     const { end } = decodeMsgpack(response.bytes)
-    return membersFromFields(decodeRecord(response.bytes.subarray(end))).map(member => member.name)
+    return decodeMembers(decodeRecord(response.bytes.subarray(end))).map(member => member.name)
   }
   expect(await found('', '')).toEqual(['web-1', 'db-1', 'x'])
   expect(await found('web', '')).toEqual([])

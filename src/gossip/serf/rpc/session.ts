@@ -90,12 +90,12 @@ export class RpcSession {
   #handleHeader(): SessionStep {
     const command = this.#command
     if (command !== 'handshake' && !this.#hasHandshake)
-      return this.#answerAndClose('Handshake required')
+      return this.#respondAndClose('Handshake required')
     if (command !== 'handshake' && command !== 'auth' && !this.#isAuthenticated)
-      return this.#answer(AUTH_REQUIRED)
+      return this.#respond(AUTH_REQUIRED)
     if (COMMANDS_WITHOUT_BODY.some(name => name === command))
       return { kind: 'perform', request: { seq: this.#seq, command } as RpcRequest }
-    if (!Object.hasOwn(REQUEST_BODIES, command)) return this.#answerAndClose('Unsupported command')
+    if (!Object.hasOwn(REQUEST_BODIES, command)) return this.#respondAndClose('Unsupported command')
     this.#isBodyNext = true
     return this.#next() // the body may have arrived with the header
   }
@@ -110,24 +110,24 @@ export class RpcSession {
   }
 
   #handshake(version: number): SessionStep {
-    if (version !== RPC_VERSION) return this.#answer('Unsupported IPC version')
-    if (this.#hasHandshake) return this.#answer('Handshake already performed')
+    if (version !== RPC_VERSION) return this.#respond('Unsupported IPC version')
+    if (this.#hasHandshake) return this.#respond('Handshake already performed')
     this.#hasHandshake = true
-    return this.#answer('')
+    return this.#respond('')
   }
 
   #authenticate(key: string): SessionStep {
-    if (!isSameSecret(key, this.#authKey)) return this.#answer(AUTH_FAILED)
+    if (!isSameSecret(key, this.#authKey)) return this.#respond(AUTH_FAILED)
     this.#isAuthenticated = true
-    return this.#answer('')
+    return this.#respond('')
   }
 
-  #answer(error: string): SessionStep {
-    return { kind: 'response', bytes: responseHeader(this.#seq, error) }
+  #respond(error: string): SessionStep {
+    return { kind: 'response', bytes: encodeResponseHeader(this.#seq, error) }
   }
 
-  #answerAndClose(error: string): SessionStep {
-    return { ...this.#close(error), bytes: responseHeader(this.#seq, error) }
+  #respondAndClose(error: string): SessionStep {
+    return { ...this.#close(error), bytes: encodeResponseHeader(this.#seq, error) }
   }
 
   #close(reason: string): { kind: 'close'; reason: string } {
@@ -136,7 +136,7 @@ export class RpcSession {
   }
 }
 
-export function responseHeader(seq: Seq, error: string): Uint8Array {
+export function encodeResponseHeader(seq: Seq, error: string): Uint8Array {
   return encodeRecord({ Error: error, Seq: seq })
 }
 

@@ -23,7 +23,7 @@ import type { SerfEvent } from '../events.ts'
 import type { ReceivedResponse } from '../effects.ts'
 import type { RpcBackend } from './backend.ts'
 import { RpcDispatcher } from './dispatcher.ts'
-import { coordinateResponse, type Fields, keySummary, membersFromFields } from './records.ts'
+import { coordinateResponse, type Fields, keySummary, decodeMembers } from './records.ts'
 import type { RpcRequest } from './requests.ts'
 import { RpcSession } from './session.ts'
 
@@ -101,7 +101,7 @@ class RecordedAgent implements RpcBackend {
       if (record.has('Event')) this.#listener?.(this.#eventOf(record))
   }
 
-  members = () => membersFromFields(this.#body())
+  members = () => decodeMembers(this.#body())
   tags = () => ({})
   stats = () =>
     Object.fromEntries(
@@ -160,7 +160,7 @@ class RecordedAgent implements RpcBackend {
   #eventOf(record: Fields): SerfEvent {
     const kind = textField(record, 'Event')
     if (kind.startsWith('member-'))
-      return { kind: kind as 'member-join', members: membersFromFields(record) }
+      return { kind: kind as 'member-join', members: decodeMembers(record) }
     const name = textField(record, 'Name')
     const [payload, ltime] = [bytesField(record, 'Payload'), uintField(record, 'LTime', 1e9)]
     if (kind === 'user')

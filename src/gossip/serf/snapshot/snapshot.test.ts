@@ -57,7 +57,7 @@ for (const name of ['snapshot-running', 'snapshot-after-leave', 'snapshot-just-c
     }
     expect(Object.fromEntries(snapshot.nodes)).toEqual(Object.fromEntries(alive))
     if (name === 'snapshot-just-compacted')
-      expect(Buffer.from(snapshot.compacted()).toString('hex')).toBe(hex)
+      expect(Buffer.from(snapshot.formatCompacted()).toString('hex')).toBe(hex)
   })
 }
 
@@ -66,6 +66,6 @@ test("a compacted snapshot has the same content, and a member's name cannot add 
   for (const name of ['self', 'a', 'x\nleave'])
     snapshot.recordEvent({ kind: 'member-join', members: [member(name)] })
   const again = new Snapshot(false)
-  expect(again.replay(snapshot.compacted())).toBe(0)
+  expect(again.replay(snapshot.formatCompacted())).toBe(0)
   expect([...again.nodes.keys()]).toEqual(['self', 'a'])
 })

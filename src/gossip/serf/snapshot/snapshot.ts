@@ -77,9 +77,9 @@ export class Snapshot {
     if (this.#hasLeft) return ''
     switch (event.kind) {
       case 'user':
-        return this.#advance('event-clock', event.ltime)
+        return this.#recordClock('event-clock', event.ltime)
       case 'query':
-        return this.#advance('query-clock', event.ltime)
+        return this.#recordClock('query-clock', event.ltime)
       case 'member-join':
         return event.members.map(member => this.#addNode(member.name, formatAddress(member))).join('')
       case 'member-leave':
@@ -95,11 +95,11 @@ export class Snapshot {
    * recorded after a leave, as in Serf.
    */
   recordMemberClock(ltime: LTime): string {
-    return this.#advance('clock', ltime)
+    return this.#recordClock('clock', ltime)
   }
 
   recordQueryClock(ltime: LTime): string {
-    return this.#hasLeft ? '' : this.#advance('query-clock', ltime)
+    return this.#hasLeft ? '' : this.#recordClock('query-clock', ltime)
   }
 
   recordLeave(): string {
@@ -125,14 +125,14 @@ export class Snapshot {
   }
 
   /** Returns the contents of a compacted snapshot file, which records only the current state. */
-  compacted(): string {
+  formatCompacted(): string {
     const alive = [...this.#nodes].map(([name, address]) => `alive: ${name} ${address}\n`)
     const leave = this.#hasLeft ? ['leave\n'] : []
     const clocks = Object.entries(this.#clocks).map(([name, ltime]) => `${name}: ${ltime}\n`)
     return [...alive, ...leave, ...clocks].join('')
   }
 
-  #advance(name: ClockName, ltime: LTime): string {
+  #recordClock(name: ClockName, ltime: LTime): string {
     if (ltime <= this.#clocks[name]) return ''
     this.#clocks[name] = ltime
     return `${name}: ${ltime}\n`

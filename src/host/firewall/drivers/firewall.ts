@@ -9,21 +9,21 @@ import {
   listeningSockets,
   messageOf,
   poll,
-  readProc,
+  tryProcAccess,
   runProgram,
   StateFile,
-  systemProgram,
+  findSystemProgram,
 } from '../../../base/tools/index.ts'
 import { isBalancer, TRAEFIK_TAG } from '../../../cluster/tags/tags.ts'
 import type { SerfMember } from '../../../gossip/serf/index.ts'
 import type { ServiceSpec } from '../../supervisor/index.ts'
-import { type KnownMember, membersAfter } from '../members.ts'
+import { type KnownMember, listAllowedMembers } from '../members.ts'
 import {
-  closedAmong,
+  listSocketsToBlock,
   isAnnounced,
   type OwnedPort,
   type PortRules,
-  portRulesOf,
+  computePortRules,
   portText,
   RecentPorts,
 } from '../ports.ts'
@@ -32,19 +32,19 @@ import type { FirewallAlert } from '../sentences.ts'
 import {
   hasMark,
   LIST_RULES,
-  markText,
+  buildMarkCommand,
   METADATA_SET,
-  metadataCountIn,
-  metadataText,
-  noTableText,
-  refusedIn,
-  refusedSetsIn,
-  tableOf,
-  tableText,
+  parseMetadataCounters,
+  buildMetadataCommands,
+  buildDeleteTableCommands,
+  parseSetElements,
+  parseRefusedSetNames,
+  computeTableName,
+  buildTableCommands,
 } from '../table.ts'
 
 /** The interval between two checks of the nftables table and of the UDP ports in use. */
-const CHECK_MS = 2_000
+const CHECK_INTERVAL_MS = 2_000
 /**
  * How long a server's port stays reserved after the server exits, because load balancers may still send
  * requests to it.
@@ -54,7 +54,7 @@ const RESERVED_MS = 10_000
  * How long another program's UDP port stays open after it was last seen. The grace period is needed
  * because the kernel's socket list can miss a socket while other sockets are closing.
  */
-const SEEN_MS = 60_000
+const UDP_PORT_GRACE_MS = 60_000
 /** The maximum number of ports listed in an alert. */
 const NAMED_PORTS_MAX = 20
 
@@ -126,7 +126,7 @@ export class Firewall {
   #members: KnownMember[] = []
   readonly #reserved = new RecentPorts(RESERVED_MS)
   /** The UDP ports recently used by programs other than deployed applications. */
-  readonly #otherUdpPorts = new RecentPorts(SEEN_MS)
+  readonly #otherUdpPorts = new RecentPorts(UDP_PORT_GRACE_MS)
   /**
    * The UDP sockets found by the last check. They have to be listed, because the firewall rules alone
    * can't detect the port of a program that never responds.
@@ -152,7 +152,7 @@ export class Firewall {
     }
     this.#config = config
     this.#deps = deps
-    this.#table = tableOf(config.stateDir)
+    this.#table = computeTableName(config.stateDir)
     this.#file = new StateFile(join(config.stateDir, 'firewall.json'), Saved)
   }
 
@@ -202,7 +202,7 @@ export class Firewall {
       await this.update()
       if (this.#hasTable && !signal.aborted) this.#monitor ??= this.#startMonitor()
     }
-    await poll(check, { pauseMs: CHECK_MS, signal, clock: this.#deps.clock })
+    await poll(check, { pauseMs: CHECK_INTERVAL_MS, signal, clock: this.#deps.clock })
     this.#monitor?.kill()
     await this.#file.whenWritten()
   }
@@ -235,24 +235,24 @@ export class Firewall {
     this.#saved = (await this.#file.read().catch(() => damaged)) ?? this.#saved
     const forgetAtMs = this.#deps.clock.wallMs() + this.#config.forgetAfterMs
     this.#members = this.#saved.members.map(member => ({ forgetAtMs, ...member }))
-    if (!this.#saved.mayHaveTable) this.#loaded = noTableText(this.#table)
+    if (!this.#saved.mayHaveTable) this.#loaded = buildDeleteTableCommands(this.#table)
   }
 
   async #observe(): Promise<void> {
     if (!this.#hasTable) return
-    this.#udpSockets = socketsOf('udp')
+    this.#udpSockets = listReachableSockets('udp')
     const list = (...args: string[]) => runProgram('nft', ...args).catch(() => '')
     const rules = await list(...LIST_RULES)
     if (!hasMark(rules, this.#loaded ?? '')) this.#loaded = undefined
     const sets = await Promise.all(
-      refusedSetsIn(rules).map(set => list(`list set ${this.#table} ${set}`)),
+      parseRefusedSetNames(rules).map(set => list(`list set ${this.#table} ${set}`)),
     )
-    this.#refused = refusedIn(sets.join(''))
-    const count = metadataCountIn(rules)
+    this.#refused = parseSetElements(sets.join(''))
+    const count = parseMetadataCounters(rules)
     if (count === this.#metadata.count && this.#metadata.applications.length === 0) return
     const [refused, uids] = [
-      refusedIn(await list(`list set ${this.#table} ${METADATA_SET}`)),
-      localUsers(),
+      parseSetElements(await list(`list set ${this.#table} ${METADATA_SET}`)),
+      readLocalUsers(),
     ]
     const applications = [...this.sources.users()].flatMap(([user, application]) =>
       refused.includes(String(uids.get(user))) ? application : [],
@@ -261,7 +261,7 @@ export class Firewall {
   }
 
   get #hasTable(): boolean {
-    return this.#loaded !== undefined && this.#loaded !== noTableText(this.#table)
+    return this.#loaded !== undefined && this.#loaded !== buildDeleteTableCommands(this.#table)
   }
 
   /**
@@ -270,8 +270,8 @@ export class Firewall {
    */
   #startMonitor(): ChildProcess {
     const update = () => this.update()
-    const args = ['--pdeathsig', 'KILL', systemProgram('nft'), 'monitor', 'destroy', 'tables']
-    const monitor = spawn(systemProgram('setpriv'), args, {
+    const args = ['--pdeathsig', 'KILL', findSystemProgram('nft'), 'monitor', 'destroy', 'tables']
+    const monitor = spawn(findSystemProgram('setpriv'), args, {
       stdio: ['ignore', 'pipe', 'ignore'],
       env: {},
     })
@@ -286,9 +286,9 @@ export class Firewall {
 
   async #pass(): Promise<void> {
     const { clock, log } = this.#deps
-    this.#members = membersAfter(this.#members, this.sources.members(), clock.wallMs())
+    this.#members = listAllowedMembers(this.#members, this.sources.members(), clock.wallMs())
     try {
-      await this.#load(this.#wantedText())
+      await this.#load(this.#buildDesiredCommands())
       this.#problem = undefined
     } catch (failure) {
       const reason = messageOf(failure)
@@ -302,22 +302,27 @@ export class Firewall {
    * Returns the nftables commands that create the desired table. If there are no ports to protect, the
    * table is deleted, unless it is still needed to keep builds away from the cloud metadata service.
    */
-  #wantedText(): string {
-    const rules = this.#rulesOf(this.#guardedServices())
+  #buildDesiredCommands(): string {
+    const rules = this.#computeRules(this.#guardedServices())
     if (rules.closed.length + rules.uids.length === 0 && !rules.hasContainers) {
       const mayBuild = this.sources.settings().enabled !== false && this.sources.users().size > 0
-      return mayBuild ? metadataText(this.#table) : noTableText(this.#table)
+      return mayBuild ? buildMetadataCommands(this.#table) : buildDeleteTableCommands(this.#table)
     }
     const nowMs = this.#deps.clock.nowMs()
     const others = this.#udpSockets.filter(({ uid }) => !rules.uids.includes(uid))
     const sockets = [...this.#udpSockets, ...this.#otherUdpPorts.renew(others, nowMs)]
-    const closed = [...rules.closed, ...closedAmong(sockets, rules)]
+    const closed = [...rules.closed, ...listSocketsToBlock(sockets, rules)]
     const reserved = hasOnlySynCookies() ? [] : this.#reserved.renew(rules.reserved, nowMs)
     const ready = new Set(this.sources.readyPorts())
     const readyPorts = reserved.map(({ port }) => port).filter(port => ready.has(port))
     const allowed = [...this.#members.map(({ ip }) => ip), ...this.sources.settings().allow]
     const interfaces = readFileSync('/proc/net/dev', 'utf8').match(/[^\s:]+(?=:)/g) ?? []
-    return tableText(this.#table, { ...rules, closed, reserved, readyPorts }, allowed, interfaces)
+    return buildTableCommands(
+      this.#table,
+      { ...rules, closed, reserved, readyPorts },
+      allowed,
+      interfaces,
+    )
   }
 
   #guardedServices(): ServiceSpec[] {
@@ -325,15 +330,18 @@ export class Firewall {
     return this.sources.services().filter(({ application }) => enabled ?? application !== undefined)
   }
 
-  #rulesOf(specs: readonly ServiceSpec[]): PortRules {
+  #computeRules(specs: readonly ServiceSpec[]): PortRules {
     const hasUsers = specs.some(({ application }) => application !== undefined)
-    return portRulesOf(specs, hasUsers ? localUsers() : new Map(), this.#config.feedsTraefik)
+    return computePortRules(specs, hasUsers ? readLocalUsers() : new Map(), this.#config.feedsTraefik)
   }
 
   /** Lists the ports that the firewall would block if its rules were loaded now. */
   #portsToClose(specs: readonly ServiceSpec[]): string[] {
-    const rules = this.#rulesOf(specs)
-    const names = [...rules.closed, ...closedAmong([...socketsOf('tcp'), ...socketsOf('udp')], rules)]
+    const rules = this.#computeRules(specs)
+    const names = [
+      ...rules.closed,
+      ...listSocketsToBlock([...listReachableSockets('tcp'), ...listReachableSockets('udp')], rules),
+    ]
       .sort((a, b) => a.port - b.port)
       .map(portText)
     return [...new Set(names)].slice(0, NAMED_PORTS_MAX)
@@ -342,21 +350,22 @@ export class Firewall {
   async #load(text: string): Promise<void> {
     if (text === this.#loaded) return
     const path = join(this.#config.runDir, 'firewall.nft')
-    const mark = text === noTableText(this.#table) ? '' : markText(this.#table, text)
+    const mark =
+      text === buildDeleteTableCommands(this.#table) ? '' : buildMarkCommand(this.#table, text)
     const run = (commands: string) => {
       writeFileSync(path, commands, { mode: 0o600 })
       return runProgram('nft', '-f', path)
     }
     // If loading fails, delete the table and retry, because a table from another version of Muster may
     // define different sets under the same names.
-    await run(text + mark).catch(() => run(noTableText(this.#table) + text + mark))
+    await run(text + mark).catch(() => run(buildDeleteTableCommands(this.#table) + text + mark))
     this.#loaded = text
     this.#refused = []
   }
 
   /** Saves the state in the background, because a slow disk must not delay the start of a service. */
   #save(): void {
-    const mayHaveTable = this.#loaded !== noTableText(this.#table)
+    const mayHaveTable = this.#loaded !== buildDeleteTableCommands(this.#table)
     const next = { mayHaveTable, members: this.#members }
     if (JSON.stringify(next) === JSON.stringify(this.#saved)) return
     this.#saved = next
@@ -369,7 +378,7 @@ export class Firewall {
 }
 
 /** Returns the listening sockets that other hosts can reach. */
-function socketsOf(protocol: OwnedPort['protocol']): OwnedPort[] {
+function listReachableSockets(protocol: OwnedPort['protocol']): OwnedPort[] {
   return listeningSockets('/proc/net', protocol)
     .filter(({ ip }) => !isLoopback(ip))
     .map(({ port, uid }) => ({ port, protocol, uid }))
@@ -380,14 +389,16 @@ function socketsOf(protocol: OwnedPort['protocol']): OwnedPort[] {
  * firewall rules can't tell which user listens on a port.
  */
 function hasOnlySynCookies(): boolean {
-  return readProc('', () => readFileSync('/proc/sys/net/ipv4/tcp_syncookies', 'utf8')).trim() === '2'
+  return (
+    tryProcAccess('', () => readFileSync('/proc/sys/net/ipv4/tcp_syncookies', 'utf8')).trim() === '2'
+  )
 }
 
 /**
  * Returns a map from user name to uid, read from /etc/passwd. It includes each application's user,
  * because `useradd` adds them to that file.
  */
-function localUsers(): Map<string, number> {
+function readLocalUsers(): Map<string, number> {
   const entries = readFileSync('/etc/passwd', 'utf8').matchAll(/^([^:\n]+):[^:\n]*:(\d+):/gm)
   return new Map([...entries].map(([, name = '', uid]) => [name, Number(uid)]))
 }

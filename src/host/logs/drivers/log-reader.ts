@@ -1,5 +1,5 @@
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs'
-import { type OutputLine, splitLines, textOf } from '../line-splitter.ts'
+import { type OutputLine, splitLines, decodeLine } from '../line-splitter.ts'
 import { BLOCK_BYTES, skipHole } from './log-holes.ts'
 import { LogTimes } from './log-times.ts'
 import { timesPath } from './log-tail.ts'
@@ -98,7 +98,7 @@ export class LogReader implements Disposable {
   }
 
   /** Returns the position of the first line that was written at or after `atMs`. */
-  since(atMs: number): number {
+  findPositionSince(atMs: number): number {
     const index = this.#times.find(record => record.atMs < atMs)
     return this.#times.get(Math.max(0, index - 1)).offset
   }
@@ -107,17 +107,17 @@ export class LogReader implements Disposable {
    * Yields the lines after a position. If the position is beyond the end, the log has been emptied, so
    * all lines are yielded.
    */
-  *after(position: number): Generator<StoredLine> {
+  *linesAfter(position: number): Generator<StoredLine> {
     const from = position > this.end ? 0 : position
     const first = this.#times.find(({ offset }) => offset <= from)
-    yield* this.#fromRecord(first, from)
+    yield* this.#linesFromRecord(first, from)
   }
 
   /** Returns up to `count` lines from the end of the log. */
-  last(count: number): StoredLine[] {
+  readLastLines(count: number): StoredLine[] {
     const total = this.#times.count
     for (let records = 1; ; records *= 2) {
-      const lines = [...this.#fromRecord(total - records, 0)]
+      const lines = [...this.#linesFromRecord(total - records, 0)]
       if (lines.length >= count || records >= total) return count === 0 ? [] : lines.slice(-count)
     }
   }
@@ -127,7 +127,7 @@ export class LogReader implements Disposable {
     this.#times[Symbol.dispose]()
   }
 
-  *#fromRecord(first: number, from: number): Generator<StoredLine> {
+  *#linesFromRecord(first: number, from: number): Generator<StoredLine> {
     for (let index = Math.max(1, first); index < this.#times.count; index++) {
       const { offset: recordEnd, atMs } = this.#times.get(index)
       let begin = Math.max(from, this.#times.get(index - 1).offset)
@@ -164,7 +164,7 @@ export class LogReader implements Disposable {
     const lines = splitLines(bytes)
     if (lines.length > 0 || bytes.length === 0) return lines
     // The output covered by a timestamp can end without a newline.
-    return [{ text: textOf(bytes), bytes: bytes.length }]
+    return [{ text: decodeLine(bytes), bytes: bytes.length }]
   }
 
   #read(offset: number, length: number): Buffer {

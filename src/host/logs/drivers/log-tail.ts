@@ -157,7 +157,7 @@ export class LogTail {
    */
   #skipped = { bytes: 0, loggedAtMs: Number.NEGATIVE_INFINITY }
   /** True while the log exceeds its size limit, because a sink has not confirmed its old lines. */
-  #isKept = false
+  #isKeptForSink = false
   /** True after the file was found truncated, until `#times` has been restarted. */
   #isTruncated = false
   /**
@@ -226,7 +226,7 @@ export class LogTail {
   #skipToLastLines(size: number): void {
     const from = size - LAST_BYTES
     if (from <= this.#readOffset) return
-    const offset = this.#lineEndAfter(from) ?? from
+    const offset = this.#findLineEndAfter(from) ?? from
     if (this.#onLine !== undefined) this.#skipped.bytes += offset - this.#reportedOffset
     this.#splitter.flush()
     this.#readOffset = offset
@@ -285,7 +285,7 @@ export class LogTail {
       // The next poll picks up anything written before the watch began.
       if (this.#readOffset === offset) this.#watch()
       this.#pollAfter(POLL_MS.busy)
-    } else if (this.#canWatch && !this.#isKept && !this.#hasFailed)
+    } else if (this.#canWatch && !this.#isKeptForSink && !this.#hasFailed)
       this.#pollAfter(POLL_MS.watched, POLL_MS.watched)
     else this.#pollAfter(POLL_MS.max)
   }
@@ -309,7 +309,7 @@ export class LogTail {
         if (this.#isTruncated || this.#times.count === 0) this.#times.restart()
         this.#isTruncated = false
         this.#freeSpace()
-        this.#saveTime()
+        this.#saveTimestamp()
       } finally {
         this.#reserveSpace() // Runs even if the steps above failed because the disk is full.
       }
@@ -382,7 +382,7 @@ export class LogTail {
    * Records when the lines that were just read were written. That may be long ago if no agent was
    * running.
    */
-  #saveTime(): void {
+  #saveTimestamp(): void {
     const offset = this.#reportedOffset
     if (offset > this.#times.end) {
       // A service's user can forge the mtime of its log, but not the ctime. However, starting the agent
@@ -390,7 +390,7 @@ export class LogTail {
       const { mtimeMs, ctimeMs, uid } = fstatSync(this.#fd)
       const mayBeForged = this.#hasCaughtUp && uid !== process.geteuid?.()
       const atMs = mayBeForged ? ctimeMs : Math.min(mtimeMs, ctimeMs)
-      for (const end of [...this.#lineEndsBefore(offset), offset]) this.#times.append(end, atMs)
+      for (const end of [...this.#findRecordBoundaries(offset), offset]) this.#times.append(end, atMs)
     }
     if (this.#endsLine) this.#times.endLine()
     this.#endsLine = false
@@ -400,18 +400,18 @@ export class LogTail {
    * Returns the line ends at which to split skipped output into several timestamp records. The split is
    * needed because logs are read and deleted in whole records.
    */
-  #lineEndsBefore(offset: number): number[] {
+  #findRecordBoundaries(offset: number): number[] {
     const count = Math.min(
       SKIPPED_RECORDS_MAX,
       Math.floor((offset - this.#times.end) / READ_BYTES_MAX) - 1,
     )
     return Array.from({ length: Math.max(0, count) }).flatMap((_, index) => {
       const from = offset - (count - index) * READ_BYTES_MAX
-      return this.#lineEndAfter(from) ?? []
+      return this.#findLineEndAfter(from) ?? []
     })
   }
 
-  #lineEndAfter(from: number): number | undefined {
+  #findLineEndAfter(from: number): number | undefined {
     const index = BUFFER.subarray(0, readSync(this.#fd, BUFFER, 0, LINE_BYTES_MAX, from)).indexOf('\n')
     return index < 0 ? undefined : from + index + 1
   }
@@ -419,16 +419,16 @@ export class LogTail {
   #freeSpace(): void {
     const offset = this.#reportedOffset
     const isNearLastCheck = Math.abs(offset - this.#offsetAtLastCheck) < this.#maxBytes / 4
-    if (this.#isAllocating || (isNearLastCheck && !this.#isKept)) return
-    this.#isKept = false
+    if (this.#isAllocating || (isNearLastCheck && !this.#isKeptForSink)) return
+    this.#isKeptForSink = false
     const { blocks, size } = fstatSync(this.#fd)
     this.#offsetAtLastCheck = offset
     const bytesOnDisk = blocks * 512 + this.#times.bytes // stat(2) counts 512-byte blocks
     if (bytesOnDisk <= this.#maxBytes * 0.75) return // The log can grow by another 25% before the next check.
     if (this.#canPunch && size < FILE_BYTES_MAX) return this.#deleteOlderHalf()
     if (size !== offset) return // Rewriting the file now would lose unread lines.
-    this.#isKept = this.#mustWaitWithRewrite(size)
-    if (this.#isKept) return
+    this.#isKeptForSink = this.#mustPostponeRewrite(size)
+    if (this.#isKeptForSink) return
     if (size < FILE_BYTES_MAX) this.#rewriteNewest(size)
     else ftruncateSync(this.#fd, 0)
   }
@@ -437,19 +437,19 @@ export class LogTail {
    * Returns true if `#rewriteNewest` must be postponed, because it would drop lines that a sink hasn't
    * confirmed. Once the log is larger than `bytesMax` (see `KeptLines`), the rewrite goes ahead anyway.
    */
-  #mustWaitWithRewrite(size: number): boolean {
+  #mustPostponeRewrite(size: number): boolean {
     const kept = this.#keptLines?.(this.#path, this.#times.generation)
     if (kept === undefined || size - this.#times.begin > kept.bytesMax) return false
-    return Math.max(kept.from, this.#times.begin) < this.#rewriteBegin(size)
+    return Math.max(kept.from, this.#times.begin) < this.#findRewriteOffset(size)
   }
 
-  #rewriteBegin(size: number): number {
-    return this.#times.offsetFrom(size - Math.min(this.#maxBytes / 2, REWRITTEN_BYTES_MAX))
+  #findRewriteOffset(size: number): number {
+    return this.#times.roundUpToRecord(size - Math.min(this.#maxBytes / 2, REWRITTEN_BYTES_MAX))
   }
 
   /** Empties the file, and then writes the newest lines back at their original offsets. */
   #rewriteNewest(size: number): void {
-    const begin = this.#rewriteBegin(size)
+    const begin = this.#findRewriteOffset(size)
     const newest = Buffer.alloc(size - begin)
     readSync(this.#fd, newest, 0, newest.length, begin)
     ftruncateSync(this.#fd, 0)
@@ -462,12 +462,12 @@ export class LogTail {
   #deleteOlderHalf(): void {
     const oldest = Math.max(this.#times.begin, this.#holeBytes)
     const { end } = this.#times
-    const middle = this.#times.offsetFrom(Math.max((oldest + end) / 2, end - this.#maxBytes))
-    const begin = Math.min(middle, this.#keptFrom())
+    const middle = this.#times.roundUpToRecord(Math.max((oldest + end) / 2, end - this.#maxBytes))
+    const begin = Math.min(middle, this.#findOldestKeptOffset())
     // If a sink still needs the older lines, wait until at least 1/16 of the log can be deleted,
     // because each deletion copies the `.times` file and spawns a process.
-    this.#isKept = begin < middle
-    if (this.#isKept && begin - oldest < (end - oldest) / 16) return
+    this.#isKeptForSink = begin < middle
+    if (this.#isKeptForSink && begin - oldest < (end - oldest) / 16) return
     this.#punchHole(begin)
     this.#times.removeBefore(begin) // This fails on a full disk, so the hole is punched first.
   }
@@ -476,16 +476,17 @@ export class LogTail {
    * Returns the offset of the oldest line that must be kept for a sink. If the unconfirmed lines exceed
    * `bytesMax`, only the newest 7/8 of that limit are kept.
    */
-  #keptFrom(): number {
+  #findOldestKeptOffset(): number {
     const kept = this.#keptLines?.(this.#path, this.#times.generation)
     if (kept === undefined) return Number.POSITIVE_INFINITY
     const { begin, end } = this.#times
-    if (end - Math.max(kept.from, begin) <= kept.bytesMax) return this.#times.offsetUpTo(kept.from)
-    return this.#times.offsetFrom(end - (kept.bytesMax * 7) / 8)
+    if (end - Math.max(kept.from, begin) <= kept.bytesMax)
+      return this.#times.roundDownToRecord(kept.from)
+    return this.#times.roundUpToRecord(end - (kept.bytesMax * 7) / 8)
   }
 
   #punchHole(end: number, onFreed?: () => void): void {
-    const bytes = wholeBlocks(end)
+    const bytes = roundDownToBlock(end)
     if (bytes <= this.#holeBytes) return
     this.#holeBytes = bytes
     this.#fallocate('--punch-hole', 0, bytes, hasSucceeded => {
@@ -496,7 +497,7 @@ export class LogTail {
   }
 
   #reserveSpace(): void {
-    const stepBytes = wholeBlocks(Math.min(RESERVE_STEP_BYTES_MAX, this.#maxBytes / 16))
+    const stepBytes = roundDownToBlock(Math.min(RESERVE_STEP_BYTES_MAX, this.#maxBytes / 16))
     const end = this.#readOffset
     // The logs of HAProxy and the agent have no `onLine`. Both programs keep working if they can't
     // write their log, so they only need reserved space if a sink would otherwise miss lines.
@@ -504,17 +505,17 @@ export class LogTail {
     if (isNeeded === undefined || stepBytes === 0 || this.#isAllocating) return
     if (this.#reserveForTimes(stepBytes)) return
     if (this.#reservedEnd - end > stepBytes || end <= this.#reserveAfter) return
-    const begin = Math.max(this.#reservedEnd, wholeBlocks(end))
+    const begin = Math.max(this.#reservedEnd, roundDownToBlock(end))
     const wantedBytes = this.#reservedEnd === 0 ? 2 * stepBytes : stepBytes
     // Other files may have taken some of the blocks that were just freed by deleting old lines.
-    const freeBytes = this.#freeBytes()
+    const freeBytes = this.#readFreeBytes()
     const bytes = freeBytes < stepBytes / 8 ? wantedBytes : Math.min(wantedBytes, freeBytes)
     this.#fallocate('--keep-size', begin, bytes, hasSucceeded => {
       this.#reservedEnd = hasSucceeded ? begin + bytes : Math.max(begin, 1)
       // Check again, because reserved blocks count as disk usage.
       this.#offsetAtLastCheck = Number.NEGATIVE_INFINITY
       if (hasSucceeded) return
-      const isFull = this.#freeBytes() < 2 * wantedBytes
+      const isFull = this.#readFreeBytes() < 2 * wantedBytes
       if (isFull) this.#makeRoom(stepBytes, this.#reservedEnd - this.#readOffset < stepBytes / 2)
       // If the disk is not full, the file system probably cannot reserve space.
       if (!this.#isAllocating) this.#reserveAfter = isFull ? end : end + this.#maxBytes
@@ -535,7 +536,7 @@ export class LogTail {
     // Set even if the call fails, so that space for the log is reserved next.
     times.reservedBytes = begin + bytes
     const onEnd = (hasSucceeded: boolean) => {
-      if (!hasSucceeded && this.#freeBytes() < 2 * bytes) this.#makeRoom(stepBytes, false)
+      if (!hasSucceeded && this.#readFreeBytes() < 2 * bytes) this.#makeRoom(stepBytes, false)
     }
     this.#fallocate('--keep-size', begin, bytes, onEnd, timesPath(this.#path))
     return true
@@ -548,14 +549,14 @@ export class LogTail {
   #makeRoom(bytes: number, isUrgent: boolean): void {
     if (!this.#canPunch) return
     const kept = this.#keptLines?.(this.#path, this.#times.generation)
-    const oldest = Math.max(this.#holeBytes, wholeBlocks(this.#times.begin))
+    const oldest = Math.max(this.#holeBytes, roundDownToBlock(this.#times.begin))
     const end = Math.min(oldest + bytes, this.#reportedOffset)
     if (kept === undefined) return this.#punchHole(end)
     const hasShippedLines = kept.from - oldest >= bytes / 4
     this.#punchHole(isUrgent && !hasShippedLines ? end : Math.min(end, kept.from), () => {
       try {
         // Shrink the `.times` file too, or it would use up the space meant for the log.
-        this.#times.removeBefore(this.#times.offsetUpTo(this.#holeBytes))
+        this.#times.removeBefore(this.#times.roundDownToRecord(this.#holeBytes))
       } catch {
         // Another file took the freed space. This is retried after the next hole is punched.
       }
@@ -563,10 +564,10 @@ export class LogTail {
   }
 
   /** Returns the free space on the log's file system, or infinity if the log file is gone. */
-  #freeBytes(): number {
+  #readFreeBytes(): number {
     try {
       const { bavail, bsize } = statfsSync(this.#path)
-      return wholeBlocks(bavail * bsize)
+      return roundDownToBlock(bavail * bsize)
     } catch {
       return Number.POSITIVE_INFINITY
     }
@@ -599,7 +600,7 @@ export class LogTail {
   }
 }
 
-function wholeBlocks(bytes: number): number {
+function roundDownToBlock(bytes: number): number {
   return Math.floor(bytes / BLOCK_BYTES) * BLOCK_BYTES
 }
 

@@ -102,7 +102,7 @@ export class LogTimes implements Disposable {
   /**
    * Rounds `offset` up to the offset of a record. Beyond the last record, returns the end of the log.
    */
-  offsetFrom(offset: number): number {
+  roundUpToRecord(offset: number): number {
     const index = this.find(record => record.offset < offset)
     return index === this.#count ? Math.max(0, this.end) : this.get(index).offset
   }
@@ -111,7 +111,7 @@ export class LogTimes implements Disposable {
    * Rounds `offset` down to the offset of a record. Before the first record, returns the start of the
    * log.
    */
-  offsetUpTo(offset: number): number {
+  roundDownToRecord(offset: number): number {
     return this.get(Math.max(0, this.find(record => record.offset <= offset) - 1)).offset
   }
 
@@ -120,7 +120,7 @@ export class LogTimes implements Disposable {
    * allocates no new space.
    */
   restart(): void {
-    const first = recordOf({ offset: 0, atMs: 0 })
+    const first = encodeRecord({ offset: 0, atMs: 0 })
     first.write(Buffer.from(systemRandom.bytes(7)).toString('hex'), TIME.begin, 'latin1')
     ftruncateSync(this.#fd, Math.min(this.bytes, RECORD_BYTES))
     writeSync(this.#fd, first, 0, RECORD_BYTES, 0)
@@ -134,7 +134,7 @@ export class LogTimes implements Disposable {
       last !== undefined && Math.abs(atMs - last.atMs) < STEP_MS && offset - last.offset < STEP_BYTES
     const index = isSameStep ? this.#count - 1 : this.#count
     const record = { offset, atMs: isSameStep ? last.atMs : atMs }
-    writeSync(this.#fd, recordOf(record), 0, RECORD_BYTES, index * RECORD_BYTES)
+    writeSync(this.#fd, encodeRecord(record), 0, RECORD_BYTES, index * RECORD_BYTES)
     this.#last = record
     this.#count = index + 1
     this.#canExtendLast = true
@@ -188,7 +188,7 @@ export class LogTimes implements Disposable {
   }
 }
 
-function recordOf({ offset, atMs }: LogTime): Buffer {
+function encodeRecord({ offset, atMs }: LogTime): Buffer {
   const time = Math.max(0, Math.round(atMs))
   return Buffer.from(
     `${String(offset).padStart(16, '0')} ${String(time).padStart(14, '0')}\n`,

@@ -51,12 +51,12 @@ const SUFFIX = '.log'
  * Returns the name of the service or replica that a log name or instance key belongs to. For example,
  * `web.b` and `web.predeploy` belong to `web`, and `web.2.b` belongs to `web.2`.
  */
-export function serviceOf(key: string): string {
+export function toServiceName(key: string): string {
   return key.replace(/\.[a-z]+$/, '')
 }
 
 /** Returns the names of the logs in a directory, such as `web` and `web.2`. */
-export function logNames(directory: string): string[] {
+export function listLogNames(directory: string): string[] {
   const files = readdirSync(directory).filter(name => name.endsWith(SUFFIX))
   return files.map(name => name.slice(0, -SUFFIX.length)).sort()
 }
@@ -66,7 +66,7 @@ export function logNames(directory: string): string[] {
  */
 export function readLogs(directory: string, query: LogQuery): ServiceLogPage {
   using logs = new OpenLogs(directory, query)
-  const positions = logs.positionsFor(query)
+  const positions = logs.findStartPositions(query)
   const lines: ServiceLine[] = []
   let bytes = 0
   for (const line of logs.linesAfter(positions)) {
@@ -84,7 +84,7 @@ const KEEP_MS = 7 * 24 * 3_600_000
  * The maximum number of logs to keep for removed services. They can pile up if a deployment gives each
  * version of a service a new name.
  */
-const GONE_LOGS_MAX = 20
+const REMOVED_SERVICE_LOGS_MAX = 20
 
 /**
  * Deletes the logs of removed services after a week, or earlier if there are too many of them. A log is
@@ -97,15 +97,15 @@ export function deleteOldLogs(
   nowMs: number,
   keptLines?: KeptLines,
 ): void {
-  const gone = logNames(directory).filter(log => !isInUse(serviceOf(log)))
+  const gone = listLogNames(directory).filter(log => !isInUse(toServiceName(log)))
   const aged = gone.map(log => {
     const path = join(directory, `${log}${SUFFIX}`)
     return { path, ageMs: nowMs - statSync(path).mtimeMs }
   })
   let keptBytes = 0
   for (const [index, { path, ageMs }] of aged.sort((a, b) => a.ageMs - b.ageMs).entries()) {
-    if (ageMs <= KEEP_MS && index < GONE_LOGS_MAX) continue
-    const unshipped = unshippedOf(path, keptLines)
+    if (ageMs <= KEEP_MS && index < REMOVED_SERVICE_LOGS_MAX) continue
+    const unshipped = measureUnshipped(path, keptLines)
     if (unshipped === undefined) deleteLog(path)
     else if ((keptBytes += unshipped.bytes) > unshipped.bytesMax) deleteLines(path)
   }
@@ -115,7 +115,7 @@ export function deleteOldLogs(
  * Returns how many bytes of a log haven't been shipped yet, and the maximum number of bytes to keep for
  * sinks. Returns undefined if nothing is waiting to be shipped.
  */
-function unshippedOf(path: string, keptLines: KeptLines | undefined) {
+function measureUnshipped(path: string, keptLines: KeptLines | undefined) {
   if (keptLines === undefined || !existsSync(timesPath(path))) return undefined
   using reader = new LogReader(path)
   const kept = keptLines(path, reader.generation)
@@ -146,7 +146,7 @@ function* linesWithGap(reader: LogReader, position: number): Generator<StoredLin
     const text = `(muster: ${begin - position} bytes of this log were deleted before they were read)`
     yield { atMs: reader.timeAt(begin), text, begin, end: begin }
   }
-  yield* reader.after(position)
+  yield* reader.linesAfter(position)
 }
 
 class OpenLogs implements Disposable {
@@ -154,9 +154,9 @@ class OpenLogs implements Disposable {
 
   constructor(
     directory: string,
-    { isWanted, logs = logNames(directory), isShown = () => true }: LogQuery,
+    { isWanted, logs = listLogNames(directory), isShown = () => true }: LogQuery,
   ) {
-    for (const log of logs.filter(name => isWanted(serviceOf(name)))) {
+    for (const log of logs.filter(name => isWanted(toServiceName(name)))) {
       try {
         this.#readers.set(log, new LogReader(join(directory, `${log}${SUFFIX}`), isShown))
       } catch (failure) {
@@ -166,11 +166,11 @@ class OpenLogs implements Disposable {
     }
   }
 
-  positionsFor({ after, sinceMs = 0, last }: LogQuery): Map<string, number> {
+  findStartPositions({ after, sinceMs = 0, last }: LogQuery): Map<string, number> {
     if (after !== undefined) return this.#map((reader, log) => after.get(log) ?? reader.begin)
-    if (last === undefined) return this.#map(reader => reader.since(sinceMs))
+    if (last === undefined) return this.#map(reader => reader.findPositionSince(sinceMs))
     const newest = [...this.#readers].flatMap(([log, reader]) =>
-      reader.last(last).map(({ atMs, begin }) => ({ log, atMs, begin })),
+      reader.readLastLines(last).map(({ atMs, begin }) => ({ log, atMs, begin })),
     )
     const chosen = newest.sort((a, b) => a.atMs - b.atMs).slice(-last)
     const positions = this.#map(reader => reader.end)
@@ -191,7 +191,7 @@ class OpenLogs implements Disposable {
         if (oldest === undefined || source.next.value.atMs < oldest.next.value?.atMs) oldest = source
       }
       if (oldest === undefined || oldest.next.done === true) return
-      yield { service: serviceOf(oldest.log), log: oldest.log, ...oldest.next.value }
+      yield { service: toServiceName(oldest.log), log: oldest.log, ...oldest.next.value }
       oldest.next = oldest.lines.next()
     }
   }

@@ -24,7 +24,7 @@ export interface HostLogs {
    * Parses a stored line in the same way as `muster logs`.
    * @returns undefined if the line shouldn't be shipped
    */
-  readonly contentOf: (log: string, text: string) => Content | undefined
+  readonly parseLine: (log: string, text: string) => Content | undefined
   /** Describes an entry of the event log in one sentence. */
-  readonly sentenceOf: (event: EventLogRecord) => string
+  readonly describeEvent: (event: EventLogRecord) => string
 }

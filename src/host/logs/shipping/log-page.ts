@@ -1,7 +1,7 @@
 import type { LogReader } from '../drivers/log-reader.ts'
 import type { LogRecord } from '../record.ts'
-import { offsetIn, type Position } from './positions.ts'
-import type { Records } from './records.ts'
+import { resolveOffset, type Position } from './positions.ts'
+import type { RecordFactory } from './records.ts'
 import { LineGroup } from './stack-traces.ts'
 
 /** The part of a page that comes from one log. */
@@ -28,30 +28,30 @@ export interface PartQuery {
  */
 const OVERHEAD_BYTES = 64
 /** An allowance for file timestamps, which lag a few milliseconds behind the clock. */
-const FILE_TIME_MS = 20
+const FILE_TIME_LAG_MS = 20
 /**
  * The maximum extra time to hold back a log's last record if the file has more output without a
  * timestamp yet, which may belong to that record. The wait is limited because that output could be a
  * line that is never finished.
  */
-const UNREAD_MS_MAX = 3_000
+const UNREAD_WAIT_MS_MAX = 3_000
 
 /** Reads the next records of a log. A page never ends inside a stack trace. */
-export function readPart(reader: LogReader, make: Records, query: PartQuery): PagePart {
+export function readPagePart(reader: LogReader, factory: RecordFactory, query: PartQuery): PagePart {
   const { generation } = reader
   const records: LogRecord[] = []
-  let offset = offsetIn(generation, query.after)
+  let offset = resolveOffset(generation, query.after)
   let bytes = 0
   let group: LineGroup | undefined
   const part = (more: boolean) => ({ records, next: { generation, offset }, bytes, more })
   const skipTo = (to: number, atMs: number) => {
     const lostEnd = to > offset ? Math.min(to, reader.deletedEnd) : offset
-    if (lostEnd > offset) records.push(make.ofGap(offset, lostEnd, atMs))
+    if (lostEnd > offset) records.push(factory.createGapRecord(offset, lostEnd, atMs))
     offset = to
   }
-  const take = ({ first, text, end }: LineGroup) => {
+  const addGroup = ({ first, text, end }: LineGroup) => {
     skipTo(first.begin, first.atMs)
-    const record = make.ofLine(first.begin, first.atMs, text)
+    const record = factory.createLineRecord(first.begin, first.atMs, text)
     if (record !== undefined) records.push(record)
     bytes += end - first.begin + OVERHEAD_BYTES
     offset = end
@@ -60,18 +60,18 @@ export function readPart(reader: LogReader, make: Records, query: PartQuery): Pa
   if (query.after !== undefined && query.after.generation !== generation) {
     // Wait for the first line, because the gap record uses its timestamp.
     if (reader.end === 0) return { ...part(false), next: query.after }
-    records.push(make.ofUnknownGap(0, reader.timeAt(0)))
+    records.push(factory.createUnknownGapRecord(0, reader.timeAt(0)))
   }
   if (offset > reader.end) return part(false) // After a power failure, the timestamps can lag behind the lines.
-  for (const line of reader.after(offset)) {
-    if (make.isOfService && group?.add(line) === true) continue
-    if (group !== undefined) take(group)
+  for (const line of reader.linesAfter(offset)) {
+    if (factory.isServiceLog && group?.add(line) === true) continue
+    if (group !== undefined) addGroup(group)
     if (bytes >= query.bytesMax) return part(true)
     group = new LineGroup(line)
   }
   if (group !== undefined) {
-    if (make.isOfService && canGrow(group, reader, query.wallMs)) return part(false)
-    take(group)
+    if (factory.isServiceLog && canGrow(group, reader, query.wallMs)) return part(false)
+    addGroup(group)
   }
   if (offset < reader.end && reader.fileBytes >= reader.end) skipTo(reader.end, reader.timeAt(offset))
   return part(false)
@@ -79,5 +79,8 @@ export function readPart(reader: LogReader, make: Records, query: PartQuery): Pa
 
 function canGrow(group: LineGroup, reader: LogReader, wallMs: number | undefined): boolean {
   if (wallMs === undefined) return false
-  return group.msSinceComplete(wallMs) <= (reader.fileBytes > reader.end ? UNREAD_MS_MAX : FILE_TIME_MS)
+  return (
+    group.msSinceComplete(wallMs) <=
+    (reader.fileBytes > reader.end ? UNREAD_WAIT_MS_MAX : FILE_TIME_LAG_MS)
+  )
 }

@@ -1,6 +1,6 @@
 /** Converts stored log lines and entries of the event log to `LogRecord`s. */
 import type { EventLogRecord } from '../../../base/event-log/index.ts'
-import { ACCESS_LOG, serviceOf } from '../drivers/logs.ts'
+import { ACCESS_LOG, toServiceName } from '../drivers/logs.ts'
 import type { LogRecord } from '../record.ts'
 import type { Content, HostLogs, OwnLine } from './host-logs.ts'
 import { AGENT_LOG, HISTORY } from './positions.ts'
@@ -13,9 +13,9 @@ const WARNING = 4
 const OWN_CHARACTERS_MAX = 5_000
 
 /** Creates the `LogRecord`s for one generation of one log. */
-export class Records {
+export class RecordFactory {
   /** True if this is the log of a service. Only those logs are searched for stack traces. */
-  readonly isOfService: boolean
+  readonly isServiceLog: boolean
   readonly #host: HostLogs
   readonly #log: string
   readonly #idPrefix: string
@@ -25,16 +25,16 @@ export class Records {
     this.#host = host
     this.#log = log
     this.#idPrefix = `${host.node}/${log}/${generation}/`
-    this.#origin = originOf(log)
-    this.isOfService = this.#origin.dataset === 'service'
+    this.#origin = resolveOrigin(log)
+    this.isServiceLog = this.#origin.dataset === 'service'
   }
 
   /**
    * Converts a stored line to a record. Returns undefined if the line shouldn't be shipped, for example
    * because it is empty.
    */
-  ofLine(offset: number, storedAtMs: number, stored: string): LogRecord | undefined {
-    const content = stored === '' ? undefined : this.#contentOf(stored)
+  createLineRecord(offset: number, storedAtMs: number, stored: string): LogRecord | undefined {
+    const content = stored === '' ? undefined : this.#parseLine(stored)
     if (content === undefined) return undefined
     const { dataset, service, instance } = this.#origin
     const { atMs = storedAtMs, text, severity, request } = content
@@ -53,7 +53,7 @@ export class Records {
     return severity === undefined ? record : { ...record, severity }
   }
 
-  ofEvent(event: EventLogRecord): LogRecord {
+  createEventRecord(event: EventLogRecord): LogRecord {
     const shown = { ...event, at: new Date(event.at).toISOString() }
     return {
       ...this.#origin,
@@ -61,20 +61,20 @@ export class Records {
       host: this.#host.node,
       offset: event.index,
       atMs: event.at,
-      text: this.#host.sentenceOf(event),
+      text: this.#host.describeEvent(event),
       event: { kind: event.kind, json: JSON.stringify(shown) },
     }
   }
 
   /** Returns a `gap` record, which reports that the bytes between two offsets were deleted. */
-  ofGap(from: number, to: number, atMs: number): LogRecord {
+  createGapRecord(from: number, to: number, atMs: number): LogRecord {
     const lostBytes = to - from
     const text = `${lostBytes} bytes of the log ${this.#log} were deleted before they were shipped`
     return { ...this.#gap(`gap-${from}-${to}`, from, atMs, text), lostBytes }
   }
 
   /** Returns a `gap` record without a size, which reports that lines before `offset` may be missing. */
-  ofUnknownGap(offset: number, atMs: number): LogRecord {
+  createUnknownGapRecord(offset: number, atMs: number): LogRecord {
     const text = `the log ${this.#log} was emptied or truncated; any lines that had not been shipped yet are lost`
     return this.#gap(`gap-${offset}`, offset, atMs, text)
   }
@@ -85,16 +85,16 @@ export class Records {
     return { ...this.#origin, dataset: 'gap', id, host, offset, atMs, text, severity: WARNING }
   }
 
-  #contentOf(text: string): Content | undefined {
-    return this.#log === AGENT_LOG ? parseOwnLine(text) : this.#host.contentOf(this.#log, text)
+  #parseLine(text: string): Content | undefined {
+    return this.#log === AGENT_LOG ? parseOwnLine(text) : this.#host.parseLine(this.#log, text)
   }
 }
 
-function originOf(log: string): Pick<LogRecord, 'dataset' | 'service' | 'instance'> {
+function resolveOrigin(log: string): Pick<LogRecord, 'dataset' | 'service' | 'instance'> {
   if (log === ACCESS_LOG) return { dataset: 'access', service: 'haproxy' }
   if (log === AGENT_LOG) return { dataset: 'agent', service: 'muster' }
   if (log === HISTORY) return { dataset: 'history', service: 'muster' }
-  const instance = serviceOf(log)
+  const instance = toServiceName(log)
   const [service = instance] = instance.split('.')
   return { dataset: 'service', service, instance: instance === service ? undefined : instance }
 }

@@ -38,10 +38,10 @@ export class SinkHealth {
     }
     if (this.#failure?.isLogged === true) this.#deps.log.info({}, 'log shipping resumed')
     this.#failure = undefined
-    const { count = 0, reason: words = '' } = attempt.rejected ?? {}
+    const { count = 0, reason: fullReason = '' } = attempt.rejected ?? {}
     this.#shippedRecords += Math.max(0, attempt.count - count)
     if (count === 0) return
-    const reason = words.slice(0, PROBLEM_CHARACTERS_MAX)
+    const reason = fullReason.slice(0, PROBLEM_CHARACTERS_MAX)
     this.#rejected = { records: (this.#rejected?.records ?? 0) + count, reason, atMs: nowMs }
     this.#warn('rejection', reason, REJECTED)
   }
@@ -64,11 +64,11 @@ export class SinkHealth {
    * Logs a warning, unless the last warning of this kind is too recent.
    * @returns true if it was logged
    */
-  #warn(kind: keyof typeof WARNING_PAUSE_MS, reason: string, sentence: string): boolean {
+  #warn(kind: keyof typeof WARNING_PAUSE_MS, reason: string, message: string): boolean {
     const nowMs = this.#deps.clock.nowMs()
     if (nowMs - this.#warnedAtMs[kind] < WARNING_PAUSE_MS[kind]) return false
     this.#warnedAtMs[kind] = nowMs
-    this.#deps.log.warn({ reason }, sentence)
+    this.#deps.log.warn({ reason }, message)
     return true
   }
 }

@@ -53,7 +53,7 @@ const SINKS: {
 const ACCESS_LOG_SINK = 'access_log'
 export const SINK_NAMES = [...Object.keys(SINKS), ACCESS_LOG_SINK]
 
-export function sinksOf({ ship, accessLog }: ShippingSettings): SinkSpec[] {
+export function listSinks({ ship, accessLog }: ShippingSettings): SinkSpec[] {
   const sinks = (Object.keys(SINKS) as (keyof ShipSettings)[]).flatMap((name): SinkSpec[] => {
     const settings = ship[name]
     if (settings === undefined) return []
@@ -77,6 +77,6 @@ function accessLogSink(settings: NonNullable<ShippingSettings['accessLog']>): Si
 }
 
 /** Returns true if the sink should receive the given log. */
-export function takesLog({ onlyLog }: Pick<SinkSpec, 'onlyLog'>, log: string): boolean {
+export function sinkReceivesLog({ onlyLog }: Pick<SinkSpec, 'onlyLog'>, log: string): boolean {
   return onlyLog === undefined || onlyLog === log
 }

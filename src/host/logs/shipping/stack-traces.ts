@@ -7,7 +7,7 @@ import { LINE_BYTES_MAX } from '../line-splitter.ts'
  * - `heading`: a log message that reports an error, and may be followed by the error itself
  * - `source`: the source code excerpt that Node prints before an error
  */
-type Part =
+type TracePart =
   | 'none'
   | 'heading'
   | 'source'
@@ -78,12 +78,12 @@ export class LineGroup {
   #last: StoredLine
   #text: string
   #bytes: number | undefined
-  #part: Part
+  #part: TracePart
 
   constructor(first: StoredLine) {
     this.first = this.#last = first
     this.#text = first.text
-    this.#part = firstPart(first.text)
+    this.#part = classifyFirstLine(first.text)
   }
 
   get text(): string {
@@ -99,7 +99,7 @@ export class LineGroup {
    * @returns false if the line doesn't belong to the group
    */
   add(line: StoredLine): boolean {
-    const part = partAfter(this.#part, line.text, line.atMs - this.#last.atMs)
+    const part = classifyNextLine(this.#part, line.text, line.atMs - this.#last.atMs)
     if (part === undefined || line.begin !== this.end || this.msSinceComplete(line.atMs) > 0)
       return false
     if (line.atMs - this.first.atMs > TRACE_MS_MAX) return false
@@ -126,7 +126,7 @@ export class LineGroup {
   }
 }
 
-function firstPart(text: string): Part {
+function classifyFirstLine(text: string): TracePart {
   if (PYTHON.test(text)) return 'python'
   if (GO.test(text)) return 'go'
   if (NODE_SOURCE.test(text)) return 'source'
@@ -135,13 +135,13 @@ function firstPart(text: string): Part {
 }
 
 /**
- * Returns the `Part` that the next line belongs to, or undefined if that line begins a new record.
+ * Returns the `TracePart` that the next line belongs to, or undefined if that line begins a new record.
  * @param pauseMs the time since the previous line
  */
-function partAfter(part: Part, text: string, pauseMs: number): Part | undefined {
+function classifyNextLine(part: TracePart, text: string, pauseMs: number): TracePart | undefined {
   const isTogether = pauseMs <= MESSAGE_PAUSE_MS_MAX
   const isMessage = () =>
-    isTogether && !LOG_RECORD.test(text) && ['none', 'heading'].includes(firstPart(text))
+    isTogether && !LOG_RECORD.test(text) && ['none', 'heading'].includes(classifyFirstLine(text))
   const trace = FRAME.test(text) ? 'frames' : JAVA_CAUSE.test(text) ? 'message' : undefined
   switch (part) {
     case 'none':

@@ -31,7 +31,7 @@ export class CommandRun {
 
   /**
    * Starts or adopts the command.
-   * @param spec the result of `preDeploySpecOf` or `scheduledSpecOf`
+   * @param spec the result of `buildPreDeploySpec` or `buildScheduledRunSpec`
    * @param how `start` runs the command, while `adopt` only watches a command that the previous agent
    *   started
    */
@@ -52,7 +52,7 @@ export class CommandRun {
         this.stop({ code: 'run-timeout', timeoutMs, setting: 'pre_deploy_timeout' }),
       )
     this.#started = this.#start(how)
-    this.ended = this.#untilEnded()
+    this.ended = this.#waitForExit()
   }
 
   get isRunning(): boolean {
@@ -107,7 +107,7 @@ export class CommandRun {
     }
   }
 
-  async #untilEnded(): Promise<RunEnd> {
+  async #waitForExit(): Promise<RunEnd> {
     const reason = await this.#exit.promise
     await this.#close({ remove: true })
     if (this.#stopCause !== undefined) return this.#stopCause

@@ -1,9 +1,9 @@
 import { readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { bootId, type Log, messageOf } from '../../../base/tools/index.ts'
 import type { ServiceReason } from '../reason.ts'
-import { hashOf, type ServiceSpec } from '../spec.ts'
+import { computeSpecHash, type ServiceSpec } from '../spec.ts'
 
-export interface End {
+export interface ServiceExit {
   readonly reason: ServiceReason
   /** When the service exited, in milliseconds since the Unix epoch. */
   readonly at: number
@@ -13,7 +13,7 @@ export interface End {
  * A file that tells the next agent that a service has exited and must not be started again. It is only
  * valid until the next boot, and only while the service's settings stay the same.
  */
-export class EndFile {
+export class ExitFile {
   readonly #path: string
   readonly #log: Log
 
@@ -22,10 +22,10 @@ export class EndFile {
     this.#log = log
   }
 
-  read(spec: ServiceSpec): End | undefined {
+  read(spec: ServiceSpec): ServiceExit | undefined {
     try {
       const { holdsFor, reason, at } = JSON.parse(readFileSync(this.#path, 'utf8'))
-      const isValid = holdsFor === scopeOf(spec) && typeof reason.code === 'string' && at > 0
+      const isValid = holdsFor === computeValidityKey(spec) && typeof reason.code === 'string' && at > 0
       return isValid ? { reason, at } : undefined
     } catch {
       return undefined // The file is missing or damaged.
@@ -33,11 +33,13 @@ export class EndFile {
   }
 
   /** Saves how and when the service exited, or deletes the file if `end` is undefined. */
-  save(spec: ServiceSpec, end: End | undefined): void {
+  save(spec: ServiceSpec, end: ServiceExit | undefined): void {
     try {
       if (end === undefined) rmSync(this.#path, { force: true })
       else
-        writeFileSync(this.#path, JSON.stringify({ ...end, holdsFor: scopeOf(spec) }), { mode: 0o600 })
+        writeFileSync(this.#path, JSON.stringify({ ...end, holdsFor: computeValidityKey(spec) }), {
+          mode: 0o600,
+        })
     } catch (failure) {
       const fields = { path: this.#path, error: messageOf(failure) }
       this.#log.warn(
@@ -48,7 +50,7 @@ export class EndFile {
   }
 }
 
-function scopeOf(spec: ServiceSpec): string {
+function computeValidityKey(spec: ServiceSpec): string {
   const { when, stop_on, success } = spec.restart
-  return JSON.stringify([bootId(), hashOf(spec), spec.before, when, stop_on, success])
+  return JSON.stringify([bootId(), computeSpecHash(spec), spec.before, when, stop_on, success])
 }

@@ -1,14 +1,14 @@
 import { spawnSync } from 'node:child_process'
 import { readFileSync, statSync } from 'node:fs'
 import {
-  commandAs,
+  buildRunAsPrefix,
   findAccount,
-  foreignEntriesOf,
+  listNonRootWritableEntries,
   isRoot,
   messageOf,
   parseEnvFile,
   type PathEntry,
-  systemProgram,
+  findSystemProgram,
 } from '../../../base/tools/index.ts'
 import type { ServiceSpec } from '../spec.ts'
 
@@ -31,13 +31,13 @@ export function readEnvFile(path: string, user: string | undefined): string {
   const stats = statSync(path)
   if (!stats.isFile()) throw new Error('it is not a regular file')
   if (stats.size > BYTES_MAX) throw new Error('it is larger than 1 MiB')
-  const foreign = isRoot() ? foreignEntriesOf(path) : []
+  const foreign = isRoot() ? listNonRootWritableEntries(path) : []
   const [first] = foreign
   if (first === undefined) return readFileSync(path, 'utf8')
   const owned = foreign.find(({ uid }) => uid !== 0)
-  const account = user === undefined ? ownerOf(owned ?? first) : findAccount(user)
+  const account = user === undefined ? chooseReaderAccount(owned ?? first) : findAccount(user)
   if (account === undefined) throw new Error(`there is no user ${user}`)
-  const [file, ...args] = [...commandAs(account), systemProgram('dd'), `if=${path}`]
+  const [file, ...args] = [...buildRunAsPrefix(account), findSystemProgram('dd'), `if=${path}`]
   const { status, stdout, stderr, error } = spawnSync(
     file,
     // `nonblock` is needed in case the file has been replaced by a pipe.
@@ -57,7 +57,7 @@ export function readEnvFile(path: string, user: string | undefined): string {
  * root owns the entry, returns `nobody` instead, with the entry's group if that group can change the
  * entry.
  */
-function ownerOf({ uid, gid, sharedWith }: PathEntry) {
+function chooseReaderAccount({ uid, gid, sharedWith }: PathEntry) {
   if (uid !== 0)
     return findAccount(String(uid)) ?? { name: String(uid), uid, gid: NOBODY, groups: [NOBODY] }
   const group = sharedWith === 'group' ? gid : NOBODY

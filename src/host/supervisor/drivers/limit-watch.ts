@@ -2,8 +2,8 @@ import { type Clock, groupBy } from '../../../base/tools/index.ts'
 import type { ServiceAlert } from '../sentences.ts'
 import { hasLimits } from '../spec.ts'
 import type { ServiceStatus } from '../status.ts'
-import { hasSlices, readRefusals, scopeOf, tasksOf } from './process/slices.ts'
-import { sharedMemoryOf } from './process/writable-layer.ts'
+import { hasSlices, readForkRefusals, readProcessScope, countTasks } from './process/slices.ts'
+import { readSharedMemoryUsage } from './process/writable-layer.ts'
 
 /** How long an alert stays active after its limit was last reached. */
 const ALERT_MS = 600_000
@@ -19,7 +19,10 @@ export class LimitWatch {
    * check, whose counts only serve as a baseline because they may be months old.
    */
   #refusals: ReadonlyMap<string, number> | undefined
-  readonly #met = new Map<string, { readonly alert: ServiceAlert; readonly untilMs: number }>()
+  readonly #reachedLimits = new Map<
+    string,
+    { readonly alert: ServiceAlert; readonly untilMs: number }
+  >()
   #unlimited: ServiceAlert[] = []
 
   constructor(clock: Clock) {
@@ -27,19 +30,23 @@ export class LimitWatch {
   }
 
   alerts(): ServiceAlert[] {
-    return [...[...this.#met.values()].map(({ alert }) => alert), ...this.#unlimited]
+    return [...[...this.#reachedLimits.values()].map(({ alert }) => alert), ...this.#unlimited]
   }
 
-  look(services: readonly ServiceStatus[]): void {
+  update(services: readonly ServiceStatus[]): void {
     const nowMs = this.#clock.nowMs()
-    for (const [key, { untilMs }] of this.#met) if (untilMs < nowMs) this.#met.delete(key)
-    for (const alert of [...this.#newRefusals(), ...fullFolders(services)])
-      this.#met.set(`${alert.code} ${alert.application}`, { alert, untilMs: nowMs + ALERT_MS })
-    this.#unlimited = withoutLimits(services)
+    for (const [key, { untilMs }] of this.#reachedLimits)
+      if (untilMs < nowMs) this.#reachedLimits.delete(key)
+    for (const alert of [...this.#findNewRefusals(), ...findFullSharedMemory(services)])
+      this.#reachedLimits.set(`${alert.code} ${alert.application}`, {
+        alert,
+        untilMs: nowMs + ALERT_MS,
+      })
+    this.#unlimited = findUnenforcedLimits(services)
   }
 
-  #newRefusals() {
-    const [before, now] = [this.#refusals, hasSlices() ? readRefusals() : []]
+  #findNewRefusals() {
+    const [before, now] = [this.#refusals, hasSlices() ? readForkRefusals() : []]
     this.#refusals = new Map(now.map(({ group, count }) => [group, count]))
     return now
       .filter(({ group, count }) => before !== undefined && count > (before.get(group) ?? 0))
@@ -47,23 +54,24 @@ export class LimitWatch {
   }
 }
 
-function fullFolders(services: readonly ServiceStatus[]) {
+function findFullSharedMemory(services: readonly ServiceStatus[]) {
   return services.flatMap(({ name: service, pid, spec: { application, writableLayer } }) => {
-    const { usedBytes = 0, isFull } = (pid && writableLayer && sharedMemoryOf(pid)) || {}
+    const { usedBytes = 0, isFull } = (pid && writableLayer && readSharedMemoryUsage(pid)) || {}
     return isFull ? ({ code: 'shm-limit', application, service, bytes: usedBytes } as const) : []
   })
 }
 
-function withoutLimits(services: readonly ServiceStatus[]): ServiceAlert[] {
-  const causeOf = ({ spec, pid, state, adopted }: ServiceStatus) => {
-    const isOfEngine = spec.image !== undefined && spec.application === undefined
-    if (pid === undefined || state !== 'ready' || !hasLimits(spec) || isOfEngine) return undefined
+function findUnenforcedLimits(services: readonly ServiceStatus[]): ServiceAlert[] {
+  const findCause = ({ spec, pid, state, adopted }: ServiceStatus) => {
+    const isLimitedByDocker = spec.image !== undefined && spec.application === undefined
+    if (pid === undefined || state !== 'ready' || !hasLimits(spec) || isLimitedByDocker)
+      return undefined
     if (!hasSlices()) return 'no-systemd'
-    const scope = scopeOf(pid)
-    if (scope !== undefined) return tasksOf(scope) === undefined ? 'no-controller' : undefined
+    const scope = readProcessScope(pid)
+    if (scope !== undefined) return countTasks(scope) === undefined ? 'no-controller' : undefined
     return spec.image !== undefined ? 'container' : adopted ? 'adopted' : undefined
   }
-  return [...groupBy(services, causeOf)].flatMap(([cause, some]) =>
+  return [...groupBy(services, findCause)].flatMap(([cause, some]) =>
     cause === undefined
       ? []
       : { code: 'no-limits', cause, services: [...new Set(some.map(({ name }) => name))] },

@@ -1,12 +1,12 @@
 import { type Clock, OOM_SCORES, setOomScore, sleep } from '../../../base/tools/index.ts'
 import {
   type HostMemory,
-  isShort,
+  isLowOnMemory,
   MemoryGrowth,
-  memoryReserveOf,
-  spareBytesOf,
+  computeMemoryReserveBytes,
+  computeSpareBytes,
 } from '../memory-growth.ts'
-import { oomScoreOf, type ServiceSpec } from '../spec.ts'
+import { chooseOomScore, type ServiceSpec } from '../spec.ts'
 import type { ServiceStatus } from '../status.ts'
 import type { Supervisor } from './supervisor.ts'
 
@@ -76,15 +76,15 @@ export async function guardHostMemory(deps: GuardDeps, signal: AbortSignal): Pro
   let last = { atMs: Number.NEGATIVE_INFINITY, usedBytes: 0 }
   while (!signal.aborted) {
     const host = readMemory()
-    const spareBytes = spareBytesOf(host)
+    const spareBytes = computeSpareBytes(host)
     let pauseMs = Math.min(
       HOST_PAUSE.msMax,
       Math.max(HOST_PAUSE.msMin, spareBytes / HOST_PAUSE.bytesPerMs),
     )
     // Sampling is slow and a host can stay short of memory for a long time, so only take an extra
     // sample once usage has grown by another step.
-    const stepBytes = memoryReserveOf(host.totalBytes) / (spareBytes < 0 ? 8 : 1)
-    const isWorse = isShort(host) && host.usedBytes > last.usedBytes + stepBytes
+    const stepBytes = computeMemoryReserveBytes(host.totalBytes) / (spareBytes < 0 ? 8 : 1)
+    const isWorse = isLowOnMemory(host) && host.usedBytes > last.usedBytes + stepBytes
     const isDue = clock.nowMs() >= last.atMs + GROWTH_SAMPLE_MS
     last.usedBytes = Math.min(last.usedBytes, host.usedBytes)
     if (isWorse || isDue) {
@@ -139,12 +139,12 @@ class MemoryGuard {
         : []
     })
     const host = readMemory()
-    const culprit = this.#growth.culprit(host, instances)
+    const culprit = this.#growth.findInstanceToKill(host, instances)
     for (const { instanceId, pids, spec } of instances)
       if (instanceId === culprit?.instanceId) setOomScore(pids, OOM_SCORES.build)
-      else if (instanceId === this.#raisedId) setOomScore(pids, oomScoreOf(spec) ?? 0)
+      else if (instanceId === this.#raisedId) setOomScore(pids, chooseOomScore(spec) ?? 0)
     this.#raisedId = culprit?.instanceId
-    const mustKill = culprit !== undefined && spareBytesOf(host) < 0
+    const mustKill = culprit !== undefined && computeSpareBytes(host) < 0
     if (mustKill) supervisor.killForMemory(culprit.instanceId, culprit.bytes)
     else if (isUsual)
       this.#growth.add(

@@ -1,16 +1,16 @@
 import { readFileSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
 import {
-  familyOf,
-  holderText,
+  listProcessTree,
+  describeSocketOwner,
   isConflicting,
   isLoopback,
   type ListeningSocket,
   type Log,
-  openFiles,
+  listOpenFiles,
   processIds,
   processName,
-  readProc,
+  tryProcAccess,
   readProcess,
 } from '../../../base/tools/index.ts'
 import type { ServiceSpec } from '../spec.ts'
@@ -19,7 +19,7 @@ import type { ForeignListener } from '../status.ts'
 /**
  * The Docker programs, run by root, that listen on behalf of a service whose command is `docker run`.
  */
-const ENGINE_PROGRAMS = ['docker-proxy', 'dockerd']
+const DOCKER_PROGRAMS = ['docker-proxy', 'dockerd']
 
 /**
  * Checks whether the sockets that listen on an instance's port belong to that instance. Each socket is
@@ -56,12 +56,14 @@ export class PortCheck {
    * @param sockets all listening sockets on this host
    * @param hasAnswered true if some process has just accepted a connection on the port
    */
-  problem(
+  findProblem(
     sockets: readonly ListeningSocket[],
     { wasReady, hasAnswered }: { readonly wasReady: boolean; readonly hasAnswered: boolean },
   ): string | undefined {
     const { port = 0, ip } = this.#spec
-    this.#judge(sockets.filter(socket => socket.port === port && this.#mayGetRequests(socket)))
+    this.#classifySockets(
+      sockets.filter(socket => socket.port === port && this.#mayGetRequests(socket)),
+    )
     const holders = [...this.#holders.values()]
     const holder = holders.find(name => name !== undefined)
     if (holder !== undefined && holder !== this.foreignListener?.holder)
@@ -84,17 +86,17 @@ export class PortCheck {
     return isConflicting(ip, this.#spec.ip) || (isAnyAddress && !isLoopback(ip))
   }
 
-  #judge(sockets: readonly ListeningSocket[]): void {
+  #classifySockets(sockets: readonly ListeningSocket[]): void {
     const before = this.#holders
     const fresh = sockets.filter(({ name }) => !before.has(name))
     this.#holders = new Map(sockets.map(({ name }) => [name, before.get(name)]))
     if (fresh.length === 0) return
-    const family = familyOf(this.#pid)
-    const files = new Set(family.flatMap(openFiles))
-    const uids = new Set([0, ...family.flatMap(uidsOf)])
+    const family = listProcessTree(this.#pid)
+    const files = new Set(family.flatMap(listOpenFiles))
+    const uids = new Set([0, ...family.flatMap(readUids)])
     let processes: { readonly pid: number; readonly files: ReadonlySet<string> }[] | undefined
-    const pidsOf = ({ name }: ListeningSocket) => {
-      processes ??= processIds().map(pid => ({ pid, files: new Set(openFiles(pid)) }))
+    const findPids = ({ name }: ListeningSocket) => {
+      processes ??= processIds().map(pid => ({ pid, files: new Set(listOpenFiles(pid)) }))
       return processes.filter(({ files }) => files.has(name)).map(({ pid }) => pid)
     }
     for (const socket of fresh.filter(({ name }) => !files.has(name))) {
@@ -102,13 +104,13 @@ export class PortCheck {
       if (uids.has(uid)) {
         // If no process holds the socket, it has been closed, or the agent isn't allowed to see the
         // service's open files.
-        const pids = pidsOf(socket)
+        const pids = findPids(socket)
         if (pids.length > 0 && !pids.some(pid => this.#worksForInstance(pid)))
-          this.#holders.set(name, holderText(socket, pids[0]))
+          this.#holders.set(name, describeSocketOwner(socket, pids[0]))
         continue
       }
       if (this.#foreignUser?.uid !== uid)
-        this.#foreignUser = { uid, holder: holderText(socket, pidsOf(socket)[0]) }
+        this.#foreignUser = { uid, holder: describeSocketOwner(socket, findPids(socket)[0]) }
       this.#holders.set(name, this.#foreignUser.holder)
     }
   }
@@ -121,16 +123,16 @@ export class PortCheck {
     const [main, other] = [readProcess(this.#pid), readProcess(pid)]
     if (main === undefined || other === undefined || other.session === main.session) return true
     const isNewDaemon = other.parent === 1 && Number(other.startTime) >= Number(main.startTime)
-    return isNewDaemon || ENGINE_PROGRAMS.includes(processName(pid))
+    return isNewDaemon || DOCKER_PROGRAMS.includes(processName(pid))
   }
 }
 
-function uidsOf(pid: number): number[] {
-  return (/^Uid:(.*)$/m.exec(textOf(`/proc/${pid}/status`))?.[1]?.match(/\d+/g) ?? []).map(Number)
+function readUids(pid: number): number[] {
+  return (/^Uid:(.*)$/m.exec(readProcFile(`/proc/${pid}/status`))?.[1]?.match(/\d+/g) ?? []).map(Number)
 }
 
-function textOf(path: string): string {
-  return readProc('', () => readFileSync(path, 'utf8'))
+function readProcFile(path: string): string {
+  return tryProcAccess('', () => readFileSync(path, 'utf8'))
 }
 
 /**

@@ -1,4 +1,10 @@
-import { type Clock, poll, portHolder, probe, type ProbeTarget } from '../../../base/tools/index.ts'
+import {
+  type Clock,
+  poll,
+  describePortHolder,
+  probe,
+  type ProbeTarget,
+} from '../../../base/tools/index.ts'
 import { LaunchError } from '../errors.ts'
 import type { CheckLimit, ReadyAdvice } from '../reason.ts'
 import type { ServiceSpec } from '../spec.ts'
@@ -47,7 +53,7 @@ export async function checkReadiness(
 ): Promise<Readiness> {
   let result = await probe(target, options)
   if (target.kind === 'tcp') return result
-  const url = httpsUrlOf(result.location, target.path)
+  const url = parseHttpsRedirect(result.location, target.path)
   if (url !== undefined) result = await probe({ ...target, host: url.host, isHttps: true }, options)
   const { protocol, code = 0, location } = result
   if (protocol === 'http2') return { limit: { code: 'ready-http2' } }
@@ -67,12 +73,12 @@ export async function checkReadiness(
  * were listening on the port, its responses would pass the readiness check.
  * @throws LaunchError if the port is still in use
  */
-export async function untilPortIsFree({ ip, port }: ServiceSpec, clock: Clock): Promise<void> {
+export async function waitForFreePort({ ip, port }: ServiceSpec, clock: Clock): Promise<void> {
   if (port === undefined) return
-  let holder = portHolder({ ip, port })
+  let holder = describePortHolder({ ip, port })
   if (holder === undefined) return
   const isFree = () => {
-    holder = portHolder({ ip, port })
+    holder = describePortHolder({ ip, port })
     return Promise.resolve(holder === undefined)
   }
   if (!(await poll(isFree, { ...PORT_WAIT, firstPauseMs: PORT_WAIT.pauseMs, clock })))
@@ -80,7 +86,7 @@ export async function untilPortIsFree({ ip, port }: ServiceSpec, clock: Clock): 
 }
 
 /** Returns `location` as a URL if it redirects to the same path over HTTPS, and undefined otherwise. */
-function httpsUrlOf(location: string | undefined, path: string): URL | undefined {
+function parseHttpsRedirect(location: string | undefined, path: string): URL | undefined {
   if (location === undefined || !URL.canParse(location)) return undefined
   const url = new URL(location)
   const isSamePage = url.pathname === new URL(`http://host${path}`).pathname

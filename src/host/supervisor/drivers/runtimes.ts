@@ -7,9 +7,9 @@ import type { Runtime, RuntimeDeps, RuntimeEvents } from '../runtime.ts'
 import { PRE_DEPLOY_SUFFIX, replicaName, RUN_SUFFIX, SECOND_SUFFIX, type ServiceSpec } from '../spec.ts'
 import { ContainerRuntime } from './container/container-runtime.ts'
 import type { ServicePaths } from './process/launch.ts'
-import { pathsOf, ProcessRuntime } from './process/process-runtime.ts'
+import { buildServicePaths, ProcessRuntime } from './process/process-runtime.ts'
 import { isContainerRunning } from './process/record.ts'
-import { volumeUserOf } from './volume-user.ts'
+import { toVolumeUser } from './volume-user.ts'
 
 export interface SupervisorConfig {
   /** Directory for records, locks and logs. The next agent must use the same directory. */
@@ -35,7 +35,7 @@ export class Runtimes {
     const { dockerSocket = '/var/run/docker.sock' } = config
     this.engine = new DockerClient(dockerSocket)
     this.guard = new VolumeGuard(this.engine)
-    this.volumeUserOf = spec => volumeUserOf(spec, dockerSocket)
+    this.volumeUserOf = spec => toVolumeUser(spec, dockerSocket)
   }
 
   /**
@@ -74,7 +74,7 @@ export class Runtimes {
   }
 
   pathsOf(name: string): ServicePaths {
-    return pathsOf(name, this.#config.stateDir, this.#config.runDir)
+    return buildServicePaths(name, this.#config.stateDir, this.#config.runDir)
   }
 
   /**

@@ -1,6 +1,6 @@
 import {
   type Deps,
-  freePort,
+  allocateFreePort,
   type ListeningSocket,
   listeningSockets,
   listeningPorts,
@@ -8,38 +8,44 @@ import {
   type ProbeTarget,
   type Timer,
 } from '../../../base/tools/index.ts'
-import { adoptedSpecOf } from '../adoption.ts'
-import { isFinal, mayEnd } from '../ends.ts'
+import { buildAdoptedSpec } from '../adoption.ts'
+import { isFinalExit, mayExitWithoutRestart } from '../ends.ts'
 import { LaunchError } from '../errors.ts'
 import { linesAround } from '../failure.ts'
 import { LastOutput } from '../last-output.ts'
 import { StopTimes, type Urgency } from '../grace-period.ts'
 import { MemoryTrend } from '../memory-trend.ts'
-import { ProbeExplainer, readinessTargetOf } from '../probe-rules.ts'
+import { ProbeExplainer, resolveReadinessTarget } from '../probe-rules.ts'
 import type { CheckLimit, ServiceReason } from '../reason.ts'
-import { hasNewConfigAfter } from '../replace-policy.ts'
+import { successorHasNewConfig } from '../replace-policy.ts'
 import {
   isBroken,
   isRunaway,
   type MemoryUse,
-  repeatedUseOf,
+  findRepeatedMemoryOveruse,
   type ReplaceCause,
 } from '../replacement.ts'
 import type { Instance, ReleaseOptions, Runtime, RuntimeEvents } from '../runtime.ts'
 import { ServiceCore, type ServiceEffect, type ServiceState } from '../service-core.ts'
-import { endpointOf, type Owner, saysWhenReady, type ServiceSpec, withFreePorts } from '../spec.ts'
+import {
+  toServiceEndpoint,
+  type Owner,
+  reportsOwnReadiness,
+  type ServiceSpec,
+  withFreePorts,
+} from '../spec.ts'
 import { logNewState } from '../state-log.ts'
 import type { Drainer, ServiceStatus } from '../status.ts'
-import { type Difference, differenceFrom, type ManagedService } from '../steps.ts'
-import type { EndFile } from './end-file.ts'
+import { type Difference, findDifference, type ManagedService } from '../steps.ts'
+import type { ExitFile } from './end-file.ts'
 import { PortCheck } from './port-check.ts'
-import { checkReadiness, untilPortIsFree } from './readiness.ts'
+import { checkReadiness, waitForFreePort } from './readiness.ts'
 
 export interface ServiceDeps extends Deps {
   /** Called and awaited before each start, after the instance's port has been assigned. */
   readonly beforeStart?: () => Promise<void> | undefined
   readonly createRuntime: (events: RuntimeEvents) => Runtime
-  readonly endFile: EndFile
+  readonly endFile: ExitFile
   /** Returns the latest spec, or undefined if the service is no longer wanted. */
   readonly wantedSpec: () => ServiceSpec | undefined
   readonly onChange: (status: ServiceStatus) => void
@@ -129,8 +135,8 @@ export class Service implements ManagedService {
     this.#core = new ServiceCore(spec, deps.random)
     this.#since = deps.clock.wallMs()
     this.#runtime = deps.createRuntime({
-      ending: () => this.#onEnding(),
-      ended: reason => this.#onEnd(reason),
+      ending: () => this.#onExiting(),
+      ended: reason => this.#onExit(reason),
       output: line => this.#onOutput(line),
     })
     this.adopting = this.#adopt()
@@ -170,9 +176,11 @@ export class Service implements ManagedService {
       replaceCause: this.replaceCause,
       replaced: this.replaced,
       tooLarge:
-        state === 'ready' ? (this.#tooLarge ?? repeatedUseOf(this.replaced, this.ageMs)) : undefined,
+        state === 'ready'
+          ? (this.#tooLarge ?? findRepeatedMemoryOveruse(this.replaced, this.ageMs))
+          : undefined,
       spec,
-      endpoint: endpointOf(spec),
+      endpoint: toServiceEndpoint(spec),
       successorProblem: this.successorProblem,
       lastLines: linesAround(this.#output.lines),
       findLoggedError: this.#output.findLoggedError,
@@ -183,7 +191,7 @@ export class Service implements ManagedService {
   }
 
   get #difference(): Difference | undefined {
-    return differenceFrom(this.#deps.wantedSpec(), this)
+    return findDifference(this.#deps.wantedSpec(), this)
   }
 
   /**
@@ -219,7 +227,7 @@ export class Service implements ManagedService {
    * has no probe.
    */
   get readinessTarget(): ProbeTarget | undefined {
-    return this.#instance && readinessTargetOf(this.spec, this.#instance)
+    return this.#instance && resolveReadinessTarget(this.spec, this.#instance)
   }
 
   /** Asks the supervisor to replace the instance because it is unhealthy. */
@@ -266,8 +274,9 @@ export class Service implements ManagedService {
   }
 
   /** Takes a ready instance out of rotation if another process has taken over its port. */
-  checkPort(sockets: readonly ListeningSocket[]): void {
-    if (this.#portProblem(sockets, false) !== undefined) this.#apply(this.#core.lostPort(this.#nowMs()))
+  handlePortTakeover(sockets: readonly ListeningSocket[]): void {
+    if (this.#findPortProblem(sockets, false) !== undefined)
+      this.#apply(this.#core.lostPort(this.#nowMs()))
   }
 
   /** Kills the instance without draining it. This counts as a crash, so the restart policy applies. */
@@ -337,10 +346,11 @@ export class Service implements ManagedService {
    * Checks whether the running instance holds data that `next` needs, and stores the result in
    * `holdsData`. If the check fails, the instance is assumed to hold data.
    */
-  async lookForData(next: ServiceSpec): Promise<void> {
+  async updateHoldsData(next: ServiceSpec): Promise<void> {
     this.holdsData =
-      (await this.#runtime.mustStopFirst?.(next, hasNewConfigAfter(this, next)).catch(() => true)) ===
-      true
+      (await this.#runtime
+        .mustStopFirst?.(next, successorHasNewConfig(this, next))
+        .catch(() => true)) === true
   }
 
   /**
@@ -364,7 +374,7 @@ export class Service implements ManagedService {
     const options = {
       drain: drainer !== undefined,
       timeoutMs,
-      ...this.#stopTimes.optionsFor(this.spec, cause),
+      ...this.#stopTimes.computeStopOptions(this.spec, cause),
     }
     this.#apply(this.#core.stop(this.#nowMs(), options, cause && { code: 'being-replaced', cause }))
   }
@@ -386,13 +396,13 @@ export class Service implements ManagedService {
 
   async #adopt(): Promise<void> {
     const found = await this.#runtime.find().finally(() => (this.isUnknown = false))
-    if (found === undefined) return this.#adoptEnd()
+    if (found === undefined) return this.#adoptExit()
     const { instance, wasReady, outdatedSpec, port, published, mustRestart } = found
     if (this.spec.hasAutoPort === true) this.spec = { ...this.spec, port }
     this.mustRestart = mustRestart
     const isOutdated = outdatedSpec !== undefined && this.spec.keepWhenChanged !== true
     if (isOutdated) {
-      this.spec = adoptedSpecOf(outdatedSpec, this.#deps.wantedSpec())
+      this.spec = buildAdoptedSpec(outdatedSpec, this.#deps.wantedSpec())
       this.#core = new ServiceCore(this.spec, this.#deps.random)
     }
     if (published !== undefined) this.spec = { ...this.spec, published }
@@ -402,10 +412,10 @@ export class Service implements ManagedService {
     this.#apply(this.#core.adopted(this.#nowMs(), wasReady, isOutdated))
   }
 
-  #adoptEnd(): void {
+  #adoptExit(): void {
     const { missedEnd } = this.#runtime
     const end =
-      missedEnd !== undefined && isFinal(this.spec.restart, missedEnd)
+      missedEnd !== undefined && isFinalExit(this.spec.restart, missedEnd)
         ? { reason: missedEnd, at: this.#since }
         : this.#deps.endFile.read(this.spec)
     if (end === undefined) return
@@ -416,13 +426,13 @@ export class Service implements ManagedService {
   }
 
   /**
-   * Updates the `EndFile`, which tells the next agent that the service has exited. With
+   * Updates the `ExitFile`, which tells the next agent that the service has exited. With
    * `restart.when: never`, the file is written while the service is still running, because the service
    * may exit while no agent is running.
    */
-  #noteEnd(): void {
+  #saveExitFile(): void {
     const { spec, state } = this
-    if (!mayEnd(spec.restart)) return
+    if (!mayExitWithoutRestart(spec.restart)) return
     const isLastRun =
       spec.restart.when === 'never' && this.#instance !== undefined && state !== 'stopping'
     const unknown = isLastRun ? ({ code: 'exited', status: undefined } as const) : undefined
@@ -463,7 +473,7 @@ export class Service implements ManagedService {
     this.#startAbort = new AbortController()
     this.#output.clear()
     this.#linesBeforeSignal = undefined
-    this.spec = withFreePorts(this.spec, () => freePort(this.#deps.random))
+    this.spec = withFreePorts(this.spec, () => allocateFreePort(this.#deps.random))
     try {
       await this.#finishing
       const ports = await this.#runtime.prepare?.(this.spec, this.hasNewConfig, this.#startAbort.signal)
@@ -471,7 +481,7 @@ export class Service implements ManagedService {
       await this.#deps.beforeStart?.()
       if (this.state === 'quarantined') return
       if (this.state === 'stopping') throw new LaunchError('it was stopped before it started')
-      await untilPortIsFree(this.spec, this.#deps.clock)
+      await waitForFreePort(this.spec, this.#deps.clock)
       this.#instance = await this.#runtime.start(this.spec, this.#startAbort.signal)
       this.#apply(this.#core.spawned(this.#nowMs()))
     } catch (failure) {
@@ -481,13 +491,13 @@ export class Service implements ManagedService {
   }
 
   /** Takes the instance out of rotation as soon as it is known to be exiting. */
-  #onEnding(): void {
+  #onExiting(): void {
     this.#instance = undefined
     this.#probeAbort.abort()
     this.#deps.onChange(this.status)
   }
 
-  #onEnd(end: ServiceReason): void {
+  #onExit(end: ServiceReason): void {
     const reason = this.#killReason ?? end
     this.#killReason = undefined
     this.#instance = undefined
@@ -512,11 +522,11 @@ export class Service implements ManagedService {
   }
 
   async #probe(timeoutMs: number): Promise<void> {
-    if (saysWhenReady(this.spec)) {
-      const asked = this.#instance
+    if (reportsOwnReadiness(this.spec)) {
+      const probedInstance = this.#instance
       const problem = await this.#runtime.readyProblem()
-      if (asked !== this.#instance) return
-      this.#apply(this.#core.probed(problem ?? this.#problemAfterProbe(false), this.#nowMs()))
+      if (probedInstance !== this.#instance) return
+      this.#apply(this.#core.probed(problem ?? this.#findProblemAfterProbe(false), this.#nowMs()))
       return
     }
     const target = this.readinessTarget
@@ -528,22 +538,24 @@ export class Service implements ManagedService {
     const { limit } = result
     this.#checkLimit = limit?.code === 'ready-http2' ? { ...limit, pool: this.spec.pool } : limit
     const { problem, advice } = this.#explainer.explain(result, target, instance.pid, this.#nowMs())
-    const found = problem ?? this.#problemAfterProbe(target.port === this.spec.port)
-    this.#apply(this.#core.probed(found, this.#nowMs(), advice))
+    const finalProblem = problem ?? this.#findProblemAfterProbe(target.port === this.spec.port)
+    this.#apply(this.#core.probed(finalProblem, this.#nowMs(), advice))
   }
 
   /**
    * Verifies that it was this instance that passed the probe, and not another process on its port.
    * Returns the problem, if there is one.
    */
-  #problemAfterProbe(hasAnswered: boolean): string | undefined {
-    return this.needsPort ? this.#portProblem(listeningSockets('/proc/net'), hasAnswered) : undefined
+  #findProblemAfterProbe(hasAnswered: boolean): string | undefined {
+    return this.needsPort
+      ? this.#findPortProblem(listeningSockets('/proc/net'), hasAnswered)
+      : undefined
   }
 
-  #portProblem(sockets: readonly ListeningSocket[], hasAnswered: boolean): string | undefined {
+  #findPortProblem(sockets: readonly ListeningSocket[], hasAnswered: boolean): string | undefined {
     if (this.#instance === undefined) return undefined
     this.#portCheck ??= new PortCheck(this.spec, this.#instance.pid, this.#deps.log)
-    return this.#portCheck.problem(sockets, { wasReady: this.wasReady, hasAnswered })
+    return this.#portCheck.findProblem(sockets, { wasReady: this.wasReady, hasAnswered })
   }
 
   async #runDrain(): Promise<void> {
@@ -588,7 +600,7 @@ export class Service implements ManagedService {
     this.#lastReport = report
     if (state === 'ready') this.wasReady = true
     if (state !== this.#lastState) this.#onNewState(state)
-    this.#noteEnd()
+    this.#saveExitFile()
     this.#saveRecord()
     this.#deps.onChange(this.status)
   }

@@ -19,11 +19,11 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { until } from '../../../../test/harness/wait.ts'
 import {
-  identify,
+  identifyProcess,
   isAlive,
   type Log,
   type LogFields,
-  lockHolders,
+  findLockHolders,
   readProcess,
   seededRandom,
   systemClock,
@@ -127,7 +127,7 @@ async function linesUntil(supervisor: Supervisor, last: string): Promise<readonl
 }
 
 async function gone(pid: number): Promise<void> {
-  while (identify(pid) !== undefined) await new Promise(resolve => setImmediate(resolve))
+  while (identifyProcess(pid) !== undefined) await new Promise(resolve => setImmediate(resolve))
 }
 
 /** Starts an agent in a separate process, and resolves once the agent is supervising `services`. */
@@ -485,7 +485,7 @@ test('a step that hangs is killed when it times out or when its service is stopp
   expect(reason).toMatchObject({ words: expect.stringContaining('raise its `timeout`') })
   while (printed.get(supervisor)?.length === 0) await nextLine(supervisor)
   await supervisor.stop()
-  expect(identify(Number(printed.get(supervisor)?.[0]))).toBeUndefined()
+  expect(identifyProcess(Number(printed.get(supervisor)?.[0]))).toBeUndefined()
 })
 
 test('a missing working directory is given as the reason why a service did not start', async () => {
@@ -655,7 +655,7 @@ test('the stop signal is sent after the drain, even if the drain fails', async (
   const pid = supervisor.services()[0]?.pid as number
   let wasAlive = false
   const drain = async () => {
-    wasAlive = identify(pid) !== undefined
+    wasAlive = identifyProcess(pid) !== undefined
     throw new Error('nobody answered')
   }
   await supervisor.stopServices({ drainer: drainerFrom(drain) })
@@ -675,7 +675,7 @@ test('the remaining processes of a dead service are killed, so that the next ins
   process.kill(status?.pid as number, 'SIGKILL')
   await gone(Number(status?.lastLines[0]))
   const next = await reached(supervisor, ({ state, restarts }) => state === 'ready' && restarts === 1)
-  expect(identify(next.pid as number)).toBeDefined()
+  expect(identifyProcess(next.pid as number)).toBeDefined()
 })
 
 test('detached services keep running, and the next agent adopts them without losing or repeating a line', async () => {
@@ -726,7 +726,7 @@ test('a service without a record is found by its lock, and is not started twice'
     difference: undefined,
     state: 'ready',
   })
-  expect(lockHolders(join(stateDir(), 'web.lock'))).toEqual([pid])
+  expect(findLockHolders(join(stateDir(), 'web.lock'))).toEqual([pid])
 })
 
 test('the finish command gets status 1 if a previous agent started the service', async () => {
@@ -746,7 +746,7 @@ test('the finish command gets status 1 if a previous agent started the service',
 test("a process that reused a service's pid is neither adopted nor signaled", async () => {
   const unrelated = spawn('sleep', ['60'])
   agents.push(unrelated)
-  const identity = identify(unrelated.pid as number)
+  const identity = identifyProcess(unrelated.pid as number)
   if (identity === undefined) throw new Error('the unrelated process is not there')
   const first = await supervise()
   await first.detach()
@@ -789,7 +789,7 @@ test('a service that was removed from the configuration is stopped with its own 
   await first.detach()
   const second = await supervise()
   await second.waitUntil(() => second.services().length === 0)
-  expect(identify(pid)).toBeUndefined()
+  expect(identifyProcess(pid)).toBeUndefined()
   expect(readFileSync(join(directory, 'bye'), 'utf8')).toBe('bye\n')
   expect(readdirSync(stateDir())).toEqual(['.supervisor.lock', 'ballast', ...logFiles('web')])
 })
@@ -869,7 +869,7 @@ test('a child that left the process group, as php-fpm does, is stopped with its 
   const command = "setsid sh -c 'echo $$; exec sleep 60' & exec sleep 60"
   const supervisor = await supervise({ ...sleeper, command })
   if (supervisor.services()[0]?.lastLines.length === 0) await nextLine(supervisor)
-  const child = identify(Number(supervisor.services()[0]?.lastLines[0]))
+  const child = identifyProcess(Number(supervisor.services()[0]?.lastLines[0]))
   expect(child).toBeDefined()
   await supervisor.stop()
   expect(
@@ -889,9 +889,9 @@ test("a crashed service's daemon is killed before the restart, while another ser
   await until(() => supervisor.services().every(({ lastLines }) => lastLines.length > 0))
   const [own = 0, other = 0] = supervisor.services().map(({ lastLines }) => Number(lastLines[0]))
   process.kill(supervisor.services()[0]?.pid as number, 'SIGKILL')
-  await until(() => identify(own) === undefined)
+  await until(() => identifyProcess(own) === undefined)
   expect(supervisor.services()[0]?.state).toBe('backoff')
-  expect(identify(other)).toBeDefined()
+  expect(identifyProcess(other)).toBeDefined()
 })
 
 test('a service that was killed together with its agent starts again, although its worker still holds the lock', async () => {
@@ -932,7 +932,7 @@ test('a service that is being drained during a handover keeps running, and the n
   await reached(first, status => status.state === 'stopping')
   await first.detach()
   expect(recordedPid()).toBe(pid)
-  expect(lockHolders(join(stateDir(), 'web.lock'))).toContain(pid)
+  expect(findLockHolders(join(stateDir(), 'web.lock'))).toContain(pid)
   const second = await supervise(sleeper)
   expect(second.services()).toMatchObject([{ pid, adopted: true, state: 'ready' }])
 })
@@ -944,7 +944,7 @@ test('a service that is added back while it is stopping is started again', async
   await reached(supervisor, status => status.state === 'stopping')
   await supervisor.setServices('configuration', [sleeper])
   const again = await reached(supervisor, status => status.state === 'ready' && status.pid !== pid)
-  expect(lockHolders(join(stateDir(), 'web.lock'))).toContain(again.pid)
+  expect(findLockHolders(join(stateDir(), 'web.lock'))).toContain(again.pid)
 })
 
 test('a service that writes very fast loses no line, and lines that were read are removed from the disk', async () => {
@@ -1050,12 +1050,12 @@ test('HAProxy keeps its pid and its lock when it reloads, and the next agent ado
   do
     process.kill(pid as number, 'SIGUSR2') // a master that is still starting ignores the signal
   while (!(await Promise.race([reloaded(), pause(3_000, false)])))
-  expect(lockHolders(join(stateDir(), 'haproxy.lock'))).toContain(pid)
+  expect(findLockHolders(join(stateDir(), 'haproxy.lock'))).toContain(pid)
   await first.detach()
   const second = await supervise(service)
   expect((await reached(second, status => status.state === 'ready')).pid).toBe(pid)
   await second.stop({ timeoutMs: 5000 })
-  expect(identify(pid as number)).toBeUndefined()
+  expect(identifyProcess(pid as number)).toBeUndefined()
   expect(readdirSync(stateDir())).toEqual(['ballast', ...logFiles('haproxy')])
 })
 
@@ -1299,6 +1299,6 @@ test('the oldest surplus replica loses its grace period if a new replica would e
     stops.push(await reached(supervisor, status => status.name === name && status.state === 'stopping'))
   }
   supervisor.addReplica('web')
-  supervisor.hurryAbove('web', 3)
+  supervisor.hurryExcessReplicas('web', 3)
   expect(stops.map(({ gracePeriod }) => gracePeriod?.aborted)).toEqual([true, false])
 })

@@ -13,36 +13,36 @@ import {
   probe,
 } from '../../../base/tools/index.ts'
 import { pullImage } from '../../../base/docker/index.ts'
-import { missingInstances, recordedKeysOf } from '../adoption.ts'
+import { findMissingInstances, listRecordedKeys } from '../adoption.ts'
 import { AlreadySupervisedError } from '../errors.ts'
 import type { Urgency } from '../grace-period.ts'
-import { hasNewConfigAfter, mayDrainLong, mayReplace, ReplaceBackoff } from '../replace-policy.ts'
-import { lastedMsOf, type ReplaceCause } from '../replacement.ts'
+import { successorHasNewConfig, mayDrainLong, mayReplace, ReplaceBackoff } from '../replace-policy.ts'
+import { computeLastedMs, type ReplaceCause } from '../replacement.ts'
 import type { RuntimeDeps } from '../runtime.ts'
 import {
   type Owner,
   placeholderSpec,
   PRE_DEPLOY_SUFFIX,
-  preDeploySpecOf,
-  replicaNumber,
+  buildPreDeploySpec,
+  parseReplicaNumber,
   RUN_SUFFIX,
-  scheduledSpecOf,
+  buildScheduledRunSpec,
   SECOND_SUFFIX,
   type ServiceSpec,
 } from '../spec.ts'
 import type { Drainer, ServiceStatus } from '../status.ts'
-import { type Difference, nextSteps, replacedWriterOf, type Step } from '../steps.ts'
+import { type Difference, planNextSteps, findReplacedVolumeWriter, type Step } from '../steps.ts'
 import { WantedServices } from '../wanted-services.ts'
-import { EndFile } from './end-file.ts'
+import { ExitFile } from './end-file.ts'
 import {
   deleteOldLogs,
-  logNames,
+  listLogNames,
   type ServiceLogPage,
   type LogQuery,
   readLogs,
-  serviceOf,
+  toServiceName,
 } from '../../logs/index.ts'
-import { recordedOwners } from './process/process-runtime.ts'
+import { readRecordedOwners } from './process/process-runtime.ts'
 import { CommandRun } from './command-run.ts'
 import { makeDirectories, Runtimes, type SupervisorConfig } from './runtimes.ts'
 import { Service, type ServiceDeps } from './service.ts'
@@ -56,17 +56,17 @@ const PULL_RETRY_MS = 5_000
 const NO_IMAGE =
   'the image for the new instance is not available, so the old instance keeps running; trying again'
 /** How long to wait for Docker while adopting the containers that the previous agent started. */
-const ENGINE_MS_MAX = 5_000
+const DOCKER_WAIT_MS_MAX = 5_000
 /**
  * The longest time that an instance near its `mem_limit` waits for its pool's disruption budget before
  * it stops.
  */
 const LEAK_BUDGET_WAIT_MS = 60_000
 /**
- * The timeout of `answersReadyProbe`. A process that doesn't respond within this time is considered
+ * The timeout of `respondsToReadyProbe`. A process that doesn't respond within this time is considered
  * hung.
  */
-const RESPONSE_MS = 3_000
+const PROBE_TIMEOUT_MS = 3_000
 /**
  * How long to wait for the supervisor's lock, which the previous agent may still hold while it shuts
  * down.
@@ -240,7 +240,7 @@ export class Supervisor implements AsyncDisposable {
 
   /** Returns the names of all services that have a log. */
   loggedServices(): string[] {
-    return [...new Set(logNames(this.#config.stateDir).map(serviceOf))]
+    return [...new Set(listLogNames(this.#config.stateDir).map(toServiceName))]
   }
 
   /**
@@ -254,24 +254,25 @@ export class Supervisor implements AsyncDisposable {
     if (this.#closing !== undefined) return
     const isFirstCall = !this.#wanted.owners().includes(owner)
     const keys = isFirstCall
-      ? recordedKeysOf(owner, configured, recordedOwners(this.#config.stateDir))
+      ? listRecordedKeys(owner, configured, readRecordedOwners(this.#config.stateDir))
       : []
     const recorded = keys.filter(key => !key.endsWith(PRE_DEPLOY_SUFFIX) && !key.endsWith(RUN_SUFFIX))
     const running = this.#ownedBy(owner).flatMap(({ isSurplus, spec }) => (isSurplus ? [] : spec.name))
-    this.#wanted.set(owner, configured, running, recorded.map(serviceOf))
-    const wanted = this.#wanted.of(owner)
+    this.#wanted.set(owner, configured, running, recorded.map(toServiceName))
+    const wanted = this.#wanted.listWanted(owner)
     // New stop settings, limits and registries also apply to running services.
     for (const { name, stop, scale, register } of wanted)
-      for (const service of this.#named(name)) service.spec = { ...service.spec, stop, scale, register }
+      for (const service of this.#findByName(name))
+        service.spec = { ...service.spec, stop, scale, register }
     this.#stoppedOwners.delete(owner)
     this.#configurations.notify()
     for (const key of keys.filter(key => !recorded.includes(key))) {
-      const name = serviceOf(key)
+      const name = toServiceName(key)
       const spec = configured.find(spec => spec.name === name) ?? placeholderSpec(name)
-      if (key.endsWith(PRE_DEPLOY_SUFFIX)) this.#addCommand(preDeploySpecOf(spec), 'adopt')
-      else this.adoptedRuns.set(name, this.#addCommand(scheduledSpecOf(spec), 'adopt'))
+      if (key.endsWith(PRE_DEPLOY_SUFFIX)) this.#addCommand(buildPreDeploySpec(spec), 'adopt')
+      else this.adoptedRuns.set(name, this.#addCommand(buildScheduledRunSpec(spec), 'adopt'))
     }
-    const missing = missingInstances(wanted, recorded, name => this.#named(name).length > 0)
+    const missing = findMissingInstances(wanted, recorded, name => this.#findByName(name).length > 0)
     await this.#add(missing, owner, !isFirstCall)
   }
 
@@ -281,7 +282,7 @@ export class Supervisor implements AsyncDisposable {
    */
   replicasOf(service: string): ServiceStatus[] {
     return this.#ownedBy('configuration')
-      .filter(({ spec }) => replicaNumber(service, spec.name) !== undefined)
+      .filter(({ spec }) => parseReplicaNumber(service, spec.name) !== undefined)
       .map(({ status }) => status)
   }
 
@@ -292,8 +293,8 @@ export class Supervisor implements AsyncDisposable {
    *   stopped
    */
   addReplica(service: string): string | undefined {
-    if (this.#isEnding('configuration')) return undefined
-    const spec = this.#wanted.addReplica(service, name => this.#named(name).length > 0)
+    if (this.#isStopping('configuration')) return undefined
+    const spec = this.#wanted.addReplica(service, name => this.#findByName(name).length > 0)
     if (spec === undefined) return undefined
     const { name } = spec
     this.#add(new Map([[name, spec]]), 'configuration', false).catch((failure: unknown) =>
@@ -305,7 +306,7 @@ export class Supervisor implements AsyncDisposable {
   /** Drains and stops a replica, without waiting for other services on this host. */
   removeReplica(name: string, urgency: Urgency = 'urgent'): void {
     this.#wanted.removeReplica(name)
-    for (const service of this.#named(name)) service.markSurplus(urgency)
+    for (const service of this.#findByName(name)) service.markSurplus(urgency)
     this.#schedule()
   }
 
@@ -315,15 +316,15 @@ export class Supervisor implements AsyncDisposable {
    */
   hurry(service: string): void {
     for (const replica of this.#services.values())
-      if (replicaNumber(service, replica.spec.name) !== undefined) replica.hurry()
+      if (parseReplicaNumber(service, replica.spec.name) !== undefined) replica.hurry()
   }
 
   /**
    * Limits a service to `max` replicas, counting both the wanted replicas and the surplus ones that are
    * in a grace period. If there are more, their grace periods are cut short, oldest first.
    */
-  hurryAbove(service: string, max: number): void {
-    const isOwn = (name: string) => replicaNumber(service, name) !== undefined
+  hurryExcessReplicas(service: string, max: number): void {
+    const isOwn = (name: string) => parseReplicaNumber(service, name) !== undefined
     const capacity = Math.max(0, max - this.#wanted.replicaNames(service).length)
     const lingering = [...this.#services.values()]
       .filter(
@@ -346,9 +347,9 @@ export class Supervisor implements AsyncDisposable {
 
   /**
    * Pulls a service's image if Docker doesn't have it, or if `isAlwaysPulled` is true.
-   * @throws EngineError, EngineUnreachableError
+   * @throws DockerError, DockerUnreachableError
    */
-  async pullImageOf({ image }: ServiceSpec, isAlwaysPulled = false): Promise<void> {
+  async pullServiceImage({ image }: ServiceSpec, isAlwaysPulled = false): Promise<void> {
     if (image !== undefined)
       await pullImage(this.#runtimes.engine, image, isAlwaysPulled, this.#ended.signal)
   }
@@ -380,7 +381,7 @@ export class Supervisor implements AsyncDisposable {
    * already waiting for the disruption budget, this ends the wait.
    */
   restart(name: string): void {
-    for (const service of this.#named(name)) service.restart()
+    for (const service of this.#findByName(name)) service.restart()
   }
 
   /**
@@ -390,8 +391,8 @@ export class Supervisor implements AsyncDisposable {
    * @returns false if the instance isn't being replaced now. The caller may try again later
    */
   replace(instanceId: string, cause: ReplaceCause): boolean {
-    const service = this.#withInstance(instanceId)
-    if (service === undefined || this.#isEnding(service.owner)) return false
+    const service = this.#findByInstanceId(instanceId)
+    if (service === undefined || this.#isStopping(service.owner)) return false
     const all = [...this.#services.values()]
     if (!mayReplace(service, cause, all, this.#replaceBackoff, this.#deps.clock.nowMs())) return false
     const { name, pid } = service.status
@@ -405,10 +406,10 @@ export class Supervisor implements AsyncDisposable {
    * Returns true if the instance responds to an HTTP request for `ready.http` (default `/`) with any
    * status. An open port alone isn't enough.
    */
-  async answersReadyProbe(instanceId: string): Promise<boolean> {
-    const target = this.#withInstance(instanceId)?.readinessTarget
+  async respondsToReadyProbe(instanceId: string): Promise<boolean> {
+    const target = this.#findByInstanceId(instanceId)?.readinessTarget
     if (target === undefined) return false
-    const options = { timeoutMs: RESPONSE_MS, clock: this.#deps.clock, signal: this.#ended.signal }
+    const options = { timeoutMs: PROBE_TIMEOUT_MS, clock: this.#deps.clock, signal: this.#ended.signal }
     return (await probe({ path: '/', ...target, kind: 'http' }, options)).code !== undefined
   }
 
@@ -417,14 +418,14 @@ export class Supervisor implements AsyncDisposable {
    * `mem_limit`.
    */
   reportMemory(instanceId: string, bytes: number): void {
-    const service = this.#withInstance(instanceId)
+    const service = this.#findByInstanceId(instanceId)
     const limitBytes = service?.spec.mem_limit
     if (limitBytes !== undefined && service?.addMemorySample({ bytes, limitBytes }) === true)
       this.replace(instanceId, {
         code: 'memory-limit',
         bytes,
         limitBytes,
-        lastedMs: lastedMsOf(service.replaced, service.ageMs),
+        lastedMs: computeLastedMs(service.replaced, service.ageMs),
       })
   }
 
@@ -434,7 +435,7 @@ export class Supervisor implements AsyncDisposable {
    * @param bytes the instance's memory usage, which is reported with the reason
    */
   killForMemory(instanceId: string, bytes: number): void {
-    this.#withInstance(instanceId)?.kill({ code: 'out-of-memory', bytes })
+    this.#findByInstanceId(instanceId)?.kill({ code: 'out-of-memory', bytes })
   }
 
   /**
@@ -443,17 +444,17 @@ export class Supervisor implements AsyncDisposable {
    * @throws StateDirError
    */
   runPreDeploy(spec: ServiceSpec): CommandRun | undefined {
-    return this.#startCommand(preDeploySpecOf(spec))
+    return this.#startCommand(buildPreDeploySpec(spec))
   }
 
   /** Like `runPreDeploy`, but starts a run of a scheduled service. It has no time limit. */
   runScheduled(spec: ServiceSpec): CommandRun | undefined {
-    return this.#startCommand(scheduledSpecOf(spec))
+    return this.#startCommand(buildScheduledRunSpec(spec))
   }
 
   /** Returns the names of the services whose `pre_deploy` command or scheduled run is in progress. */
   runningCommands(): string[] {
-    return [...this.#commands.keys()].map(serviceOf)
+    return [...this.#commands.keys()].map(toServiceName)
   }
 
   /**
@@ -463,7 +464,7 @@ export class Supervisor implements AsyncDisposable {
   blockedChange():
     | { readonly outdated: readonly string[]; readonly failed: readonly ServiceStatus[] }
     | undefined {
-    const waiting = this.#steps('configuration').filter(step => step.kind === 'wait-for-ready')
+    const waiting = this.#planSteps('configuration').filter(step => step.kind === 'wait-for-ready')
     if (waiting.length === 0) return undefined
     const unready = new Set(waiting.flatMap(step => step.unready))
     const failed = this.services().filter(
@@ -471,7 +472,7 @@ export class Supervisor implements AsyncDisposable {
     )
     return failed.length === 0
       ? undefined
-      : { outdated: waiting.map(({ key }) => serviceOf(key)), failed }
+      : { outdated: waiting.map(({ key }) => toServiceName(key)), failed }
   }
 
   /**
@@ -550,11 +551,11 @@ export class Supervisor implements AsyncDisposable {
     })
   }
 
-  #named(name: string): Service[] {
+  #findByName(name: string): Service[] {
     return [...this.#services.values()].filter(({ spec }) => spec.name === name)
   }
 
-  #withInstance(id: string): Service | undefined {
+  #findByInstanceId(id: string): Service | undefined {
     return [...this.#services.values()].find(({ instanceId }) => instanceId === id)
   }
 
@@ -565,15 +566,15 @@ export class Supervisor implements AsyncDisposable {
   /**
    * Returns the other instances with the same name, which are the instance's predecessor or successor.
    */
-  #othersOf(service: Service): Service[] {
-    return this.#named(service.spec.name).filter(other => other !== service)
+  #listOtherInstances(service: Service): Service[] {
+    return this.#findByName(service.spec.name).filter(other => other !== service)
   }
 
   /**
    * Returns true if the owner's services are being stopped or the supervisor is shutting down, so that
    * none of them may start.
    */
-  #isEnding(owner: Owner): boolean {
+  #isStopping(owner: Owner): boolean {
     return this.#closing !== undefined || this.#stoppedOwners.has(owner)
   }
 
@@ -587,18 +588,18 @@ export class Supervisor implements AsyncDisposable {
     hasNewConfig: boolean,
     replaced?: ReplaceCause,
   ): Promise<void> {
-    const added = [...specs].map(([key, spec]) => this.#make(key, spec, owner, hasNewConfig))
+    const added = [...specs].map(([key, spec]) => this.#createService(key, spec, owner, hasNewConfig))
     for (const service of added) {
       service.replaced = replaced
       this.#services.set(service.key, service)
     }
     // No service starts before all are adopted, because an adopted one could use the same port.
-    await this.#waitForEngine(Promise.all(added.map(({ adopting }) => adopting)))
-    const containers = this.#begin(added.filter(({ spec }) => spec.image !== undefined))
+    await this.#waitForDocker(Promise.all(added.map(({ adopting }) => adopting)))
+    const containers = this.#activate(added.filter(({ spec }) => spec.image !== undefined))
     containers.catch((failure: unknown) =>
       this.#deps.log.error({ reason: messageOf(failure) }, 'cannot adopt containers'),
     )
-    await this.#begin(added.filter(({ spec }) => spec.image === undefined))
+    await this.#activate(added.filter(({ spec }) => spec.image === undefined))
     // Don't wait for containers or services with `before` steps, because image pulls and steps can take
     // a long time.
     const quick = [...this.#services.values()].filter(
@@ -611,9 +612,9 @@ export class Supervisor implements AsyncDisposable {
    * Waits for adoption to finish, but only for a limited time, because a hung Docker daemon must not
    * delay services that run as processes.
    */
-  async #waitForEngine(adopted: Promise<unknown>): Promise<void> {
+  async #waitForDocker(adopted: Promise<unknown>): Promise<void> {
     const isAdopted = new AbortController()
-    const timeout = sleep(this.#deps.clock, ENGINE_MS_MAX, isAdopted.signal).catch(() => undefined)
+    const timeout = sleep(this.#deps.clock, DOCKER_WAIT_MS_MAX, isAdopted.signal).catch(() => undefined)
     await Promise.race([adopted, timeout]).finally(() => isAdopted.abort())
   }
 
@@ -621,11 +622,11 @@ export class Supervisor implements AsyncDisposable {
    * Waits until all the new services have been adopted, and then lets the supervisor start and stop
    * them.
    */
-  async #begin(added: readonly Service[]): Promise<void> {
+  async #activate(added: readonly Service[]): Promise<void> {
     await Promise.all(added.map(({ adopting }) => adopting))
     await this.#removeDuplicates(added)
     for (const { spec } of added) {
-      const hasEnded = this.#named(spec.name).every(({ state }) => state === 'stopped')
+      const hasEnded = this.#findByName(spec.name).every(({ state }) => state === 'stopped')
       if (this.#wanted.takeRecordedReplica(spec.name) && hasEnded) this.removeReplica(spec.name)
     }
     for (const service of added) service.isBusy = false
@@ -638,14 +639,14 @@ export class Supervisor implements AsyncDisposable {
    */
   async #removeDuplicates(added: readonly Service[]): Promise<void> {
     for (const service of added) {
-      const others = this.#othersOf(service)
+      const others = this.#listOtherInstances(service)
       if (service.state !== 'stopped' || !others.some(other => added.includes(other))) continue
       await service.release({ remove: true, startsAgain: true })
       this.#services.delete(service.key)
     }
   }
 
-  #make(key: string, spec: ServiceSpec, owner: Owner, hasNewConfig: boolean): Service {
+  #createService(key: string, spec: ServiceSpec, owner: Owner, hasNewConfig: boolean): Service {
     const { name } = spec
     const log = this.#deps.log.child({ service: name })
     const deps = { ...this.#deps, log, owner }
@@ -655,7 +656,7 @@ export class Supervisor implements AsyncDisposable {
         const isWanted = this.#wanted.find(owner, name) !== undefined
         return this.#runtimes.create(key, spec, isWanted, deps, events)
       },
-      endFile: new EndFile(this.#runtimes.pathsOf(key).end, log),
+      endFile: new ExitFile(this.#runtimes.pathsOf(key).end, log),
       wantedSpec: () => this.#wanted.find(owner, name),
       onOutput: line => this.#output.notify({ spec, owner, line }),
       onChange: status => {
@@ -666,7 +667,7 @@ export class Supervisor implements AsyncDisposable {
   }
 
   #startCommand(spec: ServiceSpec): CommandRun | undefined {
-    if (this.#isEnding('configuration') || this.#commands.has(spec.name)) return undefined
+    if (this.#isStopping('configuration') || this.#commands.has(spec.name)) return undefined
     return this.#addCommand(spec, 'start')
   }
 
@@ -699,26 +700,33 @@ export class Supervisor implements AsyncDisposable {
 
   #reconcile(): void {
     for (const owner of this.#wanted.owners()) {
-      for (const step of this.#steps(owner)) this.#perform(step)
+      for (const step of this.#planSteps(owner)) this.#perform(step)
     }
     this.#logBlockedChange()
     for (const check of this.#waiters) check()
   }
 
-  #steps(owner: Owner): Step[] {
-    if (this.#isEnding(owner)) return []
+  #planSteps(owner: Owner): Step[] {
+    if (this.#isStopping(owner)) return []
     const owned = this.#ownedBy(owner).filter(({ isBusy }) => !isBusy)
     const canStopSafely = owner !== 'configuration' || this.#drainer !== undefined
     const keepsRemoved = owner === 'configuration' && this.#wanted.keepsRemoved
     // Plan each application separately, so that its services wait for each other but not for the
     // services of other applications.
-    const wanted = this.#wanted.of(owner)
+    const wanted = this.#wanted.listWanted(owner)
     const specs = new Map(wanted.map(spec => [spec.name, spec]))
     const groups = groupBy(owned, ({ spec }) => (specs.get(spec.name) ?? spec).application ?? '')
     const wantedBy = groupBy(wanted, ({ application = '' }) => application)
-    const writerFor = (spec: ServiceSpec) => replacedWriterOf(spec, this.#ownedBy(owner), specs)
+    const findReplacedWriter = (spec: ServiceSpec) =>
+      findReplacedVolumeWriter(spec, this.#ownedBy(owner), specs)
     return [...groups].flatMap(([application, managed]) =>
-      nextSteps(wantedBy.get(application) ?? [], managed, canStopSafely, keepsRemoved, writerFor),
+      planNextSteps(
+        wantedBy.get(application) ?? [],
+        managed,
+        canStopSafely,
+        keepsRemoved,
+        findReplacedWriter,
+      ),
     )
   }
 
@@ -728,7 +736,7 @@ export class Supervisor implements AsyncDisposable {
     // A name can have at most two instances. If the successor is outdated too, cut short the older
     // instance's grace period to make room.
     if ((step.kind === 'start-beside' || step.kind === 'stop') && !service.isSurplus)
-      for (const other of this.#othersOf(service)) other.hurry()
+      for (const other of this.#listOtherInstances(service)) other.hurry()
     if (step.kind === 'start') service.start()
     else if (step.kind === 'remove') void this.#remove(service)
     else if (step.kind === 'wait-for-port')
@@ -743,18 +751,18 @@ export class Supervisor implements AsyncDisposable {
     const next = this.#wanted.find(service.owner, service.spec.name)
     if (next !== undefined && service.status.instance?.isContainer) {
       service.isBusy = true
-      await service.lookForData(next)
+      await service.updateHoldsData(next)
       service.isBusy = false
       this.#schedule()
-      if (service.holdsData || !service.status.difference || this.#isEnding(service.owner)) return
+      if (service.holdsData || !service.status.difference || this.#isStopping(service.owner)) return
     }
-    await this.#addWanted(service)
+    await this.#addSuccessor(service)
   }
 
   async #stopWithinBudget(service: Service): Promise<void> {
     if (service.isWaitingForBudget || service.isBusy || this.#withoutImage.has(service)) return
     service.isBusy = true // Prevents a second call, which would end the wait for the disruption budget.
-    const hasImage = await this.#hasImageForSuccessor(service)
+    const hasImage = await this.#pullSuccessorImage(service)
     service.isBusy = false
     this.#schedule()
     if (!hasImage) return
@@ -763,14 +771,14 @@ export class Supervisor implements AsyncDisposable {
     if (drainer !== undefined) await service.waitForBudget(drainer, limit)
     // While the service waited, the configuration or the agent's own state may have changed.
     const { difference, pid, name } = service.status
-    if (difference === undefined || service.state === 'stopping' || this.#isEnding(service.owner))
+    if (difference === undefined || service.state === 'stopping' || this.#isStopping(service.owner))
       return
     this.#deps.log.info(
       { service: name, pid },
       STOP_REASONS[service.isSurplus ? 'surplus' : difference],
     )
     const next = this.#wanted.find(service.owner, name)
-    if (mayDrainLong(service, next, this.#othersOf(service))) service.allowLongDrain()
+    if (mayDrainLong(service, next, this.#listOtherInstances(service))) service.allowLongDrain()
     else if (next !== undefined || service.isSurplus) service.allowTransfers()
     service.stop(drainer)
   }
@@ -779,12 +787,12 @@ export class Supervisor implements AsyncDisposable {
    * Pulls the image for the next instance while the old instance is still running. Returns false if the
    * pull failed.
    */
-  async #hasImageForSuccessor(service: Service): Promise<boolean> {
+  async #pullSuccessorImage(service: Service): Promise<boolean> {
     const next = this.#wanted.find(service.owner, service.spec.name)
-    if (next?.image === undefined || service.state !== 'ready' || !hasNewConfigAfter(service, next))
+    if (next?.image === undefined || service.state !== 'ready' || !successorHasNewConfig(service, next))
       return true
     try {
-      await this.pullImageOf(next, next.pull_policy === 'always')
+      await this.pullServiceImage(next, next.pull_policy === 'always')
       service.successorProblem = undefined
       return true
     } catch (failure) {
@@ -806,24 +814,24 @@ export class Supervisor implements AsyncDisposable {
   async #remove(service: Service): Promise<void> {
     service.isBusy = true
     const next = this.#wanted.find(service.owner, service.spec.name)
-    const startsAgain = next?.image !== undefined && this.#othersOf(service).length === 0
+    const startsAgain = next?.image !== undefined && this.#listOtherInstances(service).length === 0
     await service.release({ remove: true, startsAgain })
     this.#services.delete(service.key)
-    if (this.#isEnding(service.owner)) return
-    await this.#addWanted(service)
+    if (this.#isStopping(service.owner)) return
+    await this.#addSuccessor(service)
     // Tell listeners that its name and port are now free.
     if (service.isSurplus) this.#changes.notify(service.status)
     this.#schedule()
   }
 
   /** Adds the successor of an outdated service, if a service with its name is still wanted. */
-  async #addWanted(outdated: Service): Promise<void> {
+  async #addSuccessor(outdated: Service): Promise<void> {
     const { owner, spec } = outdated
     const { name } = spec
     const wanted = this.#wanted.find(owner, name)
-    if (wanted === undefined || this.#othersOf(outdated).length > 0) return
+    if (wanted === undefined || this.#listOtherInstances(outdated).length > 0) return
     const key = this.#services.has(name) ? `${name}${SECOND_SUFFIX}` : name
-    const hasNewConfig = hasNewConfigAfter(outdated, wanted)
+    const hasNewConfig = successorHasNewConfig(outdated, wanted)
     await this.#add(new Map([[key, wanted]]), owner, hasNewConfig, outdated.replaceCause).catch(
       (failure: unknown) =>
         this.#deps.log.error({ service: name, reason: messageOf(failure) }, 'cannot start a service'),
@@ -847,7 +855,7 @@ export class Supervisor implements AsyncDisposable {
       try {
         const servers = [...this.#services.values()].filter(({ needsPort }) => needsPort)
         const sockets = servers.length === 0 ? [] : listeningSockets('/proc/net')
-        for (const service of servers) service.checkPort(sockets)
+        for (const service of servers) service.handlePortTakeover(sockets)
       } catch (failure) {
         this.#deps.log.warn(
           { reason: messageOf(failure) },

@@ -1,4 +1,4 @@
-import { shortNameOf } from '../../../cluster/tags/tags.ts'
+import { toShortName } from '../../../cluster/tags/tags.ts'
 import { Volumes, type VolumeUser } from '../../volumes/index.ts'
 import type { ServiceSpec } from '../spec.ts'
 
@@ -6,10 +6,10 @@ import type { ServiceSpec } from '../spec.ts'
  * Returns the service's name, mounts and volumes in the form that `VolumeGuard` needs. `volumes` is
  * undefined if the service doesn't belong to an application.
  */
-export function volumeUserOf(spec: ServiceSpec, dockerSocket: string): VolumeUser {
+export function toVolumeUser(spec: ServiceSpec, dockerSocket: string): VolumeUser {
   const { name, replicaOf = name, mounts = [], application, applicationFolder, user = '' } = spec
   if (application === undefined || applicationFolder === undefined)
     return { service: replicaOf, mounts, volumes: undefined }
   const volumes = new Volumes({ application, directory: applicationFolder, user, dockerSocket })
-  return { service: shortNameOf(replicaOf), mounts, volumes }
+  return { service: toShortName(replicaOf), mounts, volumes }
 }

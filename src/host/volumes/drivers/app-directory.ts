@@ -9,11 +9,11 @@ import {
   OOM_SCORES,
   run,
   type RunOptions,
-  scriptCommand,
-  withOomScore,
+  buildScriptCommand,
+  buildOomScorePrefix,
 } from '../../../base/tools/index.ts'
 
-const places = new WeakMap<AppDirectory, { path: string; inode: string }>()
+const hiddenLocations = new WeakMap<AppDirectory, { path: string; inode: string }>()
 
 /**
  * A directory whose contents an application controls. Code outside this module can't get at its path.
@@ -29,7 +29,7 @@ export class AppDirectory {
    *   different directory by the time it is mounted, the confined program doesn't run.
    */
   constructor(path: string, inode = '') {
-    places.set(this, { path, inode })
+    hiddenLocations.set(this, { path, inode })
   }
 }
 
@@ -38,7 +38,7 @@ export class AppDirectory {
  * the result only to access the directory itself, never a path inside it.
  */
 export function revealPath(directory: AppDirectory): string {
-  return places.get(directory)?.path as string
+  return hiddenLocations.get(directory)?.path as string
 }
 
 /**
@@ -87,10 +87,10 @@ export async function runConfined(command: readonly string[], options: Confineme
     Object.entries(all).flatMap(([target, directory]) => [
       mode,
       revealPath(directory),
-      places.get(directory)?.inode ?? '',
+      hiddenLocations.get(directory)?.inode ?? '',
       target,
     ])
-  const script = scriptCommand(
+  const script = buildScriptCommand(
     'confine.sh',
     ['-all', ...[...FILE_CAPABILITIES, ...capabilities].map(name => `+${name}`)].join(','),
     ...mounts('ro', read),
@@ -100,7 +100,7 @@ export async function runConfined(command: readonly string[], options: Confineme
   )
   // The application's files determine how much memory the program needs, so the program must not
   // inherit the agent's protection from the OOM killer.
-  const prefix = [...withOomScore(OOM_SCORES.build), 'setpriv', '--pdeathsig', 'KILL']
+  const prefix = [...buildOomScorePrefix(OOM_SCORES.build), 'setpriv', '--pdeathsig', 'KILL']
   return await run([...prefix, 'unshare', ...NAMESPACES, ...script], {
     failure: 'a file operation failed:',
     ...others,

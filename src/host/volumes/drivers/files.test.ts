@@ -22,12 +22,19 @@ import {
 import { processIds } from '../../../base/tools/drivers/process-identity.ts'
 import { DATA_DIR } from '../mounts.ts'
 import { AppDirectory, runConfined } from './app-directory.ts'
-import { adoptFiles, copyFiles, findSqliteFiles, listFiles, packFiles, unpackFiles } from './files.ts'
+import {
+  sanitizeImportedFiles,
+  copyFiles,
+  findSqliteFiles,
+  listFiles,
+  packFiles,
+  unpackFiles,
+} from './files.ts'
 import { packLiveFiles } from './live-files.ts'
 import { renameOrDelete } from './rename-or-delete.ts'
 import { Replacement } from './replacement.ts'
 import { makeDirectory } from './snapshots.ts'
-import { fromArchive, fromWrittenFiles } from './sources.ts'
+import { createArchiveSource, createWrittenFilesSource } from './sources.ts'
 
 const { signal } = new AbortController()
 const SECRET = 'SQLite format 3\0top secret'.padEnd(512)
@@ -101,7 +108,7 @@ describe("an application's files", () => {
       unpackFiles(chunksOf(buildTar([{ name, text: 'evil' }])), data, { into })
     await expect(unpack('secret', 'link')).rejects.toThrow('cannot unpack')
     await expect(unpack('link/secret', '.')).rejects.toThrow('cannot unpack')
-    await adoptFiles(data, { ids: '7:7', mode: '755' })
+    await sanitizeImportedFiles(data, { ids: '7:7', mode: '755' })
     await renameOrDelete({ delete: data })
     expect(existsSync(`${root}/data`)).toBe(false)
     expectOutsideUntouched()
@@ -187,7 +194,7 @@ test.for([
   sh('ln -s link/secret data/file-wal')
   const volumes = volumesIn(root)
   const read = () => chunksOf(buildTar([{ name, text: 'evil' }]))
-  const source = fromWrittenFiles(volumes, [{ into: '.', read }])
+  const source = createWrittenFilesSource(volumes, [{ into: '.', read }])
   await new Replacement(volumes)
     .stage(DATA_DIR, source, signal)
     .catch(failure => expect(failure.message).toContain('cannot add the written files'))
@@ -273,9 +280,9 @@ describe('a hostile archive', () => {
     await expect(unpackFiles(chunksOf(archive), makeEmpty())).rejects.toThrow(REFUSAL)
 
     const volumes = volumesIn(root)
-    const source = fromArchive({ format: 'tar', chunks: chunksOf(archive) })
+    const source = createArchiveSource({ format: 'tar', chunks: chunksOf(archive) })
     await expect(new Replacement(volumes).stage(DATA_DIR, source, signal)).rejects.toThrow(REFUSAL)
-    expect(await new Replacement(volumes).isUnsettled()).toBe(false)
+    expect(await new Replacement(volumes).hasUnfinishedWork()).toBe(false)
     expect(readTree(`${root}/data`)).toEqual({ page: 'own' })
     expectOutsideUntouched()
   })
@@ -296,7 +303,7 @@ describe('a hostile archive', () => {
     const { root, sh, makeEmpty } = makeHost()
     const chunks = chunksOf(tar({ name: 'shell', text: 'x', mode: 0o6755 }))
     const staged = { volume: 'any', files: makeEmpty('staged'), dump: '', disk: root }
-    await fromArchive({ format: 'tar', chunks }, owner)(staged, signal)
+    await createArchiveSource({ format: 'tar', chunks }, owner)(staged, signal)
     expect(sh('stat -c "%a %u" staged/shell')).toBe(`755 ${uid}`)
   })
 })

@@ -24,13 +24,13 @@ export interface FileEntry {
   readonly changedMs: number
 }
 
-const SURVEY = { ignoresMounts: true }
+const SCAN_OPTIONS = { ignoresMounts: true }
 /**
  * The longest path that `listFiles` accepts. The kernel limits paths to 4,095 bytes, so neither `tar`
  * nor restic could read a file with a much longer path.
  */
 const PATH_BYTES_MAX = 4_000
-const SURVEY_MS_MAX = 60_000
+const SCAN_TIMEOUT_MS = 60_000
 /**
  * How much disk space must remain free after a copy. A copy that is smaller than this only has to leave
  * its own size free.
@@ -53,7 +53,7 @@ export const PACK = `${TAR} --create --sparse --format=posix --null --no-recursi
  */
 export async function* listFiles(
   directories: Readonly<Record<string, AppDirectory>>,
-  signal: AbortSignal = AbortSignal.timeout(SURVEY_MS_MAX),
+  signal: AbortSignal = AbortSignal.timeout(SCAN_TIMEOUT_MS),
 ): AsyncGenerator<FileEntry> {
   const existing = Object.entries(directories).filter(([, each]) => existsSync(revealPath(each)))
   if (existing.length === 0) return
@@ -74,7 +74,7 @@ export async function* listFiles(
   const command = ['nice', 'sh', '-c', '"$@" 2>/dev/null || [ $? = 1 ]', 'find', ...find]
   let rest = ''
   for await (const chunk of streamOutput(
-    io => runConfined(command, { ...io, ...SURVEY, read }),
+    io => runConfined(command, { ...io, ...SCAN_OPTIONS, read }),
     signal,
   )) {
     const lines = (rest + chunk.toString('latin1')).split('\0')
@@ -97,8 +97,8 @@ export async function* listFiles(
 export async function hasFiles(directory: AppDirectory): Promise<boolean> {
   if (!existsSync(revealPath(directory))) return false
   const find = ['find', '/files', '!', '-type', 'd', '-printf', 'x', '-quit']
-  const signal = AbortSignal.timeout(SURVEY_MS_MAX)
-  const options = { ...SURVEY, read: { '/files': directory }, signal }
+  const signal = AbortSignal.timeout(SCAN_TIMEOUT_MS)
+  const options = { ...SCAN_OPTIONS, read: { '/files': directory }, signal }
   return (await runConfined(find, options).catch(() => 'x')) !== ''
 }
 
@@ -106,7 +106,7 @@ export async function hasFiles(directory: AppDirectory): Promise<boolean> {
  * Returns the disk usage of a directory: 0 if it is missing, and Infinity if it can't be counted in
  * time.
  */
-export async function measure(
+export async function measureDirectoryUsage(
   directory: AppDirectory,
   unit: 'bytes' | 'inodes' = 'bytes',
   signal?: AbortSignal,
@@ -115,9 +115,9 @@ export async function measure(
   // Ignore errors from `du`, because it still prints a total if files are deleted while it counts.
   const du = `du -s ${unit === 'bytes' ? '--block-size=1' : '--inodes'} /files 2>/dev/null || :`
   const output = await runConfined(['nice', 'sh', '-c', du], {
-    ...SURVEY,
+    ...SCAN_OPTIONS,
     read: { '/files': directory },
-    signal: AbortSignal.any([AbortSignal.timeout(SURVEY_MS_MAX / 2), ...(signal ? [signal] : [])]),
+    signal: AbortSignal.any([AbortSignal.timeout(SCAN_TIMEOUT_MS / 2), ...(signal ? [signal] : [])]),
   }).catch(() => '')
   return output === '' ? Infinity : Number.parseInt(output, 10)
 }
@@ -126,8 +126,8 @@ export async function measure(
  * Returns how many more bytes must be free on the disk at `path` to hold a copy of `directory`. Returns
  * 0 if the copy fits, or if the directory's size can't be measured.
  */
-export async function measureMissingRoom(directory: AppDirectory, path: string): Promise<number> {
-  const bytes = await measure(directory)
+export async function measureMissingSpace(directory: AppDirectory, path: string): Promise<number> {
+  const bytes = await measureDirectoryUsage(directory)
   const { bavail, bsize } = statfsSync(path)
   if (!Number.isFinite(bytes)) return 0
   return Math.max(0, bytes + Math.min(bytes, RESERVE_BYTES) - bavail * bsize)
@@ -148,10 +148,10 @@ export async function findSqliteFiles(
         [ "$header" = 'SQLite format 3' ] && printf '%s\\0' "$path"
     done; true`
   const output = await runConfined([...BASH, '-c', script], {
-    ...SURVEY,
+    ...SCAN_OPTIONS,
     read: { '/files': directory },
     input: joinPaths(paths),
-    signal: AbortSignal.timeout(SURVEY_MS_MAX),
+    signal: AbortSignal.timeout(SCAN_TIMEOUT_MS),
   })
   return output.split('\0').slice(0, -1)
 }
@@ -164,9 +164,9 @@ export async function readPostgresMajor(directory: AppDirectory): Promise<number
   const script =
     'find /files -maxdepth 3 -name base -prune -o -type f -name PG_VERSION -exec head -c 9 {} +'
   const text = await runConfined(['sh', '-c', script], {
-    ...SURVEY,
+    ...SCAN_OPTIONS,
     read: { '/files': directory },
-    signal: AbortSignal.timeout(SURVEY_MS_MAX),
+    signal: AbortSignal.timeout(SCAN_TIMEOUT_MS),
   }).catch(() => '')
   return /^\d\d?(\.\d)?\n$/.test(text) ? Number.parseInt(text, 10) : undefined
 }
@@ -259,7 +259,7 @@ export async function copyFiles(from: AppDirectory, to: AppDirectory, signal?: A
  * @param owner the files' new owner as `UID:GID`, and the new mode of `directory`. By default, neither
  *   is changed.
  */
-export async function adoptFiles(
+export async function sanitizeImportedFiles(
   directory: AppDirectory,
   owner?: { ids: string; mode: string },
 ): Promise<void> {

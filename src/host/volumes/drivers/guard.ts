@@ -9,7 +9,7 @@ import {
   InspectedImage,
 } from '../../../base/docker/index.ts'
 import { JobQueue } from '../../../base/tools/index.ts'
-import { type DataMount, detectDataMounts, isServerMount, writable } from '../mounts.ts'
+import { type DataMount, detectDataMounts, isServerMount, filterWritableMounts } from '../mounts.ts'
 import type { VolumeImage } from '../schema.ts'
 import { hasFiles } from './files.ts'
 import { listWriters, type Volumes } from './volumes.ts'
@@ -30,7 +30,7 @@ type Image = Pick<VolumeImage, 'name' | 'id'>
 
 export class VolumeGuard {
   readonly #docker: DockerClient
-  readonly #turns = new Map<string, JobQueue>()
+  readonly #queuesBySource = new Map<string, JobQueue>()
 
   constructor(docker: DockerClient) {
     this.#docker = docker
@@ -43,9 +43,9 @@ export class VolumeGuard {
    *   `start` throws
    */
   start<T>({ mounts, volumes }: VolumeUser, start: () => Promise<T>): Promise<T> {
-    const sourceOf = ({ volume }: DataMount) => volumes?.sourceOf(volume) ?? volume
-    const sources = [...new Set(writable(mounts).map(sourceOf))].sort()
-    return this.#inTurn(sources, async () => {
+    const sourceOf = ({ volume }: DataMount) => volumes?.resolveMountSource(volume) ?? volume
+    const sources = [...new Set(filterWritableMounts(mounts).map(sourceOf))].sort()
+    return this.#withVolumeLocks(sources, async () => {
       for (const { volume } of mounts) await volumes?.open(volume)
       for (const mount of mounts.filter(isServerMount)) await this.#assertNoServerOn(sourceOf(mount))
       return await start()
@@ -77,12 +77,12 @@ export class VolumeGuard {
    * database server, its credentials.
    * @param image undefined unless the service runs a pulled image
    */
-  async noteRunning(
+  async recordRunningService(
     { service, mounts, volumes }: VolumeUser,
     image: Image | undefined,
     credentials: Record<string, string>,
   ): Promise<void> {
-    for (const mount of writable(mounts)) {
+    for (const mount of filterWritableMounts(mounts)) {
       const isServer = isServerMount(mount)
       const { directory } = (isServer && (await volumes?.inspect(mount.volume))) || {}
       const hasData = directory !== undefined && (await hasFiles(directory))
@@ -97,11 +97,11 @@ export class VolumeGuard {
     }
   }
 
-  #inTurn<T>([source, ...others]: readonly string[], work: () => Promise<T>): Promise<T> {
+  #withVolumeLocks<T>([source, ...others]: readonly string[], work: () => Promise<T>): Promise<T> {
     if (source === undefined) return work()
-    const queue = this.#turns.get(source) ?? new JobQueue()
-    this.#turns.set(source, queue)
-    return queue.run(() => this.#inTurn(others, work))
+    const queue = this.#queuesBySource.get(source) ?? new JobQueue()
+    this.#queuesBySource.set(source, queue)
+    return queue.run(() => this.#withVolumeLocks(others, work))
   }
 
   /**
@@ -132,5 +132,5 @@ export function runsServerAt(config: InspectedContainer['Config'], target: strin
 /** Returns the ID of an image, or undefined if Docker doesn't have the image. */
 export async function readImageId(docker: DockerClient, image: string): Promise<string | undefined> {
   const path = `/images/${encodeURIComponent(image)}/json`
-  return (await docker.ask('GET', path, InspectedImage).catch(ignoreMissing))?.Id
+  return (await docker.requestJson('GET', path, InspectedImage).catch(ignoreMissing))?.Id
 }

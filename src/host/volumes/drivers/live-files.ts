@@ -4,7 +4,7 @@ import {
   BASH,
   deferred,
   run,
-  scriptCommand,
+  buildScriptCommand,
   streamInput,
   streamOutput,
 } from '../../../base/tools/index.ts'
@@ -59,7 +59,7 @@ export async function copySpecialFiles(
   // The volume must be writable, because SQLite needs that for its locks. Confinement matters here
   // because a forged journal can make SQLite delete any file that it can see.
   const options = { write: { '/files': volume, '/copies': copies } }
-  const command = ['nice', ...scriptCommand('copy-special-files.sh')]
+  const command = ['nice', ...buildScriptCommand('copy-special-files.sh')]
   const output = streamOutput(
     ({ output, signal: stopped }) =>
       streamInput(

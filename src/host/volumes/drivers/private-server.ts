@@ -6,16 +6,16 @@ import { randomUUID } from 'node:crypto'
 import { createReadStream, readFileSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 import * as z from 'zod'
-import { Created, inspect, listContainers } from '../../../base/docker/index.ts'
+import { Created, inspectContainer, listContainers } from '../../../base/docker/index.ts'
 import {
   OOM_SCORES,
   poll,
   ProgramError,
   run,
-  scriptCommand,
+  buildScriptCommand,
   streamOutput,
 } from '../../../base/tools/index.ts'
-import { formatMount, isDumped, parseMount } from '../mounts.ts'
+import { formatMount, supportsSqlDump, parseMount } from '../mounts.ts'
 import type { Engine } from '../schema.ts'
 import { AppDirectory, revealPath } from './app-directory.ts'
 import { hasFiles, listFiles } from './files.ts'
@@ -81,20 +81,24 @@ const READY_MS_MAX = 600_000
  * has read its files, and may still fail after that.
  */
 const STABLE_MS = 2_000
-const STOP_S = 120
-const NOT_FOUND = 127
+const STOP_TIMEOUT_S = 120
+const COMMAND_NOT_FOUND = 127
 
 const Changes = z.array(z.object({ Path: z.string() })).nullable()
 
 /** Returns the command that runs `postgres.sh` or `mysql.sh` in a database's container. */
-export function inDatabase({ socket, id }: Container, engine: Engine, ...args: string[]): string[] {
-  const script = scriptCommand(`${engine}.sh`, ...args)
+export function buildDatabaseCommand(
+  { socket, id }: Container,
+  engine: Engine,
+  ...args: string[]
+): string[] {
+  const script = buildScriptCommand(`${engine}.sh`, ...args)
   return ['docker', `--host=unix://${socket}`, 'exec', '--interactive', id, ...script]
 }
 
 /** Streams a dump of all databases of a running server. */
-export function dumpFrom(container: Container, engine: Engine, signal: AbortSignal) {
-  const command = inDatabase(container, engine, 'dump')
+export function dumpRunningServer(container: Container, engine: Engine, signal: AbortSignal) {
+  const command = buildDatabaseCommand(container, engine, 'dump')
   return streamOutput(io => run(command, { ...io, failure: 'the dump failed:' }), signal)
 }
 
@@ -102,14 +106,14 @@ export function dumpFrom(container: Container, engine: Engine, signal: AbortSign
  * Starts a private server on the given files, and streams a dump of all its databases. No other server
  * may be using the files.
  */
-export async function* dumpFiles(
+export async function* dumpWithPrivateServer(
   volumes: Volumes,
   server: PrivateServer,
   files: ServerFiles,
   signal: AbortSignal,
 ): AsyncGenerator<Buffer> {
   await using container = await startServer(volumes, server, [files], signal)
-  yield* dumpFrom(container, server.engine, signal)
+  yield* dumpRunningServer(container, server.engine, signal)
   await container.stop()
 }
 
@@ -129,15 +133,19 @@ export async function verifyServer(
   const directories = files.flatMap(({ directory }) => directory ?? [])
   const areFilled = await Promise.all(directories.map(hasFiles))
   if (directories.length === files.length && !areFilled.includes(true)) return
-  const markersBefore = await countMarkers(directories)
+  const markersBefore = await countServerMarkers(directories)
   await using container = await startServer(volumes, server, files, signal)
   await container.stop()
-  const { Mounts } = await inspect(volumes.docker, container.id)
+  const { Mounts } = await inspectContainer(volumes.docker, container.id)
   const anonymous = Mounts.filter(({ Name }) => /^[0-9a-f]{64}$/.test(Name))
-  const changes = await volumes.docker.ask('GET', `/containers/${container.id}/changes`, Changes)
+  const changes = await volumes.docker.requestJson(
+    'GET',
+    `/containers/${container.id}/changes`,
+    Changes,
+  )
   const markers =
-    (await countMarkers(directories)) +
-    (await countMarkers(anonymous.map(({ Source }) => new AppDirectory(Source)))) +
+    (await countServerMarkers(directories)) +
+    (await countServerMarkers(anonymous.map(({ Source }) => new AppDirectory(Source)))) +
     (changes ?? []).filter(({ Path }) => SERVER_MARKER.test(Path)).length
   if (markers > markersBefore)
     throw new Error(
@@ -151,7 +159,7 @@ export async function verifyServer(
  */
 export async function removePrivateServers({ docker, application }: Volumes): Promise<void> {
   for (const { Id, Mounts } of await listContainers(docker, { label: [`${LABEL}=${application}`] })) {
-    await docker.tell('DELETE', `/containers/${Id}`, { query: { force: 1 } })
+    await docker.execute('DELETE', `/containers/${Id}`, { query: { force: 1 } })
     for (const { Name } of Mounts)
       if (/^[0-9a-f]{64}$/.test(Name)) await renameOrDelete({ deleteDockerVolume: Name, docker })
   }
@@ -164,11 +172,11 @@ async function loadDump(
   files: readonly ServerFiles[],
   signal: AbortSignal,
 ): Promise<void> {
-  if (!isDumped(server.engine))
+  if (!supportsSqlDump(server.engine))
     throw new Error(
       `the data for ${volume} is a SQL dump, but no PostgreSQL, MySQL or MariaDB server uses that volume`,
     )
-  const { head, tail } = await readEnds(dump)
+  const { head, tail } = await readHeadAndTail(dump)
   if (head.startsWith('PGDMP'))
     throw new Error('the dump is not SQL text. Convert it with: pg_restore --no-owner -f dump.sql FILE')
   if (head.trim() === '' || (DUMP_START.test(head) && !DUMP_END.test(tail)))
@@ -178,9 +186,9 @@ async function loadDump(
   const scope = /^(CREATE (DATABASE|ROLE) |-- account: |-- databases$)/m.test(head)
     ? 'server'
     : 'database'
-  const env = envForLoading(server.env, scope, head)
+  const env = buildEnvForLoadingDump(server.env, scope, head)
   await using container = await startServer(volumes, { ...server, env }, files, signal)
-  await run(inDatabase(container, server.engine, 'load', scope), {
+  await run(buildDatabaseCommand(container, server.engine, 'load', scope), {
     input: createReadStream(dump),
     signal,
     failure: `${server.image} cannot load the dump:`,
@@ -190,7 +198,7 @@ async function loadDump(
     throw new Error(`${server.image} keeps its files outside the volume ${volume}`)
 }
 
-function envForLoading(env: PrivateServer['env'], scope: 'server' | 'database', head: string) {
+function buildEnvForLoadingDump(env: PrivateServer['env'], scope: 'server' | 'database', head: string) {
   const { POSTGRES_INITDB_WALDIR: _, ...others } = env
   const result: Record<string, string> = {}
   // The dump contains MD5 password hashes, which the official image rejects by default since PostgreSQL 14.
@@ -216,16 +224,17 @@ async function startServer(
 ) {
   const { docker, dockerSocket: socket } = volumes
   await removePrivateServers(volumes)
-  const body = containerOptionsOf(volumes, server, files)
-  const { Id: id } = await docker.ask('POST', '/containers/create', Created, { body })
+  const body = buildContainerOptions(volumes, server, files)
+  const { Id: id } = await docker.requestJson('POST', '/containers/create', Created, { body })
   const container = {
     socket,
     id,
-    stop: () => docker.tell('POST', `/containers/${id}/stop`, { query: { t: STOP_S }, timeoutMs: 0 }),
+    stop: () =>
+      docker.execute('POST', `/containers/${id}/stop`, { query: { t: STOP_TIMEOUT_S }, timeoutMs: 0 }),
     [Symbol.asyncDispose]: () => removePrivateServers(volumes),
   }
   try {
-    await docker.tell('POST', `/containers/${id}/start`)
+    await docker.execute('POST', `/containers/${id}/start`)
     if (await waitUntilReady(volumes, container, server, signal)) return container
     const lines: string[] = []
     const onLine = (line: string) => lines.push(line)
@@ -248,24 +257,24 @@ async function waitUntilReady(
   signal: AbortSignal,
 ): Promise<boolean> {
   let listensSinceMs: number | undefined
-  const look = async () => {
-    const { Running, Pid } = (await inspect(docker, container.id)).State
+  const pollState = async () => {
+    const { Running, Pid } = (await inspectContainer(docker, container.id)).State
     if (!Running) return 'exited'
-    const status = isDumped(engine)
-      ? await statusOf(inDatabase(container, engine, 'ready'), signal)
-      : NOT_FOUND
-    if (status !== NOT_FOUND) return status === 0 && 'ready'
+    const status = supportsSqlDump(engine)
+      ? await runForExitStatus(buildDatabaseCommand(container, engine, 'ready'), signal)
+      : COMMAND_NOT_FOUND
+    if (status !== COMMAND_NOT_FOUND) return status === 0 && 'ready'
     // The database's client programs aren't available, so fall back to checking that the port is open.
     listensSinceMs =
       port === undefined || isListening(Pid, port) ? (listensSinceMs ?? Date.now()) : undefined
     return Date.now() >= (listensSinceMs ?? Infinity) + STABLE_MS && 'ready'
   }
-  const result = await poll(look, { pauseMs: 300, timeoutMs: readyTimeoutMs + STABLE_MS, signal })
+  const result = await poll(pollState, { pauseMs: 300, timeoutMs: readyTimeoutMs + STABLE_MS, signal })
   signal.throwIfAborted()
   return result === 'ready'
 }
 
-function statusOf(command: readonly string[], signal: AbortSignal): Promise<number | null> {
+function runForExitStatus(command: readonly string[], signal: AbortSignal): Promise<number | null> {
   return run(command, { signal }).then(
     () => 0,
     failure => (failure instanceof ProgramError ? failure.status : null),
@@ -284,12 +293,12 @@ function isListening(pid: number, port: number): boolean {
   })
 }
 
-function containerOptionsOf(volumes: Volumes, server: PrivateServer, files: readonly ServerFiles[]) {
+function buildContainerOptions(volumes: Volumes, server: PrivateServer, files: readonly ServerFiles[]) {
   const binds = server.volumes.map(parseMount).flatMap(mount => {
-    const own = files.find(({ volume }) => volumes.sourceOf(volume) === mount.volume)
-    if (own?.directory && !own.isLive)
-      return formatMount({ ...mount, volume: revealPath(own.directory) })
-    if (own) return formatMount(mount)
+    const serverFiles = files.find(({ volume }) => volumes.resolveMountSource(volume) === mount.volume)
+    if (serverFiles?.directory && !serverFiles.isLive)
+      return formatMount({ ...mount, volume: revealPath(serverFiles.directory) })
+    if (serverFiles) return formatMount(mount)
     // The service may still be running on its other volumes, so only mount those that hold
     // configuration or certificates, and only read-only.
     const isSetting = mount.isReadOnly || mount.target.startsWith('/etc/')
@@ -316,14 +325,14 @@ function containerOptionsOf(volumes: Volumes, server: PrivateServer, files: read
   }
 }
 
-async function countMarkers(directories: readonly AppDirectory[]): Promise<number> {
+async function countServerMarkers(directories: readonly AppDirectory[]): Promise<number> {
   let count = 0
   for (const directory of directories)
     for await (const { path } of listFiles({ '': directory })) if (SERVER_MARKER.test(path)) count++
   return count
 }
 
-async function readEnds(path: string): Promise<{ head: string; tail: string }> {
+async function readHeadAndTail(path: string): Promise<{ head: string; tail: string }> {
   await using file = await open(path)
   const read = async (position: number, length: number) => {
     const { buffer, bytesRead } = await file.read(Buffer.alloc(length), 0, length, position)

@@ -23,7 +23,7 @@ export type DirectoryChange =
 export async function renameOrDelete(change: DirectoryChange): Promise<void> {
   if ('deleteDockerVolume' in change) {
     const { docker, deleteDockerVolume: name } = change
-    await docker.tell('DELETE', `/volumes/${name}`, { timeoutMs: 0 }).catch(ignoreMissing)
+    await docker.execute('DELETE', `/volumes/${name}`, { timeoutMs: 0 }).catch(ignoreMissing)
   } else if ('rename' in change) {
     const paths = [revealPath(change.rename), revealPath(change.to)] as const
     renameSync(...paths)

@@ -18,7 +18,7 @@ import {
   volumesIn,
   writeFiles,
 } from '../../../../test/support/volume-host.ts'
-import { ownFolder } from '../../../base/tools/index.ts'
+import { findInstallDirectory } from '../../../base/tools/index.ts'
 import { Repository } from '../../../replicas/backups/drivers/repository.ts'
 import { takeSnapshot } from '../../../replicas/backups/drivers/snapshot.ts'
 import { DATA_DIR } from '../mounts.ts'
@@ -60,9 +60,10 @@ beforeAll(async () => {
   )
   // A bundle starts ten times faster than the source code. The bundle finds Muster's scripts through
   // these symlinks.
-  for (const name of ['bin', 'packaging']) symlinkSync(`${ownFolder()}/${name}`, `${fixtures}/${name}`)
+  for (const name of ['bin', 'packaging'])
+    symlinkSync(`${findInstallDirectory()}/${name}`, `${fixtures}/${name}`)
   await build({
-    input: `${ownFolder()}/test/support/drivers/replace-volumes.ts`,
+    input: `${findInstallDirectory()}/test/support/drivers/replace-volumes.ts`,
     platform: 'node',
     transform: { target: 'node20' },
     output: { file: `${fixtures}/replace.mjs` },
@@ -128,7 +129,7 @@ async function killAndRecover(scenario: Scenario, killAfter: number, isFinal: bo
   if (dockerSocket) mkdirSync(`${directory}/mounted`)
   const volumes = volumesIn(directory, dockerSocket)
   for (const name of names) await volumes.open(name)
-  const readAll = () => names.map(name => readTree(volumes.sourceOf(name)))
+  const readAll = () => names.map(name => readTree(volumes.resolveMountSource(name)))
   const before = readAll()
   const after = names.map(() => withDirectory(source === 'written files' ? MERGED : NEW))
 
@@ -144,7 +145,7 @@ async function killAndRecover(scenario: Scenario, killAfter: number, isFinal: bo
   const isNew = wasPending ? isFinal : wasSettled && scenario.isFinal
   if (!wasPending) expect(readAll(), where).toEqual(isNew ? after : before)
 
-  await new Replacement(volumes).settle(isFinal)
+  await new Replacement(volumes).completeOrUndo(isFinal)
   for (const name of names) await volumes.open(name)
   expect(readAll(), where).toEqual(isNew ? after : before)
   expect(readdirSync(directory).join(), where).not.toContain('staging')

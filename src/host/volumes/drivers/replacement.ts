@@ -7,7 +7,7 @@
  * - `dump.sql` is a dump from which a database server will create `files/`.
  * - `replaced/` holds the old contents after the commit, until they become a snapshot.
  *
- * A commit is provisional until `settle` finalizes or undoes it, because it may be one of several
+ * A commit is provisional until `completeOrUndo` finalizes or undoes it, because it may be one of several
  * commits on different hosts.
  */
 import { chmodSync, existsSync, mkdirSync, statSync } from 'node:fs'
@@ -19,7 +19,7 @@ import { AppDirectory, revealPath } from './app-directory.ts'
 import { hasFiles } from './files.ts'
 import { type PrivateServer, type ServerFiles, verifyServer } from './private-server.ts'
 import { renameOrDelete } from './rename-or-delete.ts'
-import { describeSnapshot, makeDirectory } from './snapshots.ts'
+import { writeSnapshotMetadata, makeDirectory } from './snapshots.ts'
 import { isSameDirectory, readIdentity, type Volumes, withRecord } from './volumes.ts'
 
 /** Where a `Source` writes a volume's new contents. The source fills either `files` or `dump`. */
@@ -46,7 +46,7 @@ export interface Change {
   readonly replaced: { readonly reason: Reason; readonly generation: number }
 }
 
-const SUFFIX = '.muster-staging'
+const STAGING_SUFFIX = '.muster-staging'
 
 /**
  * Stages, verifies and commits new contents for an application's volumes. The caller must ensure that
@@ -73,16 +73,16 @@ export class Replacement {
     assert(this.#volumes.readRecords().commit === undefined, 'the last commit is settled first')
     this.#staged.delete(volume)
     await this.#volumes.create(volume)
-    const path = await this.#findReplaceable(volume)
-    await this.#clear(volume, path)
-    mkdirSync(path + SUFFIX, 0o700)
-    makeDirectory(`${path}${SUFFIX}/files`)
+    const path = await this.#resolveReplaceablePath(volume)
+    await this.#removeStagingDirectory(volume, path)
+    mkdirSync(path + STAGING_SUFFIX, 0o700)
+    makeDirectory(`${path}${STAGING_SUFFIX}/files`)
     try {
-      const staged = this.#stagedAt(volume, path)
+      const staged = this.#buildStagingPaths(volume, path)
       await source(staged, signal)
-      if (volume === DATA_DIR) await this.#volumes.giveToProcesses(staged.files)
+      if (volume === DATA_DIR) await this.#volumes.chownToApplicationUser(staged.files)
     } catch (failure) {
-      await this.#clear(volume, path)
+      await this.#removeStagingDirectory(volume, path)
       throw failure
     }
     this.#staged.set(volume, path)
@@ -111,7 +111,7 @@ export class Replacement {
         files.push({ volume, directory, isLive: true })
         continue
       }
-      const { files: directory, dump } = this.#stagedAt(volume, path)
+      const { files: directory, dump } = this.#buildStagingPaths(volume, path)
       if (existsSync(dump)) await prepareForInit(directory, server.user, path)
       files.push({ volume, directory, isLive: false, ...(existsSync(dump) && { dump }) })
     }
@@ -119,9 +119,9 @@ export class Replacement {
   }
 
   /**
-   * Moves the staged contents into place. No service can start on these volumes until `settle` is
+   * Moves the staged contents into place. No service can start on these volumes until `completeOrUndo` is
    * called. A volume that is staged in place keeps its directory, and only has its new images recorded.
-   * @throws if a container is still writing to a volume, or if a rename fails. `settle` then undoes the
+   * @throws if a container is still writing to a volume, or if a rename fails. `completeOrUndo` then undoes the
    *   partial commit.
    */
   async commit(changes: readonly Change[], deploy: Omit<PendingCommit, 'volumes'>): Promise<void> {
@@ -137,7 +137,7 @@ export class Replacement {
    * @param isFinal true to complete the commit for all of its volumes, false to undo it for all of them
    * @returns the snapshots that hold the replaced contents
    */
-  async settle(isFinal: boolean): Promise<DirectorySnapshot[]> {
+  async completeOrUndo(isFinal: boolean): Promise<DirectorySnapshot[]> {
     const { commit } = this.#volumes.readRecords()
     for (const { path, next } of commit?.volumes ?? [])
       if (path !== undefined) await (isFinal ? swapIn(path) : swapBack(path, next))
@@ -145,15 +145,18 @@ export class Replacement {
     await this.#volumes.updateRecords(({ volumes }) => committed.reduce(withRecord, { volumes }))
     this.#staged.clear()
     const replaced: DirectorySnapshot[] = []
-    for (const [volume, path] of await this.#findStaging())
-      replaced.push(...[(await this.#clear(volume, path)) ?? []].flat())
+    for (const [volume, path] of await this.#findVolumesWithStaging())
+      replaced.push(...[(await this.#removeStagingDirectory(volume, path)) ?? []].flat())
     if (replaced.length > 0) await this.#volumes.snapshots.deleteExpired(Date.now())
     return replaced
   }
 
-  /** Returns true if there is a pending commit or a staging directory for `settle` to clean up. */
-  async isUnsettled(): Promise<boolean> {
-    return this.#volumes.readRecords().commit !== undefined || (await this.#findStaging()).size > 0
+  /** Returns true if there is a pending commit or a staging directory for `completeOrUndo` to clean up. */
+  async hasUnfinishedWork(): Promise<boolean> {
+    return (
+      this.#volumes.readRecords().commit !== undefined ||
+      (await this.#findVolumesWithStaging()).size > 0
+    )
   }
 
   /**
@@ -176,31 +179,36 @@ export class Replacement {
     replaced,
   }: Change): Promise<PendingCommit['volumes'][number]> {
     await this.#volumes.assertNoWriter(volume)
-    const sequence = await this.#volumes.takeSequenceNumber(volume)
+    const sequence = await this.#volumes.allocateSequenceNumber(volume)
     const { record } = await this.#volumes.inspect(volume)
     assert(record !== undefined, 'a volume is recorded before it is committed')
     const path = this.findStaged(volume)
     if (path === undefined) return { next: { ...record, images: [...images] } }
-    if ((await this.#findReplaceable(volume)) !== path)
+    if ((await this.#resolveReplaceablePath(volume)) !== path)
       throw new Error(
         `the directory of the volume ${volume} changed while its new contents were being prepared`,
       )
-    const { files, dump } = this.#stagedAt(volume, path)
+    const { files, dump } = this.#buildStagingPaths(volume, path)
     if (existsSync(dump) && !(await hasFiles(files)))
       throw new Error(
         `the data for ${volume} is a SQL dump, but no PostgreSQL, MySQL or MariaDB server uses that volume`,
       )
-    mkdirSync(`${path}${SUFFIX}/replaced`, 0o700)
+    mkdirSync(`${path}${STAGING_SUFFIX}/replaced`, 0o700)
     const image = record.images.find(({ isServer }) => isServer)?.name
-    await describeSnapshot(`${path}${SUFFIX}/replaced`, { ...replaced, volume, sequence, image })
-    await run(['sync', '-f', path + SUFFIX])
+    await writeSnapshotMetadata(`${path}${STAGING_SUFFIX}/replaced`, {
+      ...replaced,
+      volume,
+      sequence,
+      image,
+    })
+    await run(['sync', '-f', path + STAGING_SUFFIX])
     const identity = readIdentity(revealPath(files))
     assert(identity !== undefined, 'staged files exist')
     const hadData = images.some(({ isServer }) => isServer) && (await hasFiles(files))
     return { path, next: { name: volume, identity, hadData, images: [...images], sequence } }
   }
 
-  async #findReplaceable(volume: string): Promise<string> {
+  async #resolveReplaceablePath(volume: string): Promise<string> {
     const state = await this.#volumes.inspect(volume)
     const obstacle = await this.#volumes.findObstacle(state)
     if (obstacle !== undefined || state.directory === undefined)
@@ -212,13 +220,13 @@ export class Replacement {
    * Finds the volumes that have a staging directory, and maps each volume's name to the path of its
    * live directory.
    */
-  async #findStaging(): Promise<Map<string, string>> {
+  async #findVolumesWithStaging(): Promise<Map<string, string>> {
     const found = new Map<string, string>()
     for (const { name } of this.#volumes.readRecords().volumes) {
       // If Docker is down, skip the volume and leave the cleanup to a later command.
       const state = await this.#volumes.inspect(name).catch(() => undefined)
       const path = state?.directory && revealPath(state.directory)
-      if (path === undefined || !existsSync(path + SUFFIX)) continue
+      if (path === undefined || !existsSync(path + STAGING_SUFFIX)) continue
       // Muster never stages in a parent directory that other users can modify, so a staging directory
       // there was created by someone else and must be ignored.
       if (!isBindMount(name) || !(await this.#volumes.hasUnsafeParent(path))) found.set(name, path)
@@ -230,21 +238,24 @@ export class Replacement {
    * Deletes a volume's staging directory. If it holds replaced contents, they are first turned into a
    * snapshot, so that they aren't lost.
    */
-  async #clear(volume: string, path: string): Promise<DirectorySnapshot | undefined> {
-    if (!existsSync(path + SUFFIX)) return undefined
+  async #removeStagingDirectory(volume: string, path: string): Promise<DirectorySnapshot | undefined> {
+    if (!existsSync(path + STAGING_SUFFIX)) return undefined
     // Prefer Docker's root directory as the fallback location for the snapshot, because
     // `docker volume prune` deletes the directory around a Docker volume's data.
     const isInDocker = volume !== DATA_DIR && !isBindMount(volume)
     const dockerRoot = isInDocker ? [`${dirname(dirname(dirname(path)))}/muster-snapshots`] : []
     const elsewhere = [...dockerRoot, `${path}.muster-snapshots`]
-    const snapshot = await this.#volumes.snapshots.take(`${path}${SUFFIX}/replaced`, elsewhere)
-    await renameOrDelete({ delete: new AppDirectory(path + SUFFIX) })
+    const snapshot = await this.#volumes.snapshots.addByMoving(
+      `${path}${STAGING_SUFFIX}/replaced`,
+      elsewhere,
+    )
+    await renameOrDelete({ delete: new AppDirectory(path + STAGING_SUFFIX) })
     return snapshot
   }
 
-  #stagedAt(volume: string, path: string): Staged {
-    const files = new AppDirectory(`${path}${SUFFIX}/files`)
-    return { volume, files, dump: `${path}${SUFFIX}/dump.sql`, disk: path + SUFFIX }
+  #buildStagingPaths(volume: string, path: string): Staged {
+    const files = new AppDirectory(`${path}${STAGING_SUFFIX}/files`)
+    return { volume, files, dump: `${path}${STAGING_SUFFIX}/dump.sql`, disk: path + STAGING_SUFFIX }
   }
 }
 
@@ -253,7 +264,7 @@ export class Replacement {
  * already done is skipped, so this can be repeated after a crash.
  */
 async function swapIn(path: string): Promise<void> {
-  const { live, staged, replaced } = directoriesAt(path)
+  const { live, staged, replaced } = buildSwapDirectories(path)
   if (!existsSync(revealPath(staged))) return
   if (!existsSync(revealPath(replaced))) await renameOrDelete({ rename: live, to: replaced })
   await renameOrDelete({ rename: staged, to: live })
@@ -261,18 +272,18 @@ async function swapIn(path: string): Promise<void> {
 
 /** Reverses `swapIn`, undoing whichever of its two renames were done. */
 async function swapBack(path: string, next: VolumeRecord): Promise<void> {
-  const { live, staged, replaced } = directoriesAt(path)
+  const { live, staged, replaced } = buildSwapDirectories(path)
   if (!existsSync(revealPath(replaced))) return
   if (isSameDirectory(next.identity, readIdentity(path)))
     await renameOrDelete({ rename: live, to: staged })
   await renameOrDelete({ rename: replaced, to: live })
 }
 
-function directoriesAt(path: string) {
+function buildSwapDirectories(path: string) {
   return {
     live: new AppDirectory(path),
-    staged: new AppDirectory(`${path}${SUFFIX}/files`),
-    replaced: new AppDirectory(`${path}${SUFFIX}/replaced/files`),
+    staged: new AppDirectory(`${path}${STAGING_SUFFIX}/files`),
+    replaced: new AppDirectory(`${path}${STAGING_SUFFIX}/replaced/files`),
   }
 }
 

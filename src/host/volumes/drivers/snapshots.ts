@@ -24,7 +24,7 @@ import {
 } from '../../../base/tools/index.ts'
 import { DirectorySnapshot } from '../schema.ts'
 import { AppDirectory, revealPath } from './app-directory.ts'
-import { hasFiles, measure } from './files.ts'
+import { hasFiles, measureDirectoryUsage } from './files.ts'
 import { renameOrDelete } from './rename-or-delete.ts'
 
 export type SnapshotDescription = Omit<DirectorySnapshot, 'id' | 'atMs' | 'bytes'>
@@ -47,7 +47,7 @@ export class DirectorySnapshots {
 
   /** Lists the snapshots, newest first. */
   list(): DirectorySnapshot[] {
-    return namesIn(`${this.#root}/snapshots`)
+    return listDirectory(`${this.#root}/snapshots`)
       .flatMap(id => readSnapshot(this.#pathOf(id)) ?? [])
       .sort((a, b) => b.generation - a.generation || b.sequence - a.sequence)
   }
@@ -65,23 +65,26 @@ export class DirectorySnapshots {
     description: SnapshotDescription,
     fill: (files: AppDirectory) => Promise<void>,
   ): Promise<DirectorySnapshot | undefined> {
-    await using temporary = await this.temporary()
+    await using temporary = await this.createTemporaryDirectory()
     const path = revealPath(temporary.directory)
     await fill(makeDirectory(`${path}/files`))
-    await describeSnapshot(path, description)
+    await writeSnapshotMetadata(path, description)
     await run(['sync', '-f', path])
-    return await this.take(path)
+    return await this.addByMoving(path)
   }
 
   /**
-   * Turns a directory that `describeSnapshot` has prepared into a snapshot, by moving it into
+   * Turns a directory that `writeSnapshotMetadata` has prepared into a snapshot, by moving it into
    * `snapshots/`. The files are never copied. If they are on another disk, they stay on that disk and
    * `snapshots/` gets a symlink to them. It is safe to call again after a crash.
    * @param elsewhere directories on that other disk in which to store the snapshot, in order of
    *   preference
    * @returns undefined if the directory has no files, in which case it is left where it is
    */
-  async take(path: string, elsewhere: readonly string[] = []): Promise<DirectorySnapshot | undefined> {
+  async addByMoving(
+    path: string,
+    elsewhere: readonly string[] = [],
+  ): Promise<DirectorySnapshot | undefined> {
     const files = new AppDirectory(`${path}/files`)
     if (!(await hasFiles(files))) return undefined
     const described = readSnapshot(path)
@@ -89,7 +92,7 @@ export class DirectorySnapshots {
       throw new Error(
         `${path} contains snapshot data, but its metadata is missing or unreadable. Move the directory elsewhere`,
       )
-    const bytes = await measure(files)
+    const bytes = await measureDirectoryUsage(files)
     const snapshot = { ...described, bytes: Number.isFinite(bytes) ? bytes : 0 }
     // Ignore write errors, such as a full disk, because the size is only used for display.
     await writeFileAtomic(`${path}/snapshot.json`, JSON.stringify(snapshot)).catch(() => undefined)
@@ -146,10 +149,10 @@ export class DirectorySnapshots {
    * Creates an empty temporary directory on the same disk as Muster's state. Also deletes any temporary
    * directories that killed processes left behind.
    */
-  async temporary(): Promise<TemporaryDirectory> {
+  async createTemporaryDirectory(): Promise<TemporaryDirectory> {
     const parent = `${this.#root}/temporary`
     mkdirSync(parent, { recursive: true, mode: 0o700 })
-    for (const name of namesIn(parent))
+    for (const name of listDirectory(parent))
       if (readProcess(Number.parseInt(name, 10)) === undefined)
         await renameOrDelete({ delete: new AppDirectory(`${parent}/${name}`) }).catch(() => undefined)
     const directory = makeDirectory(`${parent}/${process.pid}.${randomBytes(6).toString('hex')}`)
@@ -165,7 +168,7 @@ export class DirectorySnapshots {
  * Returns true for a snapshot that is never deleted automatically, because it may hold the only copy of
  * some data.
  */
-export function isKeptForGood({ reason }: Pick<DirectorySnapshot, 'reason'>): boolean {
+export function isKeptPermanently({ reason }: Pick<DirectorySnapshot, 'reason'>): boolean {
   return reason !== 'image-change' && reason !== 'scratch'
 }
 
@@ -173,7 +176,10 @@ export function isKeptForGood({ reason }: Pick<DirectorySnapshot, 'reason'>): bo
  * Prepares the directory at `path` to become a snapshot, by writing a `snapshot.json` with a new ID
  * into it.
  */
-export async function describeSnapshot(path: string, description: SnapshotDescription): Promise<void> {
+export async function writeSnapshotMetadata(
+  path: string,
+  description: SnapshotDescription,
+): Promise<void> {
   const snapshot = { ...description, id: randomBytes(32).toString('hex'), atMs: Date.now(), bytes: 0 }
   await writeFileAtomic(`${path}/snapshot.json`, JSON.stringify(snapshot))
 }
@@ -199,6 +205,6 @@ function removeLink(path: string): void {
   }
 }
 
-function namesIn(path: string): string[] {
+function listDirectory(path: string): string[] {
   return existsSync(path) ? readdirSync(path) : []
 }

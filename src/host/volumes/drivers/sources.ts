@@ -4,7 +4,7 @@ import { pipeline } from 'node:stream/promises'
 import { Created, InspectedImage } from '../../../base/docker/index.ts'
 import { BASH } from '../../../base/tools/index.ts'
 import { revealPath, runConfined } from './app-directory.ts'
-import { adoptFiles, copyFiles, unpackFiles } from './files.ts'
+import { sanitizeImportedFiles, copyFiles, unpackFiles } from './files.ts'
 import type { Source } from './replacement.ts'
 import { makeDirectory } from './snapshots.ts'
 import type { Volumes } from './volumes.ts'
@@ -40,12 +40,12 @@ const MERGE = String.raw`set -eo pipefail; cd /written
  * @param owner the owner for a container's files, as `UID:GID`. Default: the owners recorded in the
  *   archive
  */
-export function fromArchive({ format, chunks }: Archive, owner?: string): Source {
+export function createArchiveSource({ format, chunks }: Archive, owner?: string): Source {
   return async ({ files, dump }, signal) => {
     if (format === 'sql')
       return await pipeline(chunks, createWriteStream(dump, { mode: 0o600 }), { signal })
     await unpackFiles(chunks, files, { signal })
-    await adoptFiles(files, owner ? { ids: owner, mode: '755' } : undefined)
+    await sanitizeImportedFiles(files, owner ? { ids: owner, mode: '755' } : undefined)
   }
 }
 
@@ -53,7 +53,7 @@ export function fromArchive({ format, chunks }: Archive, owner?: string): Source
  * Returns a `Source` that stages a copy of the volume's current contents, so that a new image can be
  * tested on the copy. Everything that writes to the volume must have stopped.
  */
-export function fromItself(volumes: Volumes): Source {
+export function createVolumeCopySource(volumes: Volumes): Source {
   return async ({ volume, files }, signal) => {
     const { directory } = await volumes.open(volume)
     await volumes.assertNoWriter(volume)
@@ -68,10 +68,13 @@ export function fromItself(volumes: Volumes): Source {
  * Directories get their owners from the archives, so an archive of a container's files must have an
  * entry for `.`.
  */
-export function fromWrittenFiles(volumes: Volumes, archives: readonly WrittenArchive[]): Source {
+export function createWrittenFilesSource(
+  volumes: Volumes,
+  archives: readonly WrittenArchive[],
+): Source {
   return async (staged, signal) => {
     const { files, disk } = staged
-    await fromItself(volumes)(staged, signal)
+    await createVolumeCopySource(volumes)(staged, signal)
     if (archives.length === 0) return
     const written = makeDirectory(`${disk}/written`)
     for (const { into, read } of archives) await unpackFiles(read(signal), written, { into, signal })
@@ -90,7 +93,7 @@ export function fromWrittenFiles(volumes: Volumes, archives: readonly WrittenArc
  * root, the user that the container runs as.
  * @throws if the image has no such user, or an error from Docker
  */
-export async function ownerOfImport(
+export async function resolveImportOwner(
   volumes: Volumes,
   volume: string,
   { image, user }: { readonly image: string; readonly user: string | undefined },
@@ -99,13 +102,13 @@ export async function ownerOfImport(
   const { directory } = await volumes.inspect(volume)
   const { uid, gid } = directory ? statSync(revealPath(directory)) : { uid: 0, gid: 0 }
   if (uid !== 0) return `${uid}:${gid}`
-  const { Config } = await docker.ask(
+  const { Config } = await docker.requestJson(
     'GET',
     `/images/${encodeURIComponent(image)}/json`,
     InspectedImage,
   )
   const [name = '', group = ''] = (user || Config?.User || '0').split(':')
-  const { Id } = await docker.ask('POST', '/containers/create', Created, {
+  const { Id } = await docker.requestJson('POST', '/containers/create', Created, {
     body: { Image: image, Cmd: ['true'] },
   })
   let passwd = ''
@@ -115,7 +118,7 @@ export async function ownerOfImport(
     for await (const chunk of archive) if ((passwd += chunk).length > PASSWD_BYTES_MAX) break
   } finally {
     // The container never ran, so its volumes hold no data and can be deleted.
-    await docker.tell('DELETE', `/containers/${Id}`, { query: { v: 1 } })
+    await docker.execute('DELETE', `/containers/${Id}`, { query: { v: 1 } })
   }
   // Also split at NUL, because `/etc/passwd` is still wrapped in a tar archive, whose header and
   // padding end with NUL bytes.

@@ -22,7 +22,7 @@ import { copyFiles } from './files.ts'
 import { VolumeGuard } from './guard.ts'
 import { Replacement, type Source } from './replacement.ts'
 import { makeDirectory } from './snapshots.ts'
-import { fromArchive, fromItself, fromWrittenFiles } from './sources.ts'
+import { createArchiveSource, createVolumeCopySource, createWrittenFilesSource } from './sources.ts'
 import { VolumeLostError } from './volumes.ts'
 
 const { signal } = new AbortController()
@@ -39,7 +39,7 @@ async function makeHost() {
   const replace = async (source: Source, reason?: Reason, volume = DATA_DIR) => {
     await replacement.stage(volume, source, signal)
     await commit(volume, reason)
-    await replacement.settle(true)
+    await replacement.completeOrUndo(true)
   }
   const readSnapshots = () =>
     volumes.snapshots.list().map(each => readTree(revealPath(volumes.snapshots.filesOf(each)))['page'])
@@ -50,13 +50,13 @@ async function makeHost() {
     mounts: [{ volume: DATA_DIR, target: '/data', isReadOnly: false, engine }],
   })
   const start = () => guard.start(serviceWith('files'), async () => 'started')
-  const runServer = () => guard.noteRunning(serviceWith('postgres'), undefined, {})
+  const runServer = () => guard.recordRunningService(serviceWith('postgres'), undefined, {})
   const sh = shellIn(root)
   return { root, sh, volumes, replacement, commit, replace, readSnapshots, start, runServer }
 }
 
 function fromPage(text: string): Source {
-  return fromArchive({ format: 'tar', chunks: chunksOf(buildTar([{ name: 'page', text }])) })
+  return createArchiveSource({ format: 'tar', chunks: chunksOf(buildTar([{ name: 'page', text }])) })
 }
 
 describe.for([
@@ -88,7 +88,7 @@ describe.for([
 
     await replacement.stage(DATA_DIR, fromPage('undone'), signal)
     await commit()
-    await replacement.settle(false)
+    await replacement.completeOrUndo(false)
     await expect(start()).rejects.toThrow(VolumeLostError)
 
     await replace(fromPage('restored'))
@@ -98,7 +98,7 @@ describe.for([
 
   test('cannot be recovered by replacing it with a copy of itself (V15)', async () => {
     const { volumes, replace } = await loseVolume()
-    await expect(replace(fromItself(volumes))).rejects.toThrow(VolumeLostError)
+    await expect(replace(createVolumeCopySource(volumes))).rejects.toThrow(VolumeLostError)
   })
 })
 
@@ -116,7 +116,7 @@ test.for([true, false])(
     await commit()
     sh('mv data data.muster-staging/files')
     volumes.createDataDir()
-    await replacement.settle(isFinal)
+    await replacement.completeOrUndo(isFinal)
     expect(await start()).toBe('started')
     expect(readTree(`${root}/data`)).toEqual({ page: isFinal ? 'new' : 'original' })
   },
@@ -131,7 +131,7 @@ test('a process that has staged nothing cannot commit the old contents as the ne
 test('imported files belong to the user that processes run as, and lose their setuid bit', async () => {
   const { sh, replace } = await makeHost()
   const chunks = chunksOf(buildTar([{ name: 'shell', text: 'x', mode: 0o6755 }]))
-  await replace(fromArchive({ format: 'tar', chunks }))
+  await replace(createArchiveSource({ format: 'tar', chunks }))
   expect(sh('stat -c "%a %U" data data/shell')).toBe(`2700 ${USER}\n755 ${USER}`)
 })
 
@@ -141,7 +141,7 @@ test("a bind mount's contents can only be replaced while it is empty (V17)", asy
   await replacement.stage(mounted, fromPage('staging'), signal)
   sh('echo -n production >mounted/page')
   await expect(commit(mounted)).rejects.toThrow('bind-mount-has-files')
-  await replacement.settle(false)
+  await replacement.completeOrUndo(false)
   await expect(replace(fromPage('staging'), 'replaced', mounted)).rejects.toThrow(
     'bind-mount-has-files',
   )
@@ -197,7 +197,7 @@ test('a written database does not inherit the write-ahead log of the database th
   const { root, volumes, replace } = await makeHost()
   writeFiles(`${root}/data`, { 'db/a': 'old', 'db/a-wal': 'old', 'db/b-wal': 'other' })
   const read = () => chunksOf(buildTar([{ name: 'a', text: 'new' }]))
-  await replace(fromWrittenFiles(volumes, [{ into: 'db', read }]))
+  await replace(createWrittenFilesSource(volumes, [{ into: 'db', read }]))
   expect(readTree(`${root}/data/db`)).toEqual({ a: 'new', 'b-wal': 'other' })
 })
 
@@ -206,7 +206,7 @@ test("a container's volume keeps its owner if there are no written files to add"
   sh('mkdir -m 750 mounted staged; chown 70:71 mounted')
   const files = makeDirectory(`${root}/staged/files`)
   const staged = { volume: `${root}/mounted`, files, dump: '', disk: `${root}/staged` }
-  await fromWrittenFiles(volumes, [])(staged, signal)
+  await createWrittenFilesSource(volumes, [])(staged, signal)
   expect(sh('stat -c "%u:%g %a" staged/files')).toBe('70:71 750')
 })
 

@@ -23,7 +23,7 @@ import {
 } from '../../../base/docker/index.ts'
 import {
   findAccount,
-  foreignEntriesOf,
+  listNonRootWritableEntries,
   hasCode,
   MusterError,
   shell,
@@ -31,11 +31,11 @@ import {
   waitForLock,
   writeFileAtomic,
 } from '../../../base/tools/index.ts'
-import { fullNameOf } from '../../../cluster/tags/tags.ts'
-import { DATA_DIR, isBindMount, isWithin, plainPath } from '../mounts.ts'
+import { toFullName } from '../../../cluster/tags/tags.ts'
+import { DATA_DIR, isBindMount, isWithin, normalizePath } from '../mounts.ts'
 import { type Identity, Records, type VolumeRecord } from '../schema.ts'
 import { AppDirectory, readMountPoints, revealPath } from './app-directory.ts'
-import { adoptFiles, hasFiles, measureMissingRoom } from './files.ts'
+import { sanitizeImportedFiles, hasFiles, measureMissingSpace } from './files.ts'
 import { renameOrDelete } from './rename-or-delete.ts'
 import { DirectorySnapshots } from './snapshots.ts'
 
@@ -108,18 +108,18 @@ export class Volumes {
    * Returns the mount source for a volume, which is either the name of a Docker volume or a path on the
    * host.
    */
-  sourceOf(name: string): string {
-    if (name === DATA_DIR) return dataDirOf(this.#options.directory)
-    return isBindMount(name) ? name : fullNameOf(this.application, name)
+  resolveMountSource(name: string): string {
+    if (name === DATA_DIR) return buildDataDirPath(this.#options.directory)
+    return isBindMount(name) ? name : toFullName(this.application, name)
   }
 
   /**
    * Changes the owner of the files to the user that the application's processes run as. That user's ID
    * differs from host to host.
    */
-  async giveToProcesses(directory: AppDirectory): Promise<void> {
+  async chownToApplicationUser(directory: AppDirectory): Promise<void> {
     const { uid, gid } = this.#findAccount()
-    await adoptFiles(directory, { ids: `${uid}:${gid}`, mode: DATA_DIR_MODE.toString(8) })
+    await sanitizeImportedFiles(directory, { ids: `${uid}:${gid}`, mode: DATA_DIR_MODE.toString(8) })
   }
 
   /**
@@ -144,8 +144,8 @@ export class Volumes {
    * Lists the names of the application's volumes in Docker, including those that Muster didn't create.
    */
   async listInDocker(signal: AbortSignal): Promise<string[]> {
-    const prefix = this.sourceOf('')
-    const { Volumes: all } = await this.docker.ask('GET', '/volumes', DockerVolumes, { signal })
+    const prefix = this.resolveMountSource('')
+    const { Volumes: all } = await this.docker.requestJson('GET', '/volumes', DockerVolumes, { signal })
     return (all ?? []).flatMap(({ Name }) => (Name.startsWith(prefix) ? Name.slice(prefix.length) : []))
   }
 
@@ -156,11 +156,11 @@ export class Volumes {
    *   pass true with the operator's consent.
    */
   async create(name: string, acceptsLoss = false): Promise<void> {
-    const source = this.sourceOf(name)
+    const source = this.resolveMountSource(name)
     if (name === DATA_DIR) this.createDataDir()
     else if (isBindMount(source)) {
       if (!existsSync(source)) mkdirSync(source, { recursive: true })
-    } else await this.docker.tell('POST', '/volumes/create', { body: { Name: source } })
+    } else await this.docker.execute('POST', '/volumes/create', { body: { Name: source } })
     const { record, isLost } = await this.inspect(name)
     const { identity } = await this.#locate(name)
     if (identity === undefined || (record !== undefined && !(isLost && acceptsLoss))) return
@@ -172,7 +172,7 @@ export class Volumes {
 
   /** Creates the directory of `DATA_DIR` if it is missing, without recording it as a volume. */
   createDataDir(): void {
-    const path = this.sourceOf(DATA_DIR)
+    const path = this.resolveMountSource(DATA_DIR)
     if (existsSync(path)) return
     const { uid, gid } = this.#findAccount()
     mkdirSync(path)
@@ -202,7 +202,8 @@ export class Volumes {
    * none. Processes aren't checked, because a deploy kills them.
    */
   async findWriter(name: string): Promise<string | undefined> {
-    const [writer] = name === DATA_DIR ? [] : await listWriters(this.docker, this.sourceOf(name))
+    const [writer] =
+      name === DATA_DIR ? [] : await listWriters(this.docker, this.resolveMountSource(name))
     return writer?.Name.slice(1)
   }
 
@@ -227,7 +228,7 @@ export class Volumes {
    * Allocates the sequence number for a volume's next snapshot.
    * @param known the highest sequence number that the caller has seen
    */
-  async takeSequenceNumber(name: string, known = 0): Promise<number> {
+  async allocateSequenceNumber(name: string, known = 0): Promise<number> {
     let sequence = known + 1
     await this.update(name, record => {
       sequence = Math.max(known, record.sequence) + 1
@@ -239,7 +240,7 @@ export class Volumes {
   /** Returns why a volume's directory can't be replaced by a rename, or undefined if it can. */
   async findObstacle({ name, exists, directory }: VolumeState): Promise<Obstacle | undefined> {
     if (exists && directory === undefined) return 'other-driver'
-    const path = directory ? revealPath(directory) : this.sourceOf(name)
+    const path = directory ? revealPath(directory) : this.resolveMountSource(name)
     if (isBindMount(name) && directory && (await hasFiles(directory))) return 'bind-mount-has-files'
     if (readMountPoints().includes(path)) return 'mount-point'
     return isBindMount(name) && (await this.hasUnsafeParent(path)) ? 'unsafe-parent' : undefined
@@ -255,20 +256,20 @@ export class Volumes {
     const isMounted = mounts.some(
       ({ RW, Source }) => RW && Source && isWithin(realPath(Source), parent),
     )
-    return isMounted || foreignEntriesOf(`${parent}/any`).length > 0
+    return isMounted || listNonRootWritableEntries(`${parent}/any`).length > 0
   }
 
   /**
    * Returns how many more bytes must be free to hold a copy of the volume, either in its staging
    * directory or among the snapshots. Returns 0 if the copy fits.
    */
-  async measureMissingRoom(
+  async measureMissingSpaceForCopy(
     { directory }: VolumeState,
     where: 'staging' | 'snapshots',
   ): Promise<number> {
     if (directory === undefined) return 0
     const path = where === 'staging' ? revealPath(directory) : this.#options.directory
-    return await measureMissingRoom(directory, path)
+    return await measureMissingSpace(directory, path)
   }
 
   /** Returns the path of a volume's directory, for display only. */
@@ -298,7 +299,8 @@ export class Volumes {
     // Only empty `DATA_DIR`, because the application's processes need the directory even if they store
     // nothing in it.
     if (name === DATA_DIR) await (directory && renameOrDelete({ deleteContents: directory }))
-    else await renameOrDelete({ deleteDockerVolume: this.sourceOf(name), docker: this.docker })
+    else
+      await renameOrDelete({ deleteDockerVolume: this.resolveMountSource(name), docker: this.docker })
   }
 
   /**
@@ -339,10 +341,10 @@ export class Volumes {
   }
 
   async #locate(name: string): Promise<{ directory?: AppDirectory; identity?: Identity }> {
-    let path = this.sourceOf(name)
+    let path = this.resolveMountSource(name)
     if (!isBindMount(path)) {
       const volume = await this.docker
-        .ask('GET', `/volumes/${path}`, InspectedVolume)
+        .requestJson('GET', `/volumes/${path}`, InspectedVolume)
         .catch(ignoreMissing)
       if (volume === undefined) return {}
       if (volume.Driver !== 'local' || Object.keys(volume.Options ?? {}).length > 0)
@@ -357,7 +359,7 @@ export class Volumes {
     // Remember the inode of a bind mount, because an application may control its parent directory and
     // could replace the path with a symlink.
     const inode = isBindMount(name) ? `${stats.dev}:${stats.ino}` : ''
-    return { directory: new AppDirectory(realpathSync(path), inode), identity: identityOf(stats) }
+    return { directory: new AppDirectory(realpathSync(path), inode), identity: toIdentity(stats) }
   }
 }
 
@@ -365,7 +367,7 @@ export class Volumes {
  * Returns the path of `DATA_DIR`, for use in the settings of an application's processes. Never open
  * this path directly; use the `AppDirectory` from `Volumes.inspect` instead.
  */
-export function dataDirOf(applicationDirectory: string): string {
+export function buildDataDirPath(applicationDirectory: string): string {
   return `${applicationDirectory}/data`
 }
 
@@ -377,10 +379,10 @@ export async function listWriters(docker: DockerClient, source: string) {
     status: ['running', 'paused', 'restarting'],
     ...(!isBindMount(source) && { volume: [source] }),
   }
-  const isIt = ({ Name, Source }: { Name: string; Source: string }) =>
+  const matchesSource = ({ Name, Source }: { Name: string; Source: string }) =>
     isBindMount(source) ? realPath(Source) === realPath(source) : Name === source
   return (await listContainers(docker, filter)).flatMap(container =>
-    container.Mounts.filter(mount => mount.RW && isIt(mount)).map(mount => ({
+    container.Mounts.filter(mount => mount.RW && matchesSource(mount)).map(mount => ({
       ...container,
       target: mount.Destination,
     })),
@@ -389,7 +391,7 @@ export async function listWriters(docker: DockerClient, source: string) {
 
 export function readIdentity(path: string): Identity | undefined {
   const stats = statSync(path, { bigint: true, throwIfNoEntry: false })
-  return stats && identityOf(stats)
+  return stats && toIdentity(stats)
 }
 
 /**
@@ -413,10 +415,10 @@ export function withRecord(records: Records, record: VolumeRecord): Records {
   return { ...records, volumes: isKnown ? volumes : [...volumes, record] }
 }
 
-function identityOf({ birthtimeNs, ino }: BigIntStats): Identity {
+function toIdentity({ birthtimeNs, ino }: BigIntStats): Identity {
   return { born: String(birthtimeNs), inode: String(ino) }
 }
 
 function realPath(path: string): string {
-  return existsSync(path) ? realpathSync(path) : plainPath(path)
+  return existsSync(path) ? realpathSync(path) : normalizePath(path)
 }

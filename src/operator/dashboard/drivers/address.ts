@@ -5,40 +5,40 @@
  * - `application`, `pool` and `view`: the view to show, see `PagePlace`
  */
 import { effect, untracked } from '@preact/signals'
-import { login, opened, past, type PagePlace, place, search, wantedMs } from '../state.ts'
-import { type AgentError, ask, logIn } from './agent.ts'
+import { login, opened, past, type PagePlace, place, search, selectedTimeMs } from '../state.ts'
+import { type AgentError, callApi, logIn } from './agent.ts'
 
 /** The minimum interval between requests for past reports while the user drags the time slider. */
-const ASK_PAUSE_MS = 120
+const REQUEST_INTERVAL_MS_MIN = 120
 
 /**
  * Applies the URL's fragment to the dashboard's state, both now and whenever the fragment changes.
  * Resolves once the initial login has succeeded or failed.
  */
-export async function followAddress(): Promise<void> {
-  addEventListener('hashchange', () => void readAddress())
-  await readAddress()
+export async function watchUrlFragment(): Promise<void> {
+  addEventListener('hashchange', () => void applyUrlFragment())
+  await applyUrlFragment()
 }
 
 /**
  * Whenever the user selects a time in the past, loads the report for that time and writes the time into
  * the URL's fragment.
  */
-export function followPast(): void {
+export function watchSelectedTime(): void {
   let askedMs = -Infinity
   effect(() => {
-    const atMs = wantedMs.value
+    const atMs = selectedTimeMs.value
     if (atMs === undefined || login.value === undefined) {
       past.value = undefined
-      return writeAddress()
+      return writeUrlFragment()
     }
     const timer = setTimeout(
       () => {
         askedMs = performance.now()
-        writeAddress()
-        void loadPast(atMs)
+        writeUrlFragment()
+        void loadPastReport(atMs)
       },
-      askedMs + ASK_PAUSE_MS - performance.now(),
+      askedMs + REQUEST_INTERVAL_MS_MIN - performance.now(),
     )
     return () => clearTimeout(timer)
   })
@@ -48,38 +48,38 @@ export function followPast(): void {
  * Returns the link to a view of the dashboard. The link preserves the time that the user has selected.
  */
 export function linkTo({ application, pool, view }: PagePlace): string {
-  const words = Object.entries({ application, pool, view, at: wantedMs.value }).filter(
+  const params = Object.entries({ application, pool, view, at: selectedTimeMs.value }).filter(
     ([, value]) => value !== undefined,
   )
-  return `#${new URLSearchParams(words as [string, string][])}`
+  return `#${new URLSearchParams(params as [string, string][])}`
 }
 
-async function readAddress(): Promise<void> {
-  const words = new URLSearchParams(location.hash.slice(1))
-  const at = words.get('at') ?? ''
-  wantedMs.value = /^\d{1,15}$/.test(at) ? Number(at) : undefined
-  const application = words.get('application') ?? undefined
-  const pool = words.get('pool') ?? undefined
-  const view = words.get('view') === 'hosts' ? 'hosts' : undefined
+async function applyUrlFragment(): Promise<void> {
+  const params = new URLSearchParams(location.hash.slice(1))
+  const at = params.get('at') ?? ''
+  selectedTimeMs.value = /^\d{1,15}$/.test(at) ? Number(at) : undefined
+  const application = params.get('application') ?? undefined
+  const pool = params.get('pool') ?? undefined
+  const view = params.get('view') === 'hosts' ? 'hosts' : undefined
   if (linkTo({ application, pool, view }) !== linkTo(place.peek())) {
     place.value = { application, pool, view }
     opened.value = undefined
     search.value = ''
     scrollTo(0, 0)
   }
-  writeAddress()
-  if (words.has('code') || login.peek() === undefined) await logIn(words.get('code'))
+  writeUrlFragment()
+  if (params.has('code') || login.peek() === undefined) await logIn(params.get('code'))
 }
 
-function writeAddress(): void {
+function writeUrlFragment(): void {
   const link = untracked(() => linkTo(place.value))
   history.replaceState(null, '', link === '#' ? location.pathname : link)
 }
 
-async function loadPast(atMs: number): Promise<void> {
-  const response = await ask('GET /v1/report', { at: atMs }).catch((error: AgentError) => ({
+async function loadPastReport(atMs: number): Promise<void> {
+  const response = await callApi('GET /v1/report', { at: atMs }).catch((error: AgentError) => ({
     error:
       error.status === 404 ? 'This load balancer has no record of that time.' : `${error.message}.`,
   }))
-  if (wantedMs.peek() === atMs) past.value = { ...response, atMs }
+  if (selectedTimeMs.peek() === atMs) past.value = { ...response, atMs }
 }

@@ -2,15 +2,15 @@
 import { effect } from '@preact/signals'
 import type { ResponseOf, ClientRequestOf, EndpointFor, Login } from '../../../cluster/api/index.ts'
 import { toRawRequest } from '../../../cluster/api/raw-request.ts'
-import { contact, isVisible, liveReport, login, refusal } from '../state.ts'
-import { printable, withOneSource } from '../words.ts'
+import { contact, isVisible, liveReport, login, loginError } from '../state.ts'
+import { toDisplayText, moveSourcesToEnd } from '../words.ts'
 
 /**
- * The JSON keys whose strings aren't passed through `withOneSource`. An alert names its sources only
+ * The JSON keys whose strings aren't passed through `moveSourcesToEnd`. An alert names its sources only
  * once for all of its strings, and a log line has no sources.
  */
 const KEPT_AS_SENT = ['summary', 'description', 'advice', 'line']
-const STORED = 'muster-login'
+const LOGIN_STORAGE_KEY = 'muster-login'
 
 /** A request to the agent failed. `status` is the HTTP status, or 0 if the agent didn't respond. */
 export class AgentError extends Error {
@@ -26,17 +26,17 @@ export class AgentError extends Error {
 export async function logIn(code: string | null): Promise<void> {
   let problem = ''
   if (code !== null)
-    await ask('POST /v1/login', {}, { headers: { authorization: `Bearer ${code}` } }).then(
-      store,
+    await callApi('POST /v1/login', {}, { headers: { authorization: `Bearer ${code}` } }).then(
+      storeLogin,
       (failure: AgentError) =>
         (problem =
           failure.status === 401
             ? 'This link does not work. A link works only once, and only for ten minutes.'
             : `Login failed: ${failure.message}. Open the link again.`),
     )
-  const stored = sessionStorage.getItem(STORED) ?? localStorage.getItem(STORED)
+  const stored = sessionStorage.getItem(LOGIN_STORAGE_KEY) ?? localStorage.getItem(LOGIN_STORAGE_KEY)
   login.value = stored === null ? undefined : (JSON.parse(stored) as Login)
-  refusal.value = stored === null ? problem : undefined
+  loginError.value = stored === null ? problem : undefined
 }
 
 /**
@@ -56,7 +56,7 @@ export async function request(path: string, init: RequestInit = {}): Promise<Res
   if (response.status === 401 && init.headers === undefined && used === login.peek()) forgetKey()
   const { error } = await response
     .text()
-    .then(parse<{ error?: string }>)
+    .then(parseAgentJson<{ error?: string }>)
     .catch(() => ({ error: '' }))
   throw new AgentError(response.status, error || `The agent responded with status ${response.status}`)
 }
@@ -65,23 +65,23 @@ export async function request(path: string, init: RequestInit = {}): Promise<Res
  * Calls one of the API endpoints that are defined in `api/routes.ts`, and parses the response.
  * @throws AgentError
  */
-export async function ask<E extends EndpointFor<'viewer' | 'link'>>(
+export async function callApi<E extends EndpointFor<'viewer' | 'link'>>(
   endpoint: E,
   query: ClientRequestOf<E>,
   init?: RequestInit,
 ): Promise<ResponseOf<E>> {
   const { method, path } = toRawRequest(endpoint, query)
-  return parse(await (await request(path, { ...init, method })).text())
+  return parseAgentJson(await (await request(path, { ...init, method })).text())
 }
 
 /**
  * Parses JSON from the agent and makes every string safe to display, so that the views don't have to
  * sanitize strings themselves.
  */
-export function parse<T>(json: string): T {
+export function parseAgentJson<T>(json: string): T {
   return JSON.parse(json, (key, value) => {
     if (typeof value !== 'string') return value
-    return printable(KEPT_AS_SENT.includes(key) ? value : withOneSource(value))
+    return toDisplayText(KEPT_AS_SENT.includes(key) ? value : moveSourcesToEnd(value))
   }) as T
 }
 
@@ -111,21 +111,22 @@ export const repeatWhileVisible: typeof repeat = (pauseMs, step) =>
  * Chooses where a login key is stored. An operator's key is deleted when the tab closes. A viewer's key
  * is kept, so that a wall display stays logged in.
  */
-function storageOf(role: Login['role'] | undefined): Storage {
+function chooseStorage(role: Login['role'] | undefined): Storage {
   return role === 'viewer' ? localStorage : sessionStorage
 }
 
-function store(fresh: Login): void {
-  sessionStorage.removeItem(STORED)
-  storageOf(fresh.role).setItem(STORED, JSON.stringify(fresh))
+function storeLogin(fresh: Login): void {
+  sessionStorage.removeItem(LOGIN_STORAGE_KEY)
+  chooseStorage(fresh.role).setItem(LOGIN_STORAGE_KEY, JSON.stringify(fresh))
 }
 
 function forgetKey(): void {
-  const storage = storageOf(login.peek()?.role)
+  const storage = chooseStorage(login.peek()?.role)
   // Only remove the key that was rejected, because another tab may have stored a newer one.
-  if (storage.getItem(STORED) === JSON.stringify(login.peek())) storage.removeItem(STORED)
+  if (storage.getItem(LOGIN_STORAGE_KEY) === JSON.stringify(login.peek()))
+    storage.removeItem(LOGIN_STORAGE_KEY)
   login.value = undefined
   liveReport.value = undefined
   contact.value = 'connecting'
-  refusal.value = "This browser's key is no longer valid."
+  loginError.value = "This browser's key is no longer valid."
 }

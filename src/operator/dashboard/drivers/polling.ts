@@ -8,7 +8,7 @@ import type { ResponseOf, ClientRequestOf, EndpointFor, Range } from '../../../c
 import { openEntry } from '../entries.ts'
 import { openPool } from '../pools.ts'
 import { charts, details, failures, login, place, range } from '../state.ts'
-import { ask, repeatWhileVisible } from './agent.ts'
+import { callApi, repeatWhileVisible } from './agent.ts'
 
 /**
  * The polling interval for each time range of the charts. Every poll makes the agent query all load
@@ -35,7 +35,7 @@ interface Polled<E extends EndpointFor<'viewer'>> {
 /**
  * Keeps `charts` and `failures` up to date for the pool and the time range that are currently shown.
  */
-export function followCharts(): void {
+export function pollCharts(): void {
   effect(() => {
     const query = { range: range.value, pool: openPool.value }
     charts.value = {}
@@ -51,7 +51,7 @@ export function followCharts(): void {
 }
 
 /** Keeps `details` up to date for the application that is open. */
-export function followDetails(): void {
+export function pollApplicationDetails(): void {
   const open = computed(() => openEntry.value?.application?.name)
   effect(() => {
     const name = open.value
@@ -65,35 +65,36 @@ export function followDetails(): void {
  * A hook that polls an endpoint, and returns the latest response or error. The result is empty until
  * the first poll has finished, and while `query` is undefined.
  */
-export function useResponse<E extends EndpointFor<'viewer'>>(
+export function usePolledResponse<E extends EndpointFor<'viewer'>>(
   endpoint: E,
   query: ClientRequestOf<E> | undefined,
   pauseMs: number,
 ): Polled<E> {
-  const asked = JSON.stringify(query)
+  const queryKey = JSON.stringify(query)
   const last = useSignal<Polled<E> & { asked?: string }>({})
   useEffect(
-    () => query && poll(endpoint, query, pauseMs, fresh => (last.value = { ...fresh, asked })),
-    [asked],
+    () =>
+      query && poll(endpoint, query, pauseMs, fresh => (last.value = { ...fresh, asked: queryKey })),
+    [queryKey],
   )
-  return last.value.asked === asked ? last.value : {}
+  return last.value.asked === queryKey ? last.value : {}
 }
 
 function poll<E extends EndpointFor<'viewer'>>(
   endpoint: E,
   query: ClientRequestOf<E>,
   pauseMs: number,
-  take: (fresh: Polled<E>) => void,
+  onResult: (fresh: Polled<E>) => void,
 ): () => void {
   let dueMs = 0
   return repeatWhileVisible(Math.min(pauseMs, RETRY_MS), async signal => {
     if (performance.now() < dueMs) return
-    const fresh: Polled<E> = await ask(endpoint, query, { signal }).then(
+    const fresh: Polled<E> = await callApi(endpoint, query, { signal }).then(
       response => ({ response }),
       (error: Error) => ({ error: error.message }),
     )
     if (signal.aborted) return
     if (fresh.error === undefined) dueMs = performance.now() + pauseMs - RETRY_MS
-    take(fresh)
+    onResult(fresh)
   })
 }

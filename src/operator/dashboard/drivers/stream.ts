@@ -15,7 +15,7 @@ import {
   nowMs,
   seconds,
 } from '../state.ts'
-import { AgentError, ask, parse, repeat, request } from './agent.ts'
+import { AgentError, callApi, parseAgentJson, repeat, request } from './agent.ts'
 
 const RETRY_MS = 400
 /**
@@ -35,7 +35,7 @@ const SECONDS_MAX = 600
  * Subscribes to the agent's event stream. While the tab is hidden, it polls instead, so that the tab's
  * title stays up to date.
  */
-export function followAgent(): void {
+export function subscribeToAgent(): void {
   effect(() => {
     if (login.value === undefined) return undefined
     const [pauseMs, read] = isVisible.value ? [RETRY_MS, readStream] : [HIDDEN_POLL_MS, readOnce]
@@ -48,8 +48,8 @@ export function followAgent(): void {
 
 async function readOnce(ended: AbortSignal): Promise<void> {
   const signal = AbortSignal.any([ended, AbortSignal.timeout(SILENCE_MS_MAX)])
-  const data = await ask('GET /v1/report', {}, { signal })
-  batch(() => takeEvent({ event: 'report', data }))
+  const data = await callApi('GET /v1/report', {}, { signal })
+  batch(() => applyEvent({ event: 'report', data }))
 }
 
 /**
@@ -68,7 +68,7 @@ async function readStream(ended: AbortSignal): Promise<never> {
     const { body } = await request('/v1/stream', { signal })
     const reader = body?.pipeThrough(new TextDecoderStream()).getReader()
     // A failure can be ignored, because the charts then simply start with the next sample.
-    ask('GET /v1/traffic', {}, { signal }).then(takeHistory, () => {})
+    callApi('GET /v1/traffic', {}, { signal }).then(applyTrafficHistory, () => {})
     for (let rest = ''; ; ) {
       const text = (await reader?.read())?.value
       if (text === undefined) throw new Error('the stream has ended')
@@ -76,7 +76,7 @@ async function readStream(ended: AbortSignal): Promise<never> {
       timers = startTimers()
       const blocks = (rest + text).split('\n\n')
       rest = blocks.pop() ?? ''
-      batch(() => blocks.flatMap(eventsOf).forEach(takeEvent))
+      batch(() => blocks.flatMap(parseEventBlock).forEach(applyEvent))
     }
   } finally {
     timers.forEach(clearTimeout)
@@ -84,22 +84,22 @@ async function readStream(ended: AbortSignal): Promise<never> {
   }
 }
 
-function eventsOf(block: string): ReportEvent[] {
+function parseEventBlock(block: string): ReportEvent[] {
   const [event, data] = [/^event: ?(.*)/m, /^data: ?([^\n]*)/m].map(field => field.exec(block)?.[1])
-  return data === undefined ? [] : [{ event, data: parse(data) } as ReportEvent]
+  return data === undefined ? [] : [{ event, data: parseAgentJson(data) } as ReportEvent]
 }
 
-function takeEvent({ event, data }: ReportEvent): void {
+function applyEvent({ event, data }: ReportEvent): void {
   if (event === 'bye') contact.value = data.why
   if (event !== 'report' && event !== 'traffic') return
   contact.value = 'live'
   nowMs.value = data.atMs
-  if (event === 'traffic') return takeSample(data)
+  if (event === 'traffic') return applyTrafficSample(data)
   liveReport.value = data.report
   liveTraffic.value = data.traffic
 }
 
-function takeSample(sample: TrafficSample): void {
+function applyTrafficSample(sample: TrafficSample): void {
   const { atMs, total, servers = liveTraffic.peek()?.servers } = sample
   liveTraffic.value = { ...sample, servers }
   const failing = new Map([...lastFailedMs.peek()].filter(([, ms]) => ms > atMs - MINUTE_MS))
@@ -119,7 +119,7 @@ function takeSample(sample: TrafficSample): void {
   hour.value = [...hour.peek().filter(point => point.atMs > atMs - HOUR_MS), point]
 }
 
-function takeHistory(history: TrafficHistory): void {
+function applyTrafficHistory(history: TrafficHistory): void {
   seconds.value = history.seconds
   hour.value = history.hour
 }

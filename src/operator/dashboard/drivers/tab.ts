@@ -4,7 +4,7 @@ import type { Status } from '../../../cluster/api/index.ts'
 import { liveSummary } from '../summary.ts'
 import { isDark, isVisible, liveReport } from '../state.ts'
 
-const THEME = 'muster-theme'
+const THEME_STORAGE_KEY = 'muster-theme'
 
 /**
  * The tab's icon for each status. The icons differ in shape, so that color-blind users can tell them
@@ -19,18 +19,18 @@ const ICONS: Record<Status, string> = {
 }
 
 /** Keeps `isVisible`, the color theme, and the tab's title and icon up to date. */
-export function followTab(): void {
-  const look = () => (isVisible.value = !document.hidden)
-  document.addEventListener('visibilitychange', look)
-  look()
+export function syncBrowserTab(): void {
+  const updateVisibility = () => (isVisible.value = !document.hidden)
+  document.addEventListener('visibilitychange', updateVisibility)
+  updateVisibility()
 
   const system = matchMedia('(prefers-color-scheme: dark)')
-  const choose = () => {
-    const theme = localStorage.getItem(THEME)
+  const updateTheme = () => {
+    const theme = localStorage.getItem(THEME_STORAGE_KEY)
     isDark.value = theme === null ? system.matches : theme === 'dark'
   }
-  system.addEventListener('change', choose)
-  choose()
+  system.addEventListener('change', updateTheme)
+  updateTheme()
   effect(() => void (document.documentElement.dataset['theme'] = isDark.value ? 'dark' : 'light'))
 
   effect(() => {
@@ -45,5 +45,5 @@ export function followTab(): void {
 
 export function switchTheme(): void {
   isDark.value = !isDark.value
-  localStorage.setItem(THEME, isDark.value ? 'dark' : 'light')
+  localStorage.setItem(THEME_STORAGE_KEY, isDark.value ? 'dark' : 'light')
 }

@@ -4,7 +4,7 @@ import type { ReportAction } from '../../../cluster/api/index.ts'
 import { shellQuote } from '../../../base/tools/format.ts'
 import { type AgentError, request } from '../drivers/agent.ts'
 import { isLive, mayAct } from '../state.ts'
-import { sentence } from '../words.ts'
+import { withFinalPeriod } from '../words.ts'
 import { Command } from './text.tsx'
 
 interface Props extends ReportAction {
@@ -37,7 +37,7 @@ export function Action({ label, command = '', method, path, done = '', takesReas
     button.current?.focus()
     state.value = await request(path + query, { method }).then(
       () => ({ path, text: done }),
-      ({ message, status }: AgentError) => ({ path, text: sentence(message), status }),
+      ({ message, status }: AgentError) => ({ path, text: withFinalPeriod(message), status }),
     )
     if (running.value === path) running.value = ''
   }

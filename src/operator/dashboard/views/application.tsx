@@ -12,17 +12,17 @@ import type {
 } from '../../../cluster/api/index.ts'
 import {
   backupText,
-  deployOrigin,
-  deployOutcome,
-  deployTitle,
+  formatDeployOrigin,
+  formatDeployOutcome,
+  formatDeployTitle,
   lastRunText,
   nextRunText,
 } from '../../../cluster/api/application-text.ts'
-import { fullNameOf } from '../../../cluster/tags/tags.ts'
+import { toFullName } from '../../../cluster/tags/tags.ts'
 import { openPool } from '../pools.ts'
 import { details, past, shownMs } from '../state.ts'
-import { percent, sentence } from '../words.ts'
-import { useFirst } from './lists.tsx'
+import { percent, withFinalPeriod } from '../words.ts'
+import { useTruncatedList } from './lists.tsx'
 import { Log } from './log.tsx'
 import { Mark, type SHAPES } from './mark.tsx'
 
@@ -42,7 +42,7 @@ const RUN_SHAPES = { running: 'draining', done: 'ready', failed: 'out' } as cons
 export function Services() {
   const { response, error } = details.value
   if (past.value) return <p class="hint">Services and their logs are only shown in the live view.</p>
-  if (error !== undefined) return <p class="hint">Cannot load the services: {sentence(error)}</p>
+  if (error !== undefined) return <p class="hint">Cannot load the services: {withFinalPeriod(error)}</p>
   if (response === undefined || response.services.length === 0) return null
   return (
     <>
@@ -74,7 +74,7 @@ export function Services() {
 
 export function Resources() {
   const { usage = [] } = details.value.response ?? {}
-  const [shown, more] = useFirst(past.value ? [] : usage, HOSTS_SHOWN)
+  const [shown, more] = useTruncatedList(past.value ? [] : usage, HOSTS_SHOWN)
   const size = (bytes: number | undefined) => (bytes === undefined ? '–' : formatBytes(bytes))
   if (shown.length === 0) return null
   return (
@@ -169,16 +169,16 @@ function Runs(schedule: ScheduleReport) {
  * scheduled run that failed. If there is none, it selects a replica of the open pool.
  */
 function ServiceLog({ name: application, services, summary }: ApplicationStatus) {
-  const all = services.flatMap(({ name, pool, replicas, schedule }) =>
+  const logSources = services.flatMap(({ name, pool, replicas, schedule }) =>
     (schedule?.last ? [schedule.last] : replicas)
       .filter(({ state }) => state !== 'unknown')
       .map(({ host, state }) => ({ host, state, name, pool, label: `${name} on ${host}` })),
   )
-  const chosen = useSignal(all.find(({ state }) => !/^(ready|running|done)$/.test(state))?.label)
+  const chosen = useSignal(logSources.find(({ state }) => !/^(ready|running|done)$/.test(state))?.label)
   const shown =
-    all.find(({ label }) => label === chosen.value) ??
-    all.find(({ pool }) => pool === openPool.value) ??
-    all[0]
+    logSources.find(({ label }) => label === chosen.value) ??
+    logSources.find(({ pool }) => pool === openPool.value) ??
+    logSources[0]
   if (shown === undefined) return null
   return (
     <section class="service-log">
@@ -188,14 +188,14 @@ function ServiceLog({ name: application, services, summary }: ApplicationStatus)
         value={shown.label}
         onChange={event => (chosen.value = event.currentTarget.value)}
       >
-        {[...new Set(all.map(({ label }) => label))].map(label => (
+        {[...new Set(logSources.map(({ label }) => label))].map(label => (
           <option key={label}>{label}</option>
         ))}
       </select>
       <Log
         key={shown.label}
         node={shown.host}
-        service={fullNameOf(application, shown.name)}
+        service={toFullName(application, shown.name)}
         errorLine={summary.alert?.errorLine}
       />
     </section>
@@ -204,7 +204,7 @@ function ServiceLog({ name: application, services, summary }: ApplicationStatus)
 
 export function Deploys() {
   const { deploys = [], active } = details.value.response ?? {}
-  const [shown, more] = useFirst(past.value ? [] : deploys, DEPLOYS_SHOWN)
+  const [shown, more] = useTruncatedList(past.value ? [] : deploys, DEPLOYS_SHOWN)
   if (shown.length === 0) return null
   return (
     <section class="deploys">
@@ -213,10 +213,10 @@ export function Deploys() {
         {shown.map(deploy => (
           <li key={deploy.number} class={deploy.outcome === 'failed' ? 'look' : ''}>
             <Mark shape={OUTCOME_SHAPES[deploy.outcome]} />
-            <p>{deployTitle(deploy)}</p>
-            <b>{deploy.number === active?.number ? 'active' : deployOutcome(deploy)}</b>
-            <small>{deployOrigin(deploy, shownMs.value)}</small>
-            {deploy.reason && <small class="reason">{sentence(deploy.reason)}</small>}
+            <p>{formatDeployTitle(deploy)}</p>
+            <b>{deploy.number === active?.number ? 'active' : formatDeployOutcome(deploy)}</b>
+            <small>{formatDeployOrigin(deploy, shownMs.value)}</small>
+            {deploy.reason && <small class="reason">{withFinalPeriod(deploy.reason)}</small>}
             {!!deploy.buildLines?.length && (
               <BuildLines lines={deploy.buildLines} isOpen={deploy === deploys[0]} />
             )}

@@ -4,18 +4,18 @@ import { useLayoutEffect, useRef } from 'preact/hooks'
 import type { HostReport, ReportContainer, ReportServer } from '../../../cluster/api/index.ts'
 import { toRawRequest } from '../../../cluster/api/raw-request.ts'
 import { formatBytes, shell } from '../../../base/tools/format.ts'
-import { useResponse } from '../drivers/polling.ts'
-import { hasManyPools, nameOf } from '../pools.ts'
+import { usePolledResponse } from '../drivers/polling.ts'
+import { hasManyPools, serverDisplayName } from '../pools.ts'
 import { isLive, login, opened, place, readyIds, report, traffic } from '../state.ts'
 import { liveSummary } from '../summary.ts'
-import { amount, percent, sentence, timeParts } from '../words.ts'
+import { formatAmount, percent, withFinalPeriod, formatDurationParts } from '../words.ts'
 import { Action } from './action.tsx'
 import { Evidence, Log } from './log.tsx'
 import { Text } from './text.tsx'
 
 type Service = HostReport['services'][number]
 
-interface Subject {
+interface ServerInPool {
   readonly server: ReportServer
   readonly pool: string
 }
@@ -34,7 +34,7 @@ WIDE.addEventListener('change', () => (isWide.value = WIDE.matches))
  */
 let opener: Element | undefined
 
-export const openServer = computed((): Subject | undefined => {
+export const openServer = computed((): ServerInPool | undefined => {
   const id = opened.value
   if (id === undefined) return undefined
   const all = report.value?.pools.flatMap(({ name, servers }) =>
@@ -46,7 +46,7 @@ export const openServer = computed((): Subject | undefined => {
 })
 export const openId = computed(() => openServer.value?.server.id)
 
-const worst = computed(() => {
+const alertServerId = computed(() => {
   const { application, pool, view } = place.value
   // Only open a card automatically on the front page, where it appears next to the traffic map.
   if (hasManyPools.value || (application ?? pool ?? view) !== undefined) return undefined
@@ -57,9 +57,9 @@ const worst = computed(() => {
 // replace a card that is already open, because the user may be about to click in it.
 effect(() => {
   if (!isWide.value && opener === undefined) opened.value = undefined
-  if (!isWide.value || worst.value === undefined || openServer.peek()) return
+  if (!isWide.value || alertServerId.value === undefined || openServer.peek()) return
   opener = undefined
-  opened.value = worst.value
+  opened.value = alertServerId.value
 })
 
 export function openCard(id: string): void {
@@ -72,34 +72,35 @@ export function closeCard(): void {
   const row = document.querySelector(`[data-id="${CSS.escape(openId.value ?? '')}"]`)
   const hadFocus = document.activeElement?.closest('.card')
   opened.value = undefined
-  const back = opener?.isConnected && opener !== document.body ? opener : row
-  if (hadFocus && back instanceof HTMLElement) back.focus()
+  const focusTarget = opener?.isConnected && opener !== document.body ? opener : row
+  if (hadFocus && focusTarget instanceof HTMLElement) focusTarget.focus()
   opener = undefined
 }
 
 /** Shows the details of one server. */
-export function Card({ server, pool }: Subject) {
+export function Card({ server, pool }: ServerInPool) {
   const card = useRef<HTMLElement>(null)
   useLayoutEffect(() => {
     if (opener !== undefined) card.current?.focus()
   }, [])
   const title = report.value?.pools.find(({ name }) => name === pool)?.title
-  const usual = server.state === 'ready' ? `It is in rotation for ${title}` : `It is ${server.state}`
+  const defaultDescription =
+    server.state === 'ready' ? `It is in rotation for ${title}` : `It is ${server.state}`
   return (
-    <section class="card" ref={card} tabIndex={-1} aria-label={`Server ${nameOf(server)}`}>
+    <section class="card" ref={card} tabIndex={-1} aria-label={`Server ${serverDisplayName(server)}`}>
       <header>
-        <h2>{nameOf(server)}</h2>
+        <h2>{serverDisplayName(server)}</h2>
         <small>{server.address}</small>
         <button type="button" title="Shortcut: Esc" onClick={closeCard}>
           Close
         </button>
       </header>
       <p class="lead">
-        <Text text={sentence(server.sentence ?? (server.note || usual))} />
+        <Text text={withFinalPeriod(server.sentence ?? (server.note || defaultDescription))} />
       </p>
       {server.container?.notes.map(note => (
         <p key={note} class="hint look">
-          {sentence(note)}
+          {withFinalPeriod(note)}
         </p>
       ))}
       {isLive.value ? (
@@ -120,14 +121,14 @@ export function Card({ server, pool }: Subject) {
  * Shows the parts of the card that exist only in the live view: the buttons, resource usage and log.
  * Most of their data comes from the agent on the server's host.
  */
-function LiveParts({ server, pool }: Subject) {
+function LiveParts({ server, pool }: ServerInPool) {
   const node = server.unreachable === undefined ? server.member : undefined
-  const { response: host, error } = useResponse(
+  const { response: host, error } = usePolledResponse(
     'GET /v1/host',
     node === undefined ? undefined : { node },
     HOST_POLL_MS,
   )
-  const service = host && serviceOf(host, { server, pool })
+  const service = host && findServerService(host, { server, pool })
   const supervised = service?.isDiscovered ? undefined : service
   const whyNoLog =
     server.member === undefined
@@ -161,10 +162,10 @@ function LiveParts({ server, pool }: Subject) {
           errorLine={server.errorLine}
         />
       )}
-      {server.container && <EngineCommands {...server.container} />}
+      {server.container && <DockerCommands {...server.container} />}
       {whyNoLog && !server.container && (
         <p class="hint">
-          {sentence(server.member ? `Log and restart are unavailable: ${whyNoLog}` : whyNoLog)}
+          {withFinalPeriod(server.member ? `Log and restart are unavailable: ${whyNoLog}` : whyNoLog)}
         </p>
       )}
       {login.value?.role === 'viewer' && (
@@ -172,12 +173,12 @@ function LiveParts({ server, pool }: Subject) {
           This key is read-only. Run <code>muster dashboard</code> for a link that allows changes.
         </p>
       )}
-      <Evidence name={nameOf(server)} />
+      <Evidence name={serverDisplayName(server)} />
     </>
   )
 }
 
-function Drain({ server: { name, state, isCutOff }, pool }: Subject) {
+function Drain({ server: { name, state, isCutOff }, pool }: ServerInPool) {
   const pathInPool = toRawRequest('POST /v1/drain', { server: name, pool }).path
   const undoInPool = report.value?.jobs.find(({ stop }) => stop?.path === pathInPool)?.stop
   // Undo only this pool's drain, and keep the drains in other pools.
@@ -209,7 +210,7 @@ function Drain({ server: { name, state, isCutOff }, pool }: Subject) {
  * Shows the Docker commands that print a container's log and restart it. The card has no buttons for
  * these actions, because Muster did not start the container.
  */
-function EngineCommands({ name, host }: ReportContainer) {
+function DockerCommands({ name, host }: ReportContainer) {
   return (
     <>
       <h3>Log and restart, on {host}</h3>
@@ -222,8 +223,11 @@ function Facts({ server: { id, container, weight, isBackup } }: { server: Report
   const { requests = 0, failed = 0, responseMs, times } = traffic.value?.servers?.[id] ?? {}
   const none =
     traffic.value?.servers?.[id] === undefined && readyIds.value.has(id) ? 'not measured' : 'none'
-  const rates = [`${amount(requests)}/s`, failed > 0 ? `${amount(failed)}/s failing` : 'no errors']
-  const time = (ms: number) => timeParts(ms).join('')
+  const rates = [
+    `${formatAmount(requests)}/s`,
+    failed > 0 ? `${formatAmount(failed)}/s failing` : 'no errors',
+  ]
+  const time = (ms: number) => formatDurationParts(ms).join('')
   return (
     <>
       <Fact name="Requests" parts={requests + failed > 0 ? rates : [none]} />
@@ -285,7 +289,10 @@ function Fact({ name, parts }: { name: string; parts: readonly (string | false |
   )
 }
 
-function serviceOf({ services }: HostReport, { server, pool }: Subject): Service | undefined {
+function findServerService(
+  { services }: HostReport,
+  { server, pool }: ServerInPool,
+): Service | undefined {
   const inPool = services.filter(service => service.pool === pool)
   const exact = inPool.find(({ port }) => server.id.endsWith(`:${port}`))
   return exact ?? (inPool.length === 1 ? inPool[0] : undefined)

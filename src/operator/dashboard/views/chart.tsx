@@ -6,7 +6,7 @@ import { computed, signal } from '@preact/signals'
 import type { MetricPoint } from '../../../cluster/api/index.ts'
 import { charts, details, MINUTE_MS, past, place, range } from '../state.ts'
 import { summary } from '../summary.ts'
-import { clock, DAY_MS, moment } from '../words.ts'
+import { formatClockTime, DAY_MS, formatMoment } from '../words.ts'
 
 export type ChartLine = 'requests' | 'clientErrors' | 'failed' | 'waiting' | 'medianMs' | 'p95Ms'
 
@@ -47,7 +47,7 @@ export const pointed = computed(() => {
   const [atMs, series] = [pointedMs.value ?? past.value?.atMs, charts.value.response?.series]
   if (atMs === undefined || series === undefined) return undefined
   const point = series.points.find(point => point.atMs <= atMs && atMs < point.atMs + series.stepMs)
-  return { point, time: moment(point?.atMs ?? atMs, hasDays()) }
+  return { point, time: formatMoment(point?.atMs ?? atMs, shouldShowDates()) }
 })
 
 /**
@@ -57,31 +57,33 @@ export const pointed = computed(() => {
 export function Chart({ title, lines, format, tone }: Props) {
   const { points = [], stepMs = 1 } = charts.value.response?.series ?? {}
   const { fromMs, untilMs } = span.value
-  const most = Math.max(0, ...points.flatMap(point => lines.map(line => point[line] ?? 0)))
-  const top = roundUp(most)
-  const xOf = (atMs: number) => Math.round((WIDTH * (atMs - fromMs)) / (untilMs - fromMs))
-  const yOf = (value: number) => (HEIGHT * (1 - value / top)).toFixed(1)
+  const maxValue = Math.max(0, ...points.flatMap(point => lines.map(line => point[line] ?? 0)))
+  const top = roundUp(maxValue)
+  const toX = (atMs: number) => Math.round((WIDTH * (atMs - fromMs)) / (untilMs - fromMs))
+  const toY = (value: number) => (HEIGHT * (1 - value / top)).toFixed(1)
   const mark = (atMs: number | undefined, name: string) =>
     atMs !== undefined &&
-    atMs >= fromMs && <path class={name} d={`M${Math.min(WIDTH, xOf(atMs))} 0V${HEIGHT}`} />
-  const runsOf = (line: ChartLine) =>
-    runsIn(points, line, stepMs).map(run =>
+    atMs >= fromMs && <path class={name} d={`M${Math.min(WIDTH, toX(atMs))} 0V${HEIGHT}`} />
+  const computeLineCoordinates = (line: ChartLine) =>
+    splitIntoRuns(points, line, stepMs).map(run =>
       run.map(point => [
-        Math.min(WIDTH, Math.max(0, xOf(point.atMs + stepMs / 2))),
-        yOf(tone ? 0 : (point[line] ?? 0)),
+        Math.min(WIDTH, Math.max(0, toX(point.atMs + stepMs / 2))),
+        toY(tone ? 0 : (point[line] ?? 0)),
       ]),
     )
   const point = ({ currentTarget, clientX }: PointerEvent) => {
     const { left, width } = (currentTarget as Element).getBoundingClientRect()
-    pointedMs.value = within(fromMs + ((clientX - left) / width) * (untilMs - fromMs))
+    pointedMs.value = clampToChartSpan(fromMs + ((clientX - left) / width) * (untilMs - fromMs))
   }
-  const move = (event: KeyboardEvent) => {
+  const handleKeyDown = (event: KeyboardEvent) => {
     const steps = { ArrowLeft: -1, ArrowRight: 1, PageDown: -10, PageUp: 10, Home: -1e6, End: 1e6 }[
       event.key
     ]
     if (steps === undefined) return
     event.preventDefault()
-    pointedMs.value = within((pointedMs.value ?? points.at(-1)?.atMs ?? untilMs) + steps * stepMs)
+    pointedMs.value = clampToChartSpan(
+      (pointedMs.value ?? points.at(-1)?.atMs ?? untilMs) + steps * stepMs,
+    )
   }
   const [main = 'requests'] = lines
   const value = pointed.value?.point?.[main]
@@ -89,15 +91,17 @@ export function Chart({ title, lines, format, tone }: Props) {
     .filter(point => tone && point[main])
     .map(
       ({ atMs, [main]: value = 0 }) =>
-        `M${xOf(atMs)} ${HEIGHT}V${yOf(value)}H${Math.min(WIDTH, xOf(atMs + stepMs))}V${HEIGHT}z`,
+        `M${toX(atMs)} ${HEIGHT}V${toY(value)}H${Math.min(WIDTH, toX(atMs + stepMs))}V${HEIGHT}z`,
     )
   // Show seconds if the chart covers less than five minutes, because two labels could otherwise be
   // identical.
   const label = (atMs: number) =>
-    hasDays() ? moment(atMs, true) : clock(atMs).slice(0, untilMs - fromMs < 5 * MINUTE_MS ? 8 : 5)
+    shouldShowDates()
+      ? formatMoment(atMs, true)
+      : formatClockTime(atMs).slice(0, untilMs - fromMs < 5 * MINUTE_MS ? 8 : 5)
   return (
     <div class="chart">
-      <small class="top-value">{most > 0 && format(top)}</small>
+      <small class="top-value">{maxValue > 0 && format(top)}</small>
       <svg
         viewBox={`0 0 ${WIDTH} ${HEIGHT}`}
         preserveAspectRatio="none"
@@ -116,18 +120,18 @@ export function Chart({ title, lines, format, tone }: Props) {
         onPointerMove={point}
         onPointerLeave={({ pointerType }) => pointerType === 'mouse' && (pointedMs.value = undefined)}
         onBlur={() => (pointedMs.value = undefined)}
-        onKeyDown={move}
+        onKeyDown={handleKeyDown}
       >
-        <path class="grid" d={`${most > 0 ? `M0 0H${WIDTH}` : ''}M0 ${HEIGHT}H${WIDTH}`} />
+        <path class="grid" d={`${maxValue > 0 ? `M0 0H${WIDTH}` : ''}M0 ${HEIGHT}H${WIDTH}`} />
         <path
           class="gap"
-          d={gapsIn(points, stepMs)
-            .map(([from, to]) => `M${xOf(from)} 0H${xOf(to)}V${HEIGHT}H${xOf(from)}z`)
+          d={findGaps(points, stepMs)
+            .map(([from, to]) => `M${toX(from)} 0H${toX(to)}V${HEIGHT}H${toX(from)}z`)
             .join('')}
         />
         <path
           class="area"
-          d={runsOf(main)
+          d={computeLineCoordinates(main)
             .map(run => `M${run[0]?.[0]} ${HEIGHT}L${run.join(' ')}V${HEIGHT}z`)
             .join('')}
         />
@@ -135,7 +139,7 @@ export function Chart({ title, lines, format, tone }: Props) {
           <path
             key={line}
             class={line === main ? 'line' : 'line second'}
-            d={runsOf(line)
+            d={computeLineCoordinates(line)
               .map(run => `M${run.join(' ')}h0`)
               .join('')}
           />
@@ -159,11 +163,11 @@ export function Chart({ title, lines, format, tone }: Props) {
 }
 
 /** Returns true if the chart covers more than half a day, so that its labels need dates. */
-function hasDays(): boolean {
+function shouldShowDates(): boolean {
   return span.value.untilMs - span.value.fromMs > DAY_MS / 2
 }
 
-function within(atMs: number): number {
+function clampToChartSpan(atMs: number): number {
   return Math.round(Math.min(span.value.untilMs - 1, Math.max(span.value.fromMs, atMs)))
 }
 
@@ -171,7 +175,11 @@ function within(atMs: number): number {
  * Splits the points into runs of consecutive points. A run ends at each time step that has no value for
  * `line`.
  */
-function runsIn(points: readonly MetricPoint[], line: ChartLine, stepMs: number): MetricPoint[][] {
+function splitIntoRuns(
+  points: readonly MetricPoint[],
+  line: ChartLine,
+  stepMs: number,
+): MetricPoint[][] {
   const runs: MetricPoint[][] = []
   for (const point of points.filter(point => point[line] !== undefined)) {
     const run = runs.at(-1) ?? []
@@ -185,7 +193,7 @@ function runsIn(points: readonly MetricPoint[], line: ChartLine, stepMs: number)
  * Returns the time spans that have no data. The latest two time steps don't count as a gap, because
  * their data may still arrive.
  */
-function gapsIn(points: readonly MetricPoint[], stepMs: number): (readonly [number, number])[] {
+function findGaps(points: readonly MetricPoint[], stepMs: number): (readonly [number, number])[] {
   const { fromMs, untilMs } = span.value
   const starts = [...points.map(({ atMs }) => atMs), untilMs - 2 * stepMs]
   return starts

@@ -3,14 +3,18 @@
  * application.
  */
 import type { ReportDeploy } from '../../../cluster/api/index.ts'
-import { countsOf, deployOrigin, deployTitle } from '../../../cluster/api/application-text.ts'
-import { alertHeadline, summaryWith } from '../../../cluster/api/summary.ts'
+import {
+  sumRequestCounts,
+  formatDeployOrigin,
+  formatDeployTitle,
+} from '../../../cluster/api/application-text.ts'
+import { alertHeadline, buildSummary } from '../../../cluster/api/summary.ts'
 import { linkTo } from '../drivers/address.ts'
-import { type Entry, foundEntries, openEntry } from '../entries.ts'
-import { inTrafficText, isFailing } from '../pools.ts'
+import { type Entry, matchingEntries, openEntry } from '../entries.ts'
+import { formatInRotationCount, isFailing } from '../pools.ts'
 import { past, sample, search, shownMs } from '../state.ts'
-import { timeParts, withOneSource } from '../words.ts'
-import { Mark, shapeOf } from './mark.tsx'
+import { formatDurationParts, moveSourcesToEnd } from '../words.ts'
+import { Mark, chooseServerShape } from './mark.tsx'
 import { Time } from './pool.tsx'
 
 const DOTS_MAX = 10
@@ -57,8 +61,8 @@ export function EntryList({ entries }: { entries: readonly Entry[] }) {
 }
 
 /** Shows links to other applications that match the search. */
-export function FoundElsewhere() {
-  const others = foundEntries.value.filter(entry => entry !== openEntry.value)
+export function OtherSearchMatches() {
+  const others = matchingEntries.value.filter(entry => entry !== openEntry.value)
   if (search.value.trim() === '' || others.length === 0) return null
   return (
     <p class="elsewhere">
@@ -77,11 +81,12 @@ function Row({ entry }: { entry: Entry }) {
   const { scope, place, application, domains, pools, alerts, status } = entry
   const tone = STATUS_CLASSES[status]
   const isOpen = entry === openEntry.value
-  const { requests, failed, clientErrors, times } = countsOf(sample.value?.recent, scope.pools) ?? {}
+  const { requests, failed, clientErrors, times } =
+    sumRequestCounts(sample.value?.recent, scope.pools) ?? {}
   // Hide the releases when a past time is shown, because the report for a past time contains the
   // current releases.
   const { active, newer } = (past.value ? undefined : application) ?? {}
-  const worst = tone && !isOpen ? summaryWith(alerts, undefined).alert : undefined
+  const mainAlert = tone && !isOpen ? buildSummary(alerts, undefined).alert : undefined
   return (
     <tbody class={tone && `is-${tone}`}>
       <tr>
@@ -101,13 +106,13 @@ function Row({ entry }: { entry: Entry }) {
         <Count value={clientErrors} label="got 4xx" />
         <td class="n">
           {times ? <Time ms={times.medianMs} /> : <small>–</small>}
-          {times && <small class="slowest">95%: {timeParts(times.p95Ms).join('')}</small>}
+          {times && <small class="slowest">95%: {formatDurationParts(times.p95Ms).join('')}</small>}
         </td>
       </tr>
-      {worst && (
+      {mainAlert && (
         <tr class="remark">
           <td colSpan={7} class={tone}>
-            <p>{withOneSource(alertHeadline(worst))}</p>
+            <p>{moveSourcesToEnd(alertHeadline(mainAlert))}</p>
           </td>
         </tr>
       )}
@@ -119,7 +124,8 @@ function Row({ entry }: { entry: Entry }) {
                 {newer.buildLines ? 'Build' : 'Deploy'}{' '}
                 {newer.outcome === 'unknown' ? 'with an unknown result' : newer.outcome}:
               </b>{' '}
-              {deployTitle(newer)} <small class="whole">{deployOrigin(newer, shownMs.value)}</small>
+              {formatDeployTitle(newer)}{' '}
+              <small class="whole">{formatDeployOrigin(newer, shownMs.value)}</small>
             </p>
           </td>
         </tr>
@@ -149,8 +155,8 @@ function Domains({ domains, countMax }: { domains: readonly string[]; countMax: 
 function Release({ deploy }: { deploy: ReportDeploy }) {
   return (
     <>
-      <p title={deployTitle(deploy)}>{deployTitle(deploy)}</p>
-      <small>{deployOrigin(deploy, shownMs.value)}</small>
+      <p title={formatDeployTitle(deploy)}>{formatDeployTitle(deploy)}</p>
+      <small>{formatDeployOrigin(deploy, shownMs.value)}</small>
     </>
   )
 }
@@ -183,17 +189,17 @@ function Replicas({ pools }: Pick<Entry, 'pools'>) {
   const unusualFirst = pools
     .flatMap(pool => pool.servers)
     .map(server => (isFailing(server.id) ? { ...server, needsLook: true } : server))
-    .sort((a, b) => Number(shapeOf(a) === 'ready') - Number(shapeOf(b) === 'ready'))
+    .sort((a, b) => Number(chooseServerShape(a) === 'ready') - Number(chooseServerShape(b) === 'ready'))
   return (
     <>
       <span class="marks">
         {unusualFirst.slice(0, DOTS_MAX).map(server => (
           <span key={server.id} class={server.needsLook ? 'look' : ''}>
-            <Mark shape={shapeOf(server)} />
+            <Mark shape={chooseServerShape(server)} />
           </span>
         ))}
       </span>
-      <small>{inTrafficText(pools)}</small>
+      <small>{formatInRotationCount(pools)}</small>
     </>
   )
 }

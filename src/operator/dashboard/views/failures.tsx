@@ -1,40 +1,40 @@
 /** The tables of failed requests, with their status, path and server, and of slow requests. */
 import type { FailedRequests, FailureList } from '../../../cluster/api/index.ts'
 import { formatCount } from '../../../base/tools/format.ts'
-import { failedInRange, nameOf, openPool, titleOf } from '../pools.ts'
+import { failedInRange, serverDisplayName, openPool, findPoolTitle } from '../pools.ts'
 import { failures, past, report, shownMinuteMs, shownMs } from '../state.ts'
 import { badClass } from '../summary.ts'
-import { DAY_MS, moment, RANGE_NAMES, sentence, timeParts } from '../words.ts'
-import { useFirst } from './lists.tsx'
+import { DAY_MS, formatMoment, RANGE_NAMES, withFinalPeriod, formatDurationParts } from '../words.ts'
+import { useTruncatedList } from './lists.tsx'
 
 const ROWS_SHOWN = 5
 const SERVERS_NAMED = 4
 /** A failure's status is highlighted for this long after its last occurrence. */
-const NEW_MS = 15_000
+const HIGHLIGHT_MS = 15_000
 
 /** A group of failed requests that differ only in their server. */
-type Kind = Omit<FailedRequests, 'server'> & { readonly servers: readonly string[] }
+type FailureGroup = Omit<FailedRequests, 'server'> & { readonly servers: readonly string[] }
 
 /** Shows the tables of failed and slow requests for the open pool, or for all pools if none is open. */
 export function Failures() {
   if (past.value) return null
   const { response, error } = failures.value
-  const isMissed = openPool.value !== undefined || failedInRange.value > 0
+  const shouldShowError = openPool.value !== undefined || failedInRange.value > 0
   if (error !== undefined)
-    return isMissed ? (
-      <p class="failures hint">Cannot load the failed requests: {sentence(error)}</p>
+    return shouldShowError ? (
+      <p class="failures hint">Cannot load the failed requests: {withFinalPeriod(error)}</p>
     ) : null
   if (response === undefined) return null
   return (
     <>
-      <Failed response={response} />
-      <Slow response={response} />
+      <FailedRequestsTable response={response} />
+      <SlowRequestsTable response={response} />
     </>
   )
 }
 
-function Slow({ response }: { response: FailureList }) {
-  const [shown, more] = useFirst(response.slow ?? [], ROWS_SHOWN)
+function SlowRequestsTable({ response }: { response: FailureList }) {
+  const [shown, more] = useTruncatedList(response.slow ?? [], ROWS_SHOWN)
   if (shown.length === 0) return null
   const hasSeveralPools = !openPool.value && report.value?.pools.length !== 1
   return (
@@ -54,15 +54,15 @@ function Slow({ response }: { response: FailureList }) {
         <tbody>
           {shown.map(({ pool, method, path, count, meanMs, maxMs }, index) => (
             <tr key={index}>
-              <td>{timeParts(meanMs).join('')}</td>
+              <td>{formatDurationParts(meanMs).join('')}</td>
               <td>
                 <code>
                   {method} {path}
                 </code>{' '}
-                {hasSeveralPools && <small>{titleOf(pool)}</small>}
+                {hasSeveralPools && <small>{findPoolTitle(pool)}</small>}
               </td>
               <td class="n">{count.toLocaleString('en')}</td>
-              <td class="n">{timeParts(maxMs).join('')}</td>
+              <td class="n">{formatDurationParts(maxMs).join('')}</td>
             </tr>
           ))}
         </tbody>
@@ -72,8 +72,8 @@ function Slow({ response }: { response: FailureList }) {
   )
 }
 
-function Failed({ response }: { response: FailureList }) {
-  const [shown, more] = useFirst(kindsOf(response), ROWS_SHOWN)
+function FailedRequestsTable({ response }: { response: FailureList }) {
+  const [shown, more] = useTruncatedList(groupFailures(response), ROWS_SHOWN)
   if (response.failed + shown.length === 0) return null
   const others = failedInRange.value - response.requests.reduce((sum, { count }) => sum + count, 0)
   const hasSeveralPools = !openPool.value && report.value?.pools.length !== 1
@@ -106,14 +106,16 @@ function Failed({ response }: { response: FailureList }) {
                   {kind.method} {kind.path}
                 </code>{' '}
                 <small>
-                  {hasSeveralPools && `${titleOf(kind.pool)}: `}
+                  {hasSeveralPools && `${findPoolTitle(kind.pool)}: `}
                   {kind.what}
                 </small>
               </td>
               <td title={kind.servers.join(', ')}>{serversText(kind.servers)}</td>
               <td class="n">{kind.count.toLocaleString('en')}</td>
               <td class="n">
-                <small>{moment(kind.lastMs, shownMinuteMs.value - kind.lastMs > DAY_MS / 2)}</small>
+                <small>
+                  {formatMoment(kind.lastMs, shownMinuteMs.value - kind.lastMs > DAY_MS / 2)}
+                </small>
               </td>
             </tr>
           ))}
@@ -125,8 +127,8 @@ function Failed({ response }: { response: FailureList }) {
   )
 }
 
-function Status({ status, lastMs }: Kind) {
-  return <b class={shownMs.value - lastMs < NEW_MS ? badClass.value : ''}>{status ?? 'none'}</b>
+function Status({ status, lastMs }: FailureGroup) {
+  return <b class={shownMs.value - lastMs < HIGHLIGHT_MS ? badClass.value : ''}>{status ?? 'none'}</b>
 }
 
 function serversText(names: readonly string[]): string {
@@ -135,16 +137,19 @@ function serversText(names: readonly string[]): string {
 }
 
 /** Groups the failed requests that differ only in their server. The most frequent group comes first. */
-function kindsOf(list: FailureList): Kind[] {
-  const kinds = new Map<string, Kind>()
+function groupFailures(list: FailureList): FailureGroup[] {
+  const kinds = new Map<string, FailureGroup>()
   for (const { server, ...failed } of list.requests) {
     const { pool, status, what, method, path } = failed
     const key = JSON.stringify([pool, status, what, method, path])
     const { count = 0, lastMs = 0, servers = [] } = kinds.get(key) ?? {}
-    const known = report.value?.pools
+    const reportServer = report.value?.pools
       .find(({ name }) => name === pool)
       ?.servers.find(({ name }) => name === server)
-    const names = server === undefined ? servers : [...servers, known ? nameOf(known) : server]
+    const names =
+      server === undefined
+        ? servers
+        : [...servers, reportServer ? serverDisplayName(reportServer) : server]
     kinds.set(key, {
       ...failed,
       count: count + failed.count,

@@ -1,12 +1,12 @@
 /** Shows the hosts, virtual IPs, providers and log sinks. */
 import type { ReportAddress, ReportProvider, SinkReport } from '../../../cluster/api/index.ts'
 import { formatCount } from '../../../base/tools/format.ts'
-import { useResponse } from '../drivers/polling.ts'
-import { titleOf } from '../pools.ts'
-import { isFound, past } from '../state.ts'
+import { usePolledResponse } from '../drivers/polling.ts'
+import { findPoolTitle } from '../pools.ts'
+import { matchesSearch, past } from '../state.ts'
 import { badClass } from '../summary.ts'
-import { sentence } from '../words.ts'
-import { useFirst } from './lists.tsx'
+import { withFinalPeriod } from '../words.ts'
+import { useTruncatedList } from './lists.tsx'
 import { Mark } from './mark.tsx'
 import { Text } from './text.tsx'
 
@@ -17,13 +17,17 @@ const SINKS_SHOWN = 4
 
 /** Lists the members of the cluster, with the failed members first. */
 export function Hosts() {
-  const { response, error } = useResponse('GET /v1/hosts', past.value ? undefined : {}, HOSTS_POLL_MS)
+  const { response, error } = usePolledResponse(
+    'GET /v1/hosts',
+    past.value ? undefined : {},
+    HOSTS_POLL_MS,
+  )
   const found = (response?.hosts ?? [])
-    .filter(({ name, address, version }) => isFound(name, address, version))
+    .filter(({ name, address, version }) => matchesSearch(name, address, version))
     .sort((a, b) => Number(b.status === 'failed') - Number(a.status === 'failed'))
-  const [shown, more] = useFirst(found, HOSTS_SHOWN)
+  const [shown, more] = useTruncatedList(found, HOSTS_SHOWN)
   if (past.value) return <p class="hint">The list of hosts is only shown in the live view.</p>
-  if (error !== undefined) return <p class="hint">Cannot load the hosts: {sentence(error)}</p>
+  if (error !== undefined) return <p class="hint">Cannot load the hosts: {withFinalPeriod(error)}</p>
   if (response && found.length === 0) return <p class="hint">No matching host.</p>
   return (
     <section class="host-rows">
@@ -61,9 +65,9 @@ export function Hosts() {
 /** Lists the service discovery providers. Providers that have a problem come first. */
 export function Providers({ providers }: { providers: readonly ReportProvider[] }) {
   const found = providers
-    .filter(({ name, list, pool }) => isFound(name, list, pool))
+    .filter(({ name, list, pool }) => matchesSearch(name, list, pool))
     .sort((a, b) => Number(a.state === 'ok') - Number(b.state === 'ok'))
-  const [shown, more] = useFirst(found, PROVIDERS_SHOWN)
+  const [shown, more] = useTruncatedList(found, PROVIDERS_SHOWN)
   if (found.length === 0) return null
   return (
     <section class="shared providers">
@@ -75,7 +79,7 @@ export function Providers({ providers }: { providers: readonly ReportProvider[] 
           </b>
           <small>
             {formatCount(servers, 'server')}
-            {pool !== undefined && ` for ${titleOf(pool)}`}
+            {pool !== undefined && ` for ${findPoolTitle(pool)}`}
             {note && `; ${note}`}
           </small>
         </div>
@@ -86,7 +90,7 @@ export function Providers({ providers }: { providers: readonly ReportProvider[] 
 }
 
 /** Shows which load balancer holds each virtual IP, and which load balancers could take it over. */
-export function SharedAddresses({ addresses }: { addresses: readonly ReportAddress[] }) {
+export function VirtualIps({ addresses }: { addresses: readonly ReportAddress[] }) {
   if (addresses.length === 0) return null
   return (
     <section class="shared">
@@ -121,9 +125,9 @@ export function Sinks({ sinks }: { sinks: readonly SinkReport[] }) {
   // Compare whole seconds, so that small differences don't keep reordering the rows.
   const seconds = ({ behindMs }: SinkReport) => Math.floor(behindMs / 1_000)
   const found = sinks
-    .filter(({ sink, host }) => isFound(sink, host))
+    .filter(({ sink, host }) => matchesSearch(sink, host))
     .sort((a, b) => Number(b.needsLook) - Number(a.needsLook) || seconds(b) - seconds(a))
-  const [shown, more] = useFirst(found, SINKS_SHOWN)
+  const [shown, more] = useTruncatedList(found, SINKS_SHOWN)
   if (found.length === 0) return null
   return (
     <section class="shared sinks">

@@ -2,10 +2,10 @@
 import { useSignal } from '@preact/signals'
 import type { HealthReport, ReportChange, ReportJob, ReportRoute } from '../../../cluster/api/index.ts'
 import { formatDuration } from '../../../base/tools/format.ts'
-import { metricsOfPool, openPool, titleOf } from '../pools.ts'
-import { isFound, past, shownMinuteMs, wantedMs } from '../state.ts'
+import { computePoolMetrics, openPool, findPoolTitle } from '../pools.ts'
+import { matchesSearch, past, shownMinuteMs, selectedTimeMs } from '../state.ts'
 import { badClass } from '../summary.ts'
-import { amount, clock, DAY_MS, sentence } from '../words.ts'
+import { formatAmount, formatClockTime, DAY_MS, withFinalPeriod } from '../words.ts'
 import { Action } from './action.tsx'
 import { Mark } from './mark.tsx'
 import { Text } from './text.tsx'
@@ -39,8 +39,8 @@ export function Jobs({ jobs }: { jobs: readonly ReportJob[] }) {
 
 /** Lists the recent changes that match the search term. */
 export function Changes({ changes }: { changes: readonly ReportChange[] }) {
-  const found = changes.filter(({ what, why, who }) => isFound(what, why, who))
-  const [first, more] = useFirst(found, CHANGES_SHOWN)
+  const found = changes.filter(({ what, why, who }) => matchesSearch(what, why, who))
+  const [first, more] = useTruncatedList(found, CHANGES_SHOWN)
   // The latest outage stays visible, however much has happened since.
   const outage = found.find(({ isOutage }) => isOutage)
   const shown = outage === undefined || first.includes(outage) ? first : [...first.slice(0, -1), outage]
@@ -54,9 +54,9 @@ export function Changes({ changes }: { changes: readonly ReportChange[] }) {
             <button
               type="button"
               title="Show the dashboard as it was at this time"
-              onClick={() => (wantedMs.value = Math.ceil(atMs))}
+              onClick={() => (selectedTimeMs.value = Math.ceil(atMs))}
             >
-              {clock(atMs, shownMinuteMs.value)}
+              {formatClockTime(atMs, shownMinuteMs.value)}
             </button>
             <div title={`${what} ${why}`}>
               <span class={isFault ? 'look' : ''}>
@@ -82,7 +82,7 @@ export function Labels({ report: { refusals = [], pools } }: { report: HealthRep
   const containers = pools
     .filter(({ name }) => name === (pool ?? name))
     .flatMap(({ servers }) => servers.flatMap(({ container }) => container ?? []))
-  const all = [
+  const problems = [
     ...(pool ? [] : refusals).map(({ container, routes, sentence: text }) => ({
       container,
       title: `${routes.join(', ') || container.name} has no route`,
@@ -93,10 +93,10 @@ export function Labels({ report: { refusals = [], pools } }: { report: HealthRep
       container.notes.map(text => ({ container, title: container.name, text, isRefused: false })),
     ),
   ]
-  const found = all.filter(({ container: { name, project, service }, title }) =>
-    isFound(title, name, project, service),
+  const found = problems.filter(({ container: { name, project, service }, title }) =>
+    matchesSearch(title, name, project, service),
   )
-  const [shown, more] = useFirst(found, LABELS_SHOWN)
+  const [shown, more] = useTruncatedList(found, LABELS_SHOWN)
   if (found.length === 0) return null
   return (
     <section class="labels" aria-label="Labels without effect">
@@ -105,7 +105,7 @@ export function Labels({ report: { refusals = [], pools } }: { report: HealthRep
           <li key={index} class={isRefused ? 'look' : ''}>
             <Mark shape={isRefused ? 'out' : 'look'} />
             <p>
-              <b>{title}</b> <small>{sentence(text)}</small>
+              <b>{title}</b> <small>{withFinalPeriod(text)}</small>
             </p>
           </li>
         ))}
@@ -118,9 +118,9 @@ export function Labels({ report: { refusals = [], pools } }: { report: HealthRep
 export function Routes({ routes }: { routes: readonly ReportRoute[] }) {
   const openName = openPool.value
   const found = routes.filter(
-    ({ host, path, pool }) => (openName ?? pool) === pool && isFound(host, path, pool),
+    ({ host, path, pool }) => (openName ?? pool) === pool && matchesSearch(host, path, pool),
   )
-  const [shown, more] = useFirst(found, ROUTES_SHOWN)
+  const [shown, more] = useTruncatedList(found, ROUTES_SHOWN)
   if (found.length === 0) return null
   const others = routes.some(({ host }) => host !== undefined) ? 'all other domains' : 'all domains'
   const hasCertificates = routes.some(route => route.certificateEndMs !== undefined)
@@ -143,7 +143,7 @@ export function Routes({ routes }: { routes: readonly ReportRoute[] }) {
                 {host ?? <small>{others} </small>}
                 {path}
               </td>
-              <td>{pool === undefined ? <small>no pool</small> : titleOf(pool)}</td>
+              <td>{pool === undefined ? <small>no pool</small> : findPoolTitle(pool)}</td>
               <PoolCells pool={pool ?? ''} />
               {hasCertificates && <Certificate endMs={certificateEndMs} />}
             </tr>
@@ -156,12 +156,12 @@ export function Routes({ routes }: { routes: readonly ReportRoute[] }) {
 }
 
 function PoolCells({ pool }: { pool: string }) {
-  const { requests, failed } = metricsOfPool(pool) ?? {}
+  const { requests, failed } = computePoolMetrics(pool) ?? {}
   return (
     <>
       {[requests, failed].map((value, index) => (
         <td key={index} class={index === 1 && value ? `n ${badClass.value}` : 'n'}>
-          {amount(value)}
+          {formatAmount(value)}
           {value !== undefined && <small>/s</small>}
         </td>
       ))}
@@ -184,7 +184,7 @@ function Certificate({ endMs }: { endMs: number | undefined }) {
  * @returns the items to show, and a button that toggles between the short and the full list. The button
  *   is `false` if the list is short enough already.
  */
-export function useFirst<T>(items: readonly T[], count: number) {
+export function useTruncatedList<T>(items: readonly T[], count: number) {
   const showsAll = useSignal(false)
   const button = items.length > count && (
     <button type="button" class="more" onClick={() => (showsAll.value = !showsAll.value)}>

@@ -3,9 +3,9 @@ import { useSignal } from '@preact/signals'
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks'
 import type { LogLineReport, WhyEvidence, WhyFact } from '../../../cluster/api/index.ts'
 import { formatDuration, shell } from '../../../base/tools/format.ts'
-import { whyLines } from '../../../cluster/api/summary.ts'
-import { ask, repeatWhileVisible } from '../drivers/agent.ts'
-import { clock } from '../words.ts'
+import { buildWhyLines } from '../../../cluster/api/summary.ts'
+import { callApi, repeatWhileVisible } from '../drivers/agent.ts'
+import { formatClockTime } from '../words.ts'
 
 const LINES_MAX = 60
 const PAUSE_MS = 500
@@ -31,7 +31,7 @@ export function Log({ node, service, startedAtMs, errorLine }: Props) {
     return repeatWhileVisible(PAUSE_MS, async signal => {
       const from = after === undefined ? { last: LINES_MAX } : { after, wait: 4_000 }
       try {
-        const page = await ask('GET /v1/logs', { node, service, ...from }, { signal })
+        const page = await callApi('GET /v1/logs', { node, service, ...from }, { signal })
         const kept = after === undefined ? [] : (lines.peek() ?? [])
         lines.value = [...kept, ...page.lines].slice(-LINES_MAX)
         // If the service logs faster than we read, skip ahead to the latest lines.
@@ -42,22 +42,22 @@ export function Log({ node, service, startedAtMs, errorLine }: Props) {
       }
     })
   }, [node, service])
-  const all = lines.value ?? []
+  const logLines = lines.value ?? []
   const quote = errorLine?.slice(0, QUOTE_CHARACTERS).trim()
-  const marked = quote ? all.findLastIndex(({ line }) => line.includes(quote)) : -1
-  const rows = all.map(({ line }, index) =>
-    index === marked ? <mark key="error">{line}</mark> : `${line}\n`,
+  const errorLineIndex = quote ? logLines.findLastIndex(({ line }) => line.includes(quote)) : -1
+  const rows = logLines.map(({ line }, index) =>
+    index === errorLineIndex ? <mark key="error">{line}</mark> : `${line}\n`,
   )
-  const olderCount = all.filter(({ at }) => Date.parse(at) < (startedAtMs ?? 0)).length
+  const olderCount = logLines.filter(({ at }) => Date.parse(at) < (startedAtMs ?? 0)).length
   if (startedAtMs !== undefined && olderCount > 0)
-    rows.splice(olderCount, 0, <b key="start">restarted at {clock(startedAtMs)}</b>)
+    rows.splice(olderCount, 0, <b key="start">restarted at {formatClockTime(startedAtMs)}</b>)
   const box = useRef<HTMLDivElement>(null)
   useLayoutEffect(() => {
     const mark = box.current?.querySelector('mark')
     // Don't scroll while the user is reading.
     if (!box.current || !mark || box.current.matches(':hover, :focus')) return
     box.current.scrollTop += mark.getBoundingClientRect().top - box.current.getBoundingClientRect().top
-  }, [lines.value, marked])
+  }, [lines.value, errorLineIndex])
   return (
     <>
       <h3>Recent log</h3>
@@ -82,8 +82,9 @@ export function Evidence({ name }: { name: string }) {
   const text = useSignal('')
   const load = async () => {
     text.value = 'Asking…'
-    text.value = await ask('GET /v1/why', { what: name }).then(
-      why => [...whyLines(why).map(line => line.text), ...why.evidence.map(evidenceText)].join('\n\n'),
+    text.value = await callApi('GET /v1/why', { what: name }).then(
+      why =>
+        [...buildWhyLines(why).map(line => line.text), ...why.evidence.map(evidenceText)].join('\n\n'),
       (error: Error) => error.message,
     )
   }

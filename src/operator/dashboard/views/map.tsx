@@ -5,11 +5,21 @@
 import { type Signal, useSignal } from '@preact/signals'
 import { useLayoutEffect, useRef } from 'preact/hooks'
 import type { ReportBalancer, HealthReport } from '../../../cluster/api/index.ts'
-import { foundIn, metricsOfPool, openPool } from '../pools.ts'
-import { isDown, isFound, minute, past, readyIds, report, sample, search, traffic } from '../state.ts'
+import { listMatchingServers, computePoolMetrics, openPool } from '../pools.ts'
+import {
+  isDown,
+  matchesSearch,
+  minute,
+  past,
+  readyIds,
+  report,
+  sample,
+  search,
+  traffic,
+} from '../state.ts'
 import { badClass } from '../summary.ts'
-import { amount } from '../words.ts'
-import { metricsOf, Pool } from './pool.tsx'
+import { formatAmount } from '../words.ts'
+import { sumServerMetrics, Pool } from './pool.tsx'
 
 /**
  * The width of a traffic band at the highest recent request rate. A band of this width fits into a load
@@ -18,7 +28,7 @@ import { metricsOf, Pool } from './pool.tsx'
 const BAND_PX = 50
 
 /** The positions at which the bands start and end, in pixels from the top left corner of the map. */
-interface Places {
+interface MapLayout {
   readonly start: number
   readonly y: number
   readonly balancers: readonly Box[]
@@ -38,15 +48,17 @@ interface Box {
  */
 export function TrafficMap({ report: { addresses, balancers, pools } }: { report: HealthReport }) {
   const map = useRef<HTMLElement>(null)
-  const places = useSignal<Places | undefined>(undefined)
+  const places = useSignal<MapLayout | undefined>(undefined)
   useLayoutEffect(() => {
     const element = map.current as HTMLElement
-    const observer = new ResizeObserver(() => (places.value = measure(element)))
+    const observer = new ResizeObserver(() => (places.value = measureLayout(element)))
     observer.observe(element) // This also triggers the first measurement.
     return () => observer.disconnect()
   })
   const found = pools.filter(pool =>
-    openPool.value ? pool.name === openPool.value : isFound(pool.title) || foundIn(pool).length > 0,
+    openPool.value
+      ? pool.name === openPool.value
+      : matchesSearch(pool.title) || listMatchingServers(pool).length > 0,
   )
   return (
     <section class="map" ref={map} aria-label="Where traffic goes">
@@ -89,18 +101,20 @@ function Balancer({ name, problem, isDown, isOnly }: ReportBalancer & { isOnly: 
   const requests = sample.value?.balancers[name]
   // A load balancer's metrics cover all of its pools, so they are hidden when only one of several pools
   // is open.
-  const isOfOthers = openPool.value !== undefined && report.value?.pools.length !== 1
-  const waiting = isOnly && !isOfOthers ? (traffic.value?.total.waiting ?? 0) : 0
+  const includesOtherPools = openPool.value !== undefined && report.value?.pools.length !== 1
+  const waiting = isOnly && !includesOtherPools ? (traffic.value?.total.waiting ?? 0) : 0
   const isMissing = sample.value?.missing?.some(other => other.name === name)
   const rate = isMissing
     ? 'no metrics'
-    : requests !== undefined && !isOfOthers && (requests ? `${amount(requests)}/s` : 'no requests')
+    : requests !== undefined &&
+      !includesOtherPools &&
+      (requests ? `${formatAmount(requests)}/s` : 'no requests')
   const troubleClass = isDown || waiting > 0 ? badClass.value : problem === undefined ? '' : 'look'
   const held = report.value?.sharedAddresses?.filter(({ active }) => active.includes(name)) ?? []
   return (
     <div class={`balancer ${requests || isOnly ? 'busy' : ''} ${troubleClass}`}>
       <b title={name}>{name}</b>
-      <small>{waiting > 0 ? `${amount(waiting)} waiting` : (problem ?? rate)}</small>
+      <small>{waiting > 0 ? `${formatAmount(waiting)} waiting` : (problem ?? rate)}</small>
       {held.length > 0 && <small>holds {held.map(({ ip }) => ip).join(', ')}</small>}
     </div>
   )
@@ -111,7 +125,7 @@ function Balancer({ name, problem, isDown, isOnly }: ReportBalancer & { isOnly: 
  * requests has a warning color. Waiting requests widen only the bands that lead to the load balancers.
  * Each load balancer's bands reflect its share of all requests.
  */
-function Bands({ places }: { places: Signal<Places | undefined> }) {
+function Bands({ places }: { places: Signal<MapLayout | undefined> }) {
   if (places.value === undefined) return null
   const { start, y, balancers, rows } = places.value
   const pool = openPool.value
@@ -119,28 +133,28 @@ function Bands({ places }: { places: Signal<Places | undefined> }) {
     requests = 0,
     failed = 0,
     waiting = 0,
-  } = (pool ? metricsOfPool(pool) : traffic.value?.total) ?? {}
-  const rates = rows.map(({ ids }) => metricsOf(ids) ?? { requests: 0, failed: 0 })
+  } = (pool ? computePoolMetrics(pool) : traffic.value?.total) ?? {}
+  const rates = rows.map(({ ids }) => sumServerMetrics(ids) ?? { requests: 0, failed: 0 })
   const sum = rates.reduce((total, rate) => total + rate.requests, 0)
   const earlier = minute.value.map(({ total, pools }) => (pool ? pools[pool] : total)?.requests ?? 0)
   const scale = BAND_PX / Math.max(10, sum, requests, ...earlier)
-  const coming = Math.min(BAND_PX, (requests + waiting) * scale)
+  const incomingWidth = Math.min(BAND_PX, (requests + waiting) * scale)
   const paths = { all: '', bad: '' }
   const draw = (from: Point, to: Point, width: number, badShare: number) => {
-    if (width > 0) paths.all += band(from, to, width)
-    if (width > 0 && badShare > 0) paths.bad += band(from, to, width * Math.min(1, badShare))
+    if (width > 0) paths.all += buildBandPath(from, to, width)
+    if (width > 0 && badShare > 0) paths.bad += buildBandPath(from, to, width * Math.min(1, badShare))
   }
-  let comingTop = y - coming / 2
-  for (const [index, share] of sharesOfBalancers().entries()) {
+  let incomingTop = y - incomingWidth / 2
+  for (const [index, share] of computeBalancerShares().entries()) {
     const { left = 0, right = 0, y: middle = 0 } = balancers[index] ?? {}
-    const from: Point = [start, comingTop]
+    const from: Point = [start, incomingTop]
     draw(
       from,
-      [left + 6, middle - (coming * share) / 2],
-      coming * share,
+      [left + 6, middle - (incomingWidth * share) / 2],
+      incomingWidth * share,
       (failed + waiting) / (requests + waiting),
     )
-    comingTop += coming * share
+    incomingTop += incomingWidth * share
     let top = middle - (sum * scale * share) / 2
     for (const [at, { requests, failed }] of rates.entries()) {
       const { left: end = 0, y: rowY = 0 } = rows[at] ?? {}
@@ -158,7 +172,10 @@ function Bands({ places }: { places: Signal<Places | undefined> }) {
     <svg aria-hidden="true">
       <path d={paths.all} />
       <path class={badClass.value} d={paths.bad} />
-      <path class="unmeasured" d={unmeasured.map(row => line(balancers[0] ?? row, row)).join('')} />
+      <path
+        class="unmeasured"
+        d={unmeasured.map(row => buildLinePath(balancers[0] ?? row, row)).join('')}
+      />
     </svg>
   )
 }
@@ -167,27 +184,27 @@ function Bands({ places }: { places: Signal<Places | undefined> }) {
  * Returns each load balancer's share of all requests, from 0 to 1. Returns `[1]` if there are no
  * requests.
  */
-function sharesOfBalancers(): number[] {
+function computeBalancerShares(): number[] {
   const rates = report.value?.balancers.map(({ name }) => sample.value?.balancers[name] ?? 0) ?? []
   const sum = rates.reduce((total, rate) => total + rate, 0)
   return sum > 0 ? rates.map(rate => rate / sum) : [1]
 }
 
-function line(from: Box, to: Box): string {
+function buildLinePath(from: Box, to: Box): string {
   const middle = (from.right + to.left) / 2
   return `M${from.right} ${from.y}C${middle} ${from.y} ${middle} ${to.y} ${to.left} ${to.y}`
 }
 
 /** Returns the SVG path of a curved band. The two points are the ends of its upper edge. */
-function band([x1, y1]: Point, [x2, y2]: Point, width: number): string {
+function buildBandPath([x1, y1]: Point, [x2, y2]: Point, width: number): string {
   const middle = (x1 + x2) / 2
   const curve = (from: number, x: number, to: number) => `C${middle} ${from} ${middle} ${to} ${x} ${to}`
   return `M${x1} ${y1}${curve(y1, x2, y2)}v${width}${curve(y2 + width, x1, y1 + width)}Z`
 }
 
-function measure(map: HTMLElement): Places | undefined {
+function measureLayout(map: HTMLElement): MapLayout | undefined {
   const corner = map.getBoundingClientRect()
-  const boxOf = (element: Element): Box => {
+  const measureBox = (element: Element): Box => {
     const { left, right, top, height } = element.getBoundingClientRect()
     return { left: left - corner.left, right: right - corner.left, y: top - corner.top + height / 2 }
   }
@@ -195,8 +212,13 @@ function measure(map: HTMLElement): Places | undefined {
   if (addresses === null) return undefined
   const rows = [...map.querySelectorAll<HTMLElement>('.server, .dots')].map(row => {
     const buttons = [row, ...row.querySelectorAll('button')]
-    return { ...boxOf(row), ids: buttons.flatMap(({ dataset }) => dataset['id'] ?? []) }
+    return { ...measureBox(row), ids: buttons.flatMap(({ dataset }) => dataset['id'] ?? []) }
   })
-  const { right, y } = boxOf(addresses)
-  return { start: right + 14, y, balancers: [...map.querySelectorAll('.balancer')].map(boxOf), rows }
+  const { right, y } = measureBox(addresses)
+  return {
+    start: right + 14,
+    y,
+    balancers: [...map.querySelectorAll('.balancer')].map(measureBox),
+    rows,
+  }
 }

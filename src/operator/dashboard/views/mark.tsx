@@ -24,6 +24,6 @@ export function Mark({ shape }: { shape: keyof typeof SHAPES }) {
   )
 }
 
-export function shapeOf({ state, needsLook }: ReportServer): keyof typeof SHAPES {
+export function chooseServerShape({ state, needsLook }: ReportServer): keyof typeof SHAPES {
   return state === 'ready' && needsLook ? 'look' : state
 }

@@ -2,20 +2,20 @@
  * Shows the four traffic metrics, each with a chart. They cover all pools, or only the selected pool.
  */
 import { useSignal } from '@preact/signals'
-import { applicationOf, shortNameOf } from '../../../cluster/tags/tags.ts'
+import { getApplicationPrefix, toShortName } from '../../../cluster/tags/tags.ts'
 import type { ComponentChildren } from 'preact'
 import type { Range } from '../../../cluster/api/index.ts'
 import { formatDuration } from '../../../base/tools/format.ts'
 import { linkTo } from '../drivers/address.ts'
 import { openEntry } from '../entries.ts'
-import { failedInRange, metricsOfPool, openPool } from '../pools.ts'
+import { failedInRange, computePoolMetrics, openPool } from '../pools.ts'
 import { charts, details, past, range, report, sample, traffic, wantedRange } from '../state.ts'
 import { badClass, summary } from '../summary.ts'
-import { amount, RANGE_NAMES, sentence, timeParts } from '../words.ts'
+import { formatAmount, RANGE_NAMES, withFinalPeriod, formatDurationParts } from '../words.ts'
 import { Chart, type ChartLine, pointed } from './chart.tsx'
 
-const rate = (value: number): [string, string] => [amount(value), '/s']
-const count = (value: number): [string, string] => [amount(value), '']
+const rate = (value: number): [string, string] => [formatAmount(value), '/s']
+const count = (value: number): [string, string] => [formatAmount(value), '']
 
 /**
  * Shows the current traffic metrics. While the user points at a chart, it shows the values at the
@@ -23,7 +23,7 @@ const count = (value: number): [string, string] => [amount(value), '']
  */
 export function Metrics() {
   const pool = openPool.value
-  const now = pool ? metricsOfPool(pool) : traffic.value?.total
+  const now = pool ? computePoolMetrics(pool) : traffic.value?.total
   const shown = pointed.value ? pointed.value.point : now && { ...now, ...now.times }
   const { medianMs, p95Ms } = shown ?? {}
   const meanMs = pointed.value || medianMs !== undefined ? undefined : now?.responseMs
@@ -32,7 +32,7 @@ export function Metrics() {
   const slowest =
     p95Ms === undefined
       ? undefined
-      : `95% within ${timeParts(p95Ms).join('')}${windowMs > 60_000 ? `, in ${formatDuration(windowMs)}` : ''}`
+      : `95% within ${formatDurationParts(p95Ms).join('')}${windowMs > 60_000 ? `, in ${formatDuration(windowMs)}` : ''}`
   return (
     <section class={isTall ? 'traffic tall' : 'traffic'} aria-label="Traffic">
       <Heading />
@@ -52,7 +52,7 @@ export function Metrics() {
           title={meanMs === undefined ? 'Response time, median' : 'Response time, mean'}
           lines={['medianMs', 'p95Ms']}
           value={medianMs ?? meanMs}
-          parts={timeParts}
+          parts={formatDurationParts}
           more={slowest}
         >
           {slowest ??
@@ -81,7 +81,7 @@ function Heading() {
   const { balancers = [] } = report.value ?? {}
   const { response, error } = charts.value
   const missing = sample.value?.missing ?? response?.missing ?? []
-  const lacks = [
+  const missingDataNotes = [
     ...missing.map(({ name, why }) => `No data from ${name}: ${why}`),
     ...(error === undefined ? [] : [`No charts: ${error}`]),
   ]
@@ -96,13 +96,13 @@ function Heading() {
         <nav aria-label="The pools of the application">
           {pools.map(pool => (
             <a key={pool} href={linkTo({ application, pool })} aria-current={pool === openPool.value}>
-              {applicationOf(pool) === application ? shortNameOf(pool) : pool}
+              {getApplicationPrefix(pool) === application ? toShortName(pool) : pool}
             </a>
           ))}
         </nav>
       )}
       <small>
-        <span class="look">{lacks.map(sentence).join(' ')} </span>
+        <span class="look">{missingDataNotes.map(withFinalPeriod).join(' ')} </span>
         {together && `${balancers.length === 2 ? 'Both' : 'All'} load balancers combined. `}
         {hasDeploys &&
           `Dashed lines mark deploys${summary.value.alert ? ', and the dotted line marks the alert' : ''}. `}
@@ -152,7 +152,7 @@ interface MetricProps {
 function Metric({ title, lines, value, parts, isBad, more, children }: MetricProps) {
   const [number, unit] = value === undefined ? ['–', ''] : parts(value)
   const { time, point } = pointed.value ?? {}
-  const then = [time, point ? point.isPartial && 'partly known' : 'not known', more]
+  const captionParts = [time, point ? point.isPartial && 'partly known' : 'not known', more]
   return (
     <div>
       <h2>{title}</h2>
@@ -166,32 +166,36 @@ function Metric({ title, lines, value, parts, isBad, more, children }: MetricPro
         format={value => parts(value).join('')}
         tone={isBad ? badClass.value : ''}
       />
-      <small class={time ? 'pointed' : ''}>{time ? then.filter(Boolean).join(' · ') : children}</small>
+      <small class={time ? 'pointed' : ''}>
+        {time ? captionParts.filter(Boolean).join(' · ') : children}
+      </small>
     </div>
   )
 }
 
 function clientErrorsText(): string {
   const { clientErrors = 0 } = charts.value.response?.series ?? {}
-  return inRange(clientErrors > 0 ? `${clientErrors.toLocaleString('en')} got a 4xx` : 'no 4xx')
+  return appendMeasuredPeriod(
+    clientErrors > 0 ? `${clientErrors.toLocaleString('en')} got a 4xx` : 'no 4xx',
+  )
 }
 
 function failedText(): string {
   const failed = failedInRange.value
-  return inRange(failed > 0 ? failed.toLocaleString('en') : 'none')
+  return appendMeasuredPeriod(failed > 0 ? failed.toLocaleString('en') : 'none')
 }
 
 function waitingText(): string {
   const { points = [] } = charts.value.response?.series ?? {}
   const most = Math.max(0, ...points.map(({ waiting }) => waiting))
-  return inRange(most > 0 ? `up to ${amount(most)}` : 'none')
+  return appendMeasuredPeriod(most > 0 ? `up to ${formatAmount(most)}` : 'none')
 }
 
 /**
  * Appends the measured period to `text`, as in `none in 10 min`. If the data has gaps, that period is
  * shorter than the selected range.
  */
-function inRange(text: string): string {
+function appendMeasuredPeriod(text: string): string {
   const { response } = charts.value
   if (response === undefined || past.value) return ''
   const knownMs = response.series.points.length * response.series.stepMs

@@ -3,40 +3,40 @@ import type { HealthReport } from '../../../cluster/api/index.ts'
 import { linkTo } from '../drivers/address.ts'
 import { switchTheme } from '../drivers/tab.ts'
 import { summary } from '../summary.ts'
-import { type Entry, foundEntries, openEntry } from '../entries.ts'
-import { foundIn, hasManyPools, nameOf, openPool } from '../pools.ts'
+import { type Entry, matchingEntries, openEntry } from '../entries.ts'
+import { listMatchingServers, hasManyPools, serverDisplayName, openPool } from '../pools.ts'
 import {
   contact,
   isDark,
-  isFound,
+  matchesSearch,
   liveReport,
   login,
   past,
   place,
-  refusal,
+  loginError,
   search,
   report,
 } from '../state.ts'
 import { Card, closeCard, openCard, openServer } from './card.tsx'
 import { Failures } from './failures.tsx'
 import { Metrics } from './metrics.tsx'
-import { Hosts, Providers, SharedAddresses, Sinks } from './hosts.tsx'
+import { Hosts, Providers, VirtualIps, Sinks } from './hosts.tsx'
 import { Changes, Jobs, Labels, Routes } from './lists.tsx'
 import { Balancers, TrafficMap } from './map.tsx'
-import { EntryList, FoundElsewhere } from './entry-list.tsx'
+import { EntryList, OtherSearchMatches } from './entry-list.tsx'
 import { Deploys, Resources, Services, Volumes } from './application.tsx'
 import { Workers } from './pool.tsx'
 import { Timeline } from './timeline.tsx'
 import { Summary } from './summary.tsx'
 
 export function Page() {
-  if (refusal.value !== undefined) return <WithoutKey />
+  if (loginError.value !== undefined) return <LoginInstructions />
   if (liveReport.value === undefined && contact.value === 'connecting') return null
   const shown = report.value
   const timeClass = past.value ? 'past' : contact.value === 'live' ? 'live' : 'old'
   return (
     <div class={timeClass}>
-      <Top />
+      <TopBar />
       <main>
         <Summary />
         {shown && <Body report={shown} />}
@@ -57,14 +57,18 @@ function Body({ report }: { report: HealthReport }) {
         </span>
       </p>
     )
-  const [main, side] = view ? hostParts(report) : entry ? entryParts(report, entry) : frontParts(report)
+  const [main, side] = view
+    ? renderHostsColumns(report)
+    : entry
+      ? renderEntryColumns(report, entry)
+      : renderFrontPageColumns(report)
   const hasCharts = view === undefined && entry?.scope.pools.length !== 0
   return (
     <>
-      {(entry ?? view) && <FoundElsewhere />}
+      {(entry ?? view) && <OtherSearchMatches />}
       {entry && <EntryList entries={[entry]} />}
       {hasCharts && <Metrics />}
-      {!entry && !view && <EntryList entries={foundEntries.value} />}
+      {!entry && !view && <EntryList entries={matchingEntries.value} />}
       <div class={`body ${openServer.value ? 'with-card' : ''} ${view ?? ''}`}>
         <div class="main">{main}</div>
         {openServer.value && <Card key={openServer.value.server.id} {...openServer.value} />}
@@ -78,7 +82,7 @@ function Body({ report }: { report: HealthReport }) {
  * Returns the main column and the side column that appear below the list of applications. The traffic
  * map is included only if there are few pools.
  */
-function frontParts(report: HealthReport) {
+function renderFrontPageColumns(report: HealthReport) {
   return [
     <>
       <Labels report={report} />
@@ -100,7 +104,7 @@ function frontParts(report: HealthReport) {
   ]
 }
 
-function entryParts(report: HealthReport, { application }: Entry) {
+function renderEntryColumns(report: HealthReport, { application }: Entry) {
   return [
     <>
       {openPool.value && <Failures />}
@@ -118,21 +122,21 @@ function entryParts(report: HealthReport, { application }: Entry) {
   ]
 }
 
-function hostParts(report: HealthReport) {
+function renderHostsColumns(report: HealthReport) {
   return [
     <>
       <Hosts />
       <Routes routes={report.routes} />
     </>,
     <>
-      <SharedAddresses addresses={report.sharedAddresses ?? []} />
+      <VirtualIps addresses={report.sharedAddresses ?? []} />
       <Providers providers={report.providers ?? []} />
       <Sinks sinks={report.sinks ?? []} />
     </>,
   ]
 }
 
-function WithoutKey() {
+function LoginInstructions() {
   return (
     <main class="summary empty">
       <h1>{summary.value.headline}</h1>
@@ -143,7 +147,7 @@ function WithoutKey() {
   )
 }
 
-function Top() {
+function TopBar() {
   const { name = 'Muster', colour, node, hears } = report.value ?? liveReport.value ?? {}
   const isKnown = past.value ? report.value !== undefined : contact.value === 'live'
   // Mention reachability only if hosts are missing. A host counts as reachable until gossip declares it
@@ -200,9 +204,11 @@ function Search() {
   }, [])
   const openFirst = (event: KeyboardEvent) => {
     if (event.key !== 'Enter') return
-    const found = report.value?.pools.flatMap(foundIn) ?? []
-    const exact = found.find(server => nameOf(server) === search.value.trim())
-    const entry = foundEntries.value.find(({ scope, domains }) => isFound(scope.name, ...domains))
+    const found = report.value?.pools.flatMap(listMatchingServers) ?? []
+    const exact = found.find(server => serverDisplayName(server) === search.value.trim())
+    const entry = matchingEntries.value.find(({ scope, domains }) =>
+      matchesSearch(scope.name, ...domains),
+    )
     const server = exact ?? found[0]
     if (entry && !exact) location.hash = linkTo(entry.place)
     else if (server) openCard(server.id)

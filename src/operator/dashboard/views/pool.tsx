@@ -5,16 +5,23 @@ import type {
   ReportServer,
   ScaleReport,
 } from '../../../cluster/api/index.ts'
-import { placesOf } from '../../../cluster/api/scale-text.ts'
-import { applicationOf } from '../../../cluster/tags/tags.ts'
+import { describeReplicasByHost } from '../../../cluster/api/scale-text.ts'
+import { getApplicationPrefix } from '../../../cluster/tags/tags.ts'
 import { linkTo } from '../drivers/address.ts'
 import { openEntry } from '../entries.ts'
-import { foundIn, hasManyPools, inTrafficText, isFailing, nameOf, openPool } from '../pools.ts'
-import { isFound, past, report, traffic } from '../state.ts'
+import {
+  listMatchingServers,
+  hasManyPools,
+  formatInRotationCount,
+  isFailing,
+  serverDisplayName,
+  openPool,
+} from '../pools.ts'
+import { matchesSearch, past, report, traffic } from '../state.ts'
 import { badClass } from '../summary.ts'
-import { amount, timeParts } from '../words.ts'
+import { formatAmount, formatDurationParts } from '../words.ts'
 import { openCard, openId } from './card.tsx'
-import { Mark, shapeOf } from './mark.tsx'
+import { Mark, chooseServerShape } from './mark.tsx'
 
 /**
  * The maximum number of server rows per pool in each view. In a larger pool, only the servers that need
@@ -24,9 +31,9 @@ const ROWS_MAX = { overview: 6, pool: 16 }
 
 export function Pool({ pool }: { pool: ReportPool }) {
   const scale = report.value?.scale?.filter(report => report.pool === pool.name) ?? []
-  const found = foundIn(pool)
+  const found = listMatchingServers(pool)
   const rowsMax = openPool.value ? ROWS_MAX.pool : ROWS_MAX.overview
-  const rows = found.length > rowsMax ? unusualOf(found).slice(0, rowsMax) : found
+  const rows = found.length > rowsMax ? listUnusualServers(found).slice(0, rowsMax) : found
   const dots = found.filter(server => !rows.includes(server))
   const isNew =
     pool.servers.length + scale.length === 0 && !openEntry.value?.application && !hasManyPools.value
@@ -34,7 +41,7 @@ export function Pool({ pool }: { pool: ReportPool }) {
     <div class="pool">
       <h2>
         {openPool.value ? <span>Servers</span> : <a href={linkTo({ pool: pool.name })}>{pool.title}</a>}
-        <small>{inTrafficText([pool])}</small>
+        <small>{formatInRotationCount([pool])}</small>
       </h2>
       {scale.map(report => (
         <Replicas key={report.name} report={report} title={pool.name} />
@@ -53,7 +60,7 @@ export function Pool({ pool }: { pool: ReportPool }) {
 }
 
 /** Returns the servers that need attention, followed by the other servers that are out of rotation. */
-function unusualOf(servers: readonly ReportServer[]): ReportServer[] {
+function listUnusualServers(servers: readonly ReportServer[]): ReportServer[] {
   return [
     ...servers.filter(({ id, needsLook }) => needsLook || isFailing(id)),
     ...servers.filter(({ needsLook, state }) => !needsLook && state !== 'ready'),
@@ -69,14 +76,15 @@ export function Workers({
 }: {
   report: HealthReport
 }) {
-  const ownerOf = (service: string) => applications.find(({ name }) => name === applicationOf(service))
+  const findApplication = (service: string) =>
+    applications.find(({ name }) => name === getApplicationPrefix(service))
   const entry = openEntry.value
   if (entry !== undefined && entry.application === undefined) return null
   return scale
     .filter(
       ({ name, pool }) =>
-        isFound(name) &&
-        ownerOf(name) === entry?.application &&
+        matchesSearch(name) &&
+        findApplication(name) === entry?.application &&
         !pools.some(other => other.name === pool),
     )
     .map(worker => (
@@ -98,7 +106,7 @@ function Replicas({ report: { sentence, hosts }, title }: { report: ScaleReport;
   return (
     <p class="replicas">
       <span>{sentence.startsWith(`${title}: `) ? sentence.slice(title.length + 2) : sentence}</span>
-      <small>{placesOf(hosts)}</small>
+      <small>{describeReplicasByHost(hosts)}</small>
     </p>
   )
 }
@@ -106,7 +114,7 @@ function Replicas({ report: { sentence, hosts }, title }: { report: ScaleReport;
 /**
  * Returns the combined traffic metrics of the given servers, or undefined if none of them was measured.
  */
-export function metricsOf(ids: readonly string[]): Omit<TrafficMetrics, 'waiting'> | undefined {
+export function sumServerMetrics(ids: readonly string[]): Omit<TrafficMetrics, 'waiting'> | undefined {
   const all = ids.flatMap(id => traffic.value?.servers?.[id] ?? [])
   if (all.length <= 1) return all[0]
   const sum = (part: (metrics: TrafficMetrics) => number) =>
@@ -125,11 +133,11 @@ function Row({ server }: { server: ReportServer }) {
       aria-expanded={openId.value === id}
       onClick={() => openCard(id)}
     >
-      <Mark shape={isFailing(id) ? 'look' : shapeOf(server)} />
-      <b>{nameOf(server)}</b>
+      <Mark shape={isFailing(id) ? 'look' : chooseServerShape(server)} />
+      <b>{serverDisplayName(server)}</b>
       {facts.some(Boolean) && <small class="facts">{facts.filter(Boolean).join(' · ')}</small>}
       <small class="note">{note || (state === 'ready' ? '' : state)}</small>
-      <Numbers ids={[id]} isSlow={isSlow} isExpected={state === 'ready' && note === ''} />
+      <TrafficNumbers ids={[id]} isSlow={isSlow} isExpected={state === 'ready' && note === ''} />
     </button>
   )
 }
@@ -151,21 +159,21 @@ function Dots({ servers }: { servers: readonly ReportServer[] }) {
             class={server.needsLook ? 'look' : ''}
             data-id={server.id}
             tabIndex={index === 0 ? 0 : -1}
-            title={`${nameOf(server)} ${server.note}`.trim()}
-            aria-label={`${nameOf(server)} ${server.note}`.trim()}
+            title={`${serverDisplayName(server)} ${server.note}`.trim()}
+            aria-label={`${serverDisplayName(server)} ${server.note}`.trim()}
             aria-expanded={openId.value === server.id}
             onClick={() => openCard(server.id)}
           >
-            <Mark shape={isFailing(server.id) ? 'look' : shapeOf(server)} />
+            <Mark shape={isFailing(server.id) ? 'look' : chooseServerShape(server)} />
           </button>
         ))}
       </div>
-      <Numbers ids={servers.map(({ id }) => id)} />
+      <TrafficNumbers ids={servers.map(({ id }) => id)} />
     </div>
   )
 }
 
-function Numbers({
+function TrafficNumbers({
   ids,
   isSlow,
   isExpected,
@@ -174,7 +182,7 @@ function Numbers({
   isSlow?: boolean | undefined
   isExpected?: boolean
 }) {
-  const metrics = metricsOf(ids)
+  const metrics = sumServerMetrics(ids)
   if (metrics === undefined)
     return isExpected && !past.value ? (
       <span class="numbers">
@@ -183,9 +191,11 @@ function Numbers({
     ) : null
   return (
     <span class="numbers">
-      {metrics.failed > 0 && <small class={badClass.value}>{amount(metrics.failed)}/s failing</small>}
+      {metrics.failed > 0 && (
+        <small class={badClass.value}>{formatAmount(metrics.failed)}/s failing</small>
+      )}
       <span>
-        {amount(metrics.requests)}
+        {formatAmount(metrics.requests)}
         <small>/s</small>
       </span>
       <span class={isSlow ? 'look' : ''} title={metrics.times ? 'Median response time' : undefined}>
@@ -197,7 +207,7 @@ function Numbers({
 
 export function Time({ ms }: { ms: number | undefined }) {
   if (ms === undefined) return null
-  const [amount, unit] = timeParts(ms)
+  const [amount, unit] = formatDurationParts(ms)
   return (
     <>
       {amount}

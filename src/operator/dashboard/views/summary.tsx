@@ -1,16 +1,16 @@
 import type { Alert } from '../../../cluster/api/index.ts'
-import { alertHeadline, countText, plainAlert } from '../../../cluster/api/summary.ts'
+import { alertHeadline, formatSummaryCount, toPlainAlert } from '../../../cluster/api/summary.ts'
 import { shorten } from '../../../base/tools/format.ts'
 import { openEntry } from '../entries.ts'
 import { runState, summary } from '../summary.ts'
 import { contact, isLive, nowMs, past, report } from '../state.ts'
-import { clock, sentence } from '../words.ts'
+import { formatClockTime, withFinalPeriod } from '../words.ts'
 import { openCard } from './card.tsx'
-import { useFirst } from './lists.tsx'
+import { useTruncatedList } from './lists.tsx'
 import { Mark } from './mark.tsx'
 import { Command, Text } from './text.tsx'
 
-type PlainAlert = ReturnType<typeof plainAlert>
+type PlainAlert = ReturnType<typeof toPlainAlert>
 
 /**
  * The number of alerts that are shown initially. Further alerts are collapsed, so that the rest of the
@@ -26,20 +26,20 @@ const SHAPES = { info: 'change', warning: 'look', critical: 'out' } as const
 
 export function Summary() {
   const { status, headline, count } = summary.value
-  const alert = summary.value.alert && plainAlert(summary.value.alert)
+  const alert = summary.value.alert && toPlainAlert(summary.value.alert)
   const { active, newer } = (runState.value && openEntry.value?.application) || {}
   const { detail = alert?.description ?? (active ? undefined : newer?.reason) } = summary.value
   const counted =
     count && runState.value
-      ? active && countText({ ...count, name: undefined })
-      : count && countText(count)
+      ? active && formatSummaryCount({ ...count, name: undefined })
+      : count && formatSummaryCount(count)
   const first = [runState.value, counted].filter(Boolean).join(' ')
   const halves = alert ? [first, alertHeadline(alert)] : [runState.value ? first : headline, '']
   const [counts = '', trouble = ''] = halves.map(half => shorten(half, HALF_CHARACTERS_MAX))
   return (
     <>
       <section class={`summary ${status}`}>
-        {past.value?.report && <p class="then">At {clock(past.value.atMs, nowMs.peek())}:</p>}
+        {past.value?.report && <p class="then">At {formatClockTime(past.value.atMs, nowMs.peek())}:</p>}
         {/* Screen readers announce only the alert, because the counts change every second. */}
         <h1>
           <span>
@@ -51,10 +51,10 @@ export function Summary() {
         </h1>
         {detail && (
           <p class="detail">
-            <Text text={sentence(detail)} />
+            <Text text={withFinalPeriod(detail)} />
           </p>
         )}
-        {alert && <Next alert={alert} />}
+        {alert && <NextStep alert={alert} />}
       </section>
       {(past.value || contact.value === 'live') && <OtherAlerts named={alert} />}
     </>
@@ -67,7 +67,7 @@ export function Summary() {
  */
 function OtherAlerts({ named }: { named: Alert | undefined }) {
   const all = (openEntry.value ?? report.value)?.alerts ?? []
-  const [shown, more] = useFirst(
+  const [shown, more] = useTruncatedList(
     all.filter(
       ({ id, severity, isInhibited }) =>
         id !== named?.id && !isInhibited && (openEntry.value || severity !== 'info'),
@@ -79,7 +79,7 @@ function OtherAlerts({ named }: { named: Alert | undefined }) {
     <section class="alerts" aria-label="Other alerts">
       <ul>
         {shown.map(alert => (
-          <OtherAlert key={alert.id} alert={plainAlert(alert)} />
+          <OtherAlert key={alert.id} alert={toPlainAlert(alert)} />
         ))}
       </ul>
       {more}
@@ -104,12 +104,12 @@ function OtherAlert({ alert }: { alert: PlainAlert }) {
           {words}
         </button>
       )}
-      <Next alert={alert} />
+      <NextStep alert={alert} />
     </li>
   )
 }
 
-function Next({ alert: { next, sources } }: { alert: PlainAlert }) {
+function NextStep({ alert: { next, sources } }: { alert: PlainAlert }) {
   const source = sources.length > 0 && (
     <small title="Muster cannot verify what another host reports">
       Reported by {sources.join(', ')}.{' '}
@@ -119,7 +119,7 @@ function Next({ alert: { next, sources } }: { alert: PlainAlert }) {
   return (
     <p class="next">
       {source}
-      <b>Next:</b> <Text text={next.command ? `${next.advice}:` : sentence(next.advice)} />{' '}
+      <b>Next:</b> <Text text={next.command ? `${next.advice}:` : withFinalPeriod(next.advice)} />{' '}
       {next.command && <Command text={next.command} />}
     </p>
   )

@@ -3,8 +3,17 @@
  * that it doesn't cover any content.
  */
 import { computed } from '@preact/signals'
-import { contact, HOUR_MS, hour, liveReport, MINUTE_MS, nowMs, seconds, wantedMs } from '../state.ts'
-import { clock } from '../words.ts'
+import {
+  contact,
+  HOUR_MS,
+  hour,
+  liveReport,
+  MINUTE_MS,
+  nowMs,
+  seconds,
+  selectedTimeMs,
+} from '../state.ts'
+import { formatClockTime } from '../words.ts'
 import { SHAPES } from './mark.tsx'
 
 const HEIGHT = 26
@@ -16,7 +25,7 @@ const SCALES = [
   { spanMs: 5 * MINUTE_MS, tickMs: MINUTE_MS },
   { spanMs: 20 * MINUTE_MS, tickMs: 5 * MINUTE_MS },
 ]
-const WHOLE = { spanMs: HOUR_MS, tickMs: 10 * MINUTE_MS }
+const FULL_HOUR_SCALE = { spanMs: HOUR_MS, tickMs: 10 * MINUTE_MS }
 /** The minimum distance between two change markers, as a fraction of the slider's width. */
 const MARK_SHARE = innerWidth < 760 ? 0.06 : 0.03
 /**
@@ -34,16 +43,17 @@ const scale = computed(() => {
   const oldest = [hour.value[0], liveReport.value?.changes.at(-1)].map(
     entry => entry?.atMs ?? endMs.value,
   )
-  return SCALES.find(({ spanMs }) => endMs.value - Math.min(...oldest) < spanMs) ?? WHOLE
+  return SCALES.find(({ spanMs }) => endMs.value - Math.min(...oldest) < spanMs) ?? FULL_HOUR_SCALE
 })
 
 /** Lets the user select a past time, which the whole dashboard then shows. */
 export function Timeline() {
-  const atMs = wantedMs.value
-  const time = clock(atMs ?? nowMs.value, nowMs.value)
+  const atMs = selectedTimeMs.value
+  const time = formatClockTime(atMs ?? nowMs.value, nowMs.value)
   const isLive = contact.value === 'live'
   const slide = (offsetSeconds: number) =>
-    (wantedMs.value = offsetSeconds === 0 ? undefined : Math.round(nowMs.value + offsetSeconds * 1000))
+    (selectedTimeMs.value =
+      offsetSeconds === 0 ? undefined : Math.round(nowMs.value + offsetSeconds * 1000))
   return (
     <div class="time">
       {atMs === undefined ? (
@@ -56,7 +66,7 @@ export function Timeline() {
         </button>
       )}
       <div class="track">
-        <Picture />
+        <TimelineGraph />
         <input
           type="range"
           min={-scale.value.spanMs / 1000}
@@ -72,30 +82,32 @@ export function Timeline() {
   )
 }
 
-function Picture() {
+function TimelineGraph() {
   const { spanMs, tickMs } = scale.value
-  const shareOf = (atMs: number) => 1 - (endMs.value - atMs) / spanMs
+  const toWidthFraction = (atMs: number) => 1 - (endMs.value - atMs) / spanMs
   const top = 1.9 * Math.max(1, ...hour.value.map(({ requests }) => requests))
   const newest = seconds.peek().slice(-1)
   const points = [...hour.value, ...newest.map(point => ({ ...point, atMs: endMs.value }))]
   // One unit on the x-axis is one second. Each ten-second segment starts at the height at which the
   // previous segment ended.
   const area = (name: 'requests' | 'failed') => {
-    const yOf = (value: number) => (HEIGHT - (value && Math.max(2, (HEIGHT * value) / top))).toFixed(1)
+    const toY = (value: number) => (HEIGHT - (value && Math.max(2, (HEIGHT * value) / top))).toFixed(1)
     const steps = points.map((point, index) => {
       const earlier = points[index - 1]
       const isJoined = earlier !== undefined && point.atMs - earlier.atMs < GAP_MS
       const from = isJoined ? earlier : { ...point, atMs: point.atMs - 10_000 }
-      const [x1, x2] = [from, point].map(({ atMs }) => Math.round((shareOf(atMs) * spanMs) / 1000))
-      return `M${x1} ${HEIGHT}V${yOf(from[name])}L${x2} ${yOf(point[name])}V${HEIGHT}z`
+      const [x1, x2] = [from, point].map(({ atMs }) =>
+        Math.round((toWidthFraction(atMs) * spanMs) / 1000),
+      )
+      return `M${x1} ${HEIGHT}V${toY(from[name])}L${x2} ${toY(point[name])}V${HEIGHT}z`
     })
     return steps.join('')
   }
   const lastTickMs = Math.floor(endMs.value / tickMs) * tickMs
   const ticks = [0, 1, 2, 3, 4, 5]
     .map(index => lastTickMs - index * tickMs)
-    .filter(atMs => Math.abs(shareOf(atMs) - 0.5) < 0.48)
-  const changes = liveReport.value?.changes.filter(({ atMs }) => shareOf(atMs) > 0) ?? []
+    .filter(atMs => Math.abs(toWidthFraction(atMs) - 0.5) < 0.48)
+  const changes = liveReport.value?.changes.filter(({ atMs }) => toWidthFraction(atMs) > 0) ?? []
   const marks: typeof changes = []
   for (const change of changes.toSorted((a, b) => Number(b.isFault) - Number(a.isFault)))
     if (marks.every(({ atMs }) => Math.abs(atMs - change.atMs) >= MARK_SHARE * spanMs))
@@ -108,12 +120,12 @@ function Picture() {
         <path class="look" d={area('failed')} />
       </svg>
       {ticks.map(atMs => (
-        <text key={atMs} class="tick" x={`${100 * shareOf(atMs)}%`} y="39">
-          {clock(atMs).slice(0, 5)}
+        <text key={atMs} class="tick" x={`${100 * toWidthFraction(atMs)}%`} y="39">
+          {formatClockTime(atMs).slice(0, 5)}
         </text>
       ))}
       {marks.map(({ atMs, isFault }) => (
-        <svg key={atMs} class={isFault ? 'event look' : 'event'} x={`${100 * shareOf(atMs)}%`}>
+        <svg key={atMs} class={isFault ? 'event look' : 'event'} x={`${100 * toWidthFraction(atMs)}%`}>
           <path transform="translate(-6 -2) scale(.75)" d={SHAPES[isFault ? 'out' : 'change']} />
         </svg>
       ))}

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { codesOf, FACTS, linesOf, raised, withFacts } from '../../../../test/support/sample-facts.ts'
 import { alertText, MISSING } from '../../../base/tools/index.ts'
 import type { AddressProblem } from '../../../balancer/vip/index.ts'
-import { alertsOf } from './alerts.ts'
+import { findAlerts } from './alerts.ts'
 
 const ip = '10.0.0.50'
 const WELL = { health: 'ready', isSilent: false, isDraining: false }
@@ -31,7 +31,7 @@ const PROBLEMS: readonly (readonly [AddressProblem, string])[] = [
   [{ code: 'vip-balancer-silent', balancer: 'lb-2', detail: 'timed out' }, '7947'],
 ]
 
-const alertsWith = (...problems: AddressProblem[]) => alertsOf(withFacts(raised(...problems)))
+const alertsWith = (...problems: AddressProblem[]) => findAlerts(withFacts(raised(...problems)))
 
 test.each(PROBLEMS)('muster doctor suggests a fix for %o', (problem, help) => {
   const alerts = alertsWith(problem)

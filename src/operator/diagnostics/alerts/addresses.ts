@@ -11,7 +11,7 @@ import type { Facts, RaisedAlert } from './facts.ts'
  * Returns the virtual IPs that match the search term, either by address or by the name of one of their
  * load balancers. Returns all virtual IPs if there is no search term.
  */
-export function addressesIn({ addresses, searchTerm }: Facts): readonly AddressReport[] {
+export function findMatchingVirtualIps({ addresses, searchTerm }: Facts): readonly AddressReport[] {
   if (searchTerm === undefined) return addresses
   const bytes = ipToBytes(searchTerm)
   return addresses.filter(
@@ -25,10 +25,10 @@ export function addressesIn({ addresses, searchTerm }: Facts): readonly AddressR
  * Returns the problems that affect a virtual IP. A host that is not a load balancer can only detect
  * that no load balancer is active, or that several are.
  */
-export function problemsOf({ ip, active }: AddressReport, facts: Facts): AddressProblem[] {
-  const known = facts.raised.filter(isAddressAlert)
+export function findVirtualIpProblems({ ip, active }: AddressReport, facts: Facts): AddressProblem[] {
+  const addressAlerts = facts.raised.filter(isAddressAlert)
   if (facts.balancer !== undefined)
-    return known.filter(problem => !('ip' in problem) || problem.ip === ip)
+    return addressAlerts.filter(problem => !('ip' in problem) || problem.ip === ip)
   if (active.length === 0) return [{ code: 'vip-none-active', ip }]
   return active.length === 1 ? [] : [{ code: 'vip-two-active', ip, active, agoMs: 0 }]
 }

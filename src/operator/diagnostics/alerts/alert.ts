@@ -10,17 +10,17 @@ import {
   parseHostPort,
   say,
   stepText,
-  textsOf,
+  renderAlertTexts,
   type Topic,
   UNWRITABLE_DISK,
-  USUAL_START_MS,
-  valueFor,
+  NORMAL_START_MS,
+  resolveByFields,
 } from '../../../base/tools/index.ts'
-import { applicationOf, poolsIn } from '../../../cluster/tags/index.ts'
+import { getApplicationPrefix, listAnnouncedPools } from '../../../cluster/tags/index.ts'
 import type { SharedAlert } from '../responses.ts'
-import { type Case, poolsOf } from './cases.ts'
+import { type Case, listCasePools } from './cases.ts'
 import type { Facts } from './facts.ts'
-import { EXPLAINED, withHostConditions } from './host-conditions.ts'
+import { HOST_CONDITION_REASON, withHostConditions } from './host-conditions.ts'
 import { ALERT_TYPES, type Condition } from './rules/table.ts'
 
 /**
@@ -43,36 +43,39 @@ export function makeAlert(condition: Condition, facts: Facts): ActiveAlert {
   const subject = type.subject?.(fields) ?? facts.node
   const about: Case | undefined =
     'facts' in condition && topic !== 'pool' && topic !== 'replicas' ? condition : undefined
-  const severity = valueFor(type.severity, fields)
-  const pools = poolsFor(condition, topic, subject)
+  const severity = resolveByFields(type.severity, fields)
+  const pools = listAffectedPools(condition, topic, subject)
   // A disk problem affects every application on the host, because they share the disk.
-  const sharing = [UNWRITABLE_DISK.code, 'disk-low'].includes(code)
+  const servicesSharingDisk = [UNWRITABLE_DISK.code, 'disk-low'].includes(code)
     ? facts.services.map(({ name }) => name)
     : []
-  const names = [...pools, subject, about?.service?.name ?? '', ...sharing]
-  const named =
+  const names = [...pools, subject, about?.service?.name ?? '', ...servicesSharingDisk]
+  const applicationNames =
     'applications' in condition
       ? condition.applications
       : 'application' in condition
         ? [condition.application]
-        : names.map(applicationOf)
+        : names.map(getApplicationPrefix)
   // All faults of a server use the same alert ID, so that the ID stays the same when the fault changes,
   // for example when the server hangs and then its host fails.
   const kind = about !== undefined && isFault({ severity }) ? 'fault' : condition.code
   const host = about?.member?.name ?? about?.service?.node ?? findHost(condition, subject, facts)
   const alert: ActiveAlert = {
-    id: [kind, ...(about === undefined ? [subject] : placeOf(about, topic, subject, pools))].join(' '),
+    id: [
+      kind,
+      ...(about === undefined ? [subject] : listAlertIdParts(about, topic, subject, pools)),
+    ].join(' '),
     code,
     severity,
     labels: {
       subject,
       reason: code === condition.code ? undefined : condition.code,
-      server: about && pools[0] !== undefined ? serverIdOf(pools[0], about) : undefined,
+      server: about && pools[0] !== undefined ? buildServerId(pools[0], about) : undefined,
       pools,
-      applications: facts.cluster.applications.filter(name => named.includes(name)),
+      applications: facts.cluster.applications.filter(name => applicationNames.includes(name)),
     },
-    summary: valueFor(type.summary, fields),
-    ...textsOf(type, fields),
+    summary: resolveByFields(type.summary, fields),
+    ...renderAlertTexts(type, fields),
     errorLine: code === 'crashed' || code === 'exited' ? about?.service?.errorLine : undefined,
     forMs,
     topic,
@@ -86,17 +89,17 @@ function findHost(condition: Condition, subject: string, { node, members, cluste
   if ('node' in condition && typeof condition.node === 'string') return condition.node
   const { conditions = [] } = cluster
   if (conditions.length === 0 && subject === node) return node
-  const known = [
+  const knownHosts = [
     ...conditions,
     ...members.map(({ name, address }) => ({ name, ip: parseHostPort(address, 0)?.host })),
   ]
-  const isMeant = ({ name, ip }: (typeof known)[number]) =>
+  const matchesCondition = ({ name, ip }: (typeof knownHosts)[number]) =>
     condition.code === 'data-host-silent' ? ip === condition.ip : name === subject
-  return known.find(isMeant)?.name ?? node
+  return knownHosts.find(matchesCondition)?.name ?? node
 }
 
 /** Builds the `id` that the case's server has as a `ReportServer`, such as `web/web-1:3000`. */
-export function serverIdOf(pool: string, { name, server, service, member, labeled }: Case): string {
+export function buildServerId(pool: string, { name, server, service, member, labeled }: Case): string {
   const announced = member?.endpoints.find(endpoint => endpoint.pool === pool)
   const port = parseHostPort(server?.address ?? '', 0)?.port || service?.port || announced?.port
   const owner = labeled === undefined ? (member?.name ?? name) : `${labeled.container.host}/${name}`
@@ -113,8 +116,8 @@ export function toPublic(active: ActiveAlert): Alert {
  * Returns true if the alert is sent to other hosts. Sharing is needed because `muster doctor` queries
  * only one host when it runs in an application's directory.
  */
-export function isShared(alert: Pick<Alert, 'severity' | 'code' | 'labels'>): boolean {
-  if (alert.labels.reason === EXPLAINED) return true
+export function isSharedWithOtherHosts(alert: Pick<Alert, 'severity' | 'code' | 'labels'>): boolean {
+  if (alert.labels.reason === HOST_CONDITION_REASON) return true
   return isFault(alert) || alert.code === 'metadata-refused' || alert.code === 'no-limits'
 }
 
@@ -152,9 +155,9 @@ export function fromShared({ agoMs, next, ...alert }: SharedAlert, nowMs: number
  * Restricts the alerts from a member that is not a trusted load balancer. Such alerts are warnings at
  * most, and they can't inhibit other alerts.
  */
-export function limitedToWarnings(alerts: readonly ActiveAlert[]): ActiveAlert[] {
+export function limitToWarnings(alerts: readonly ActiveAlert[]): ActiveAlert[] {
   return alerts
-    .filter(isShared)
+    .filter(isSharedWithOtherHosts)
     .sort(bySeverity)
     .slice(0, MEMBER_ALERTS_MAX)
     .map(alert => ({
@@ -162,18 +165,21 @@ export function limitedToWarnings(alerts: readonly ActiveAlert[]): ActiveAlert[]
       severity: isFault(alert) ? 'warning' : 'info',
       cause: undefined,
       isInhibited: undefined,
-      forMs: alert.forMs && Math.min(alert.forMs, USUAL_START_MS),
+      forMs: alert.forMs && Math.min(alert.forMs, NORMAL_START_MS),
     }))
 }
 
 /** Returns the pools whose failed requests the alert can explain. */
-function poolsFor(condition: Condition, topic: Topic, subject: string): string[] {
+function listAffectedPools(condition: Condition, topic: Topic, subject: string): string[] {
   if (topic === 'pool') return [subject]
   if (!('facts' in condition)) return 'pool' in condition && condition.pool ? [condition.pool] : []
   const { member }: Case = condition
   if (topic === 'replicas' && 'replicas' in condition) return [condition.replicas.pool ?? []].flat()
   return [
-    ...new Set([...poolsOf(condition), ...(topic === 'member' ? poolsIn(member ?? { tags: {} }) : [])]),
+    ...new Set([
+      ...listCasePools(condition),
+      ...(topic === 'member' ? listAnnouncedPools(member ?? { tags: {} }) : []),
+    ]),
   ]
 }
 
@@ -181,7 +187,12 @@ function poolsFor(condition: Condition, topic: Topic, subject: string): string[]
  * Returns the names that distinguish a case from all other cases in an alert's ID. A service's port is
  * not included, because it can change with every restart.
  */
-function placeOf(about: Case, topic: Topic, subject: string, pools: readonly string[]): string[] {
+function listAlertIdParts(
+  about: Case,
+  topic: Topic,
+  subject: string,
+  pools: readonly string[],
+): string[] {
   const { server, service, labeled, drain, facts } = about
   if (topic === 'service' && service !== undefined) return [service.name, service.node]
   const pool = drain?.pool ?? (pools.length === 1 ? pools[0] : undefined)

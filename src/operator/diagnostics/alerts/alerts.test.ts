@@ -1,10 +1,10 @@
 import { readFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { expect, test } from 'vitest'
-import { alertText, type AlertType, MISSING, textsOf } from '../../../base/tools/index.ts'
+import { alertText, type AlertType, MISSING, renderAlertTexts } from '../../../base/tools/index.ts'
 import type { ServiceFacts } from './facts.ts'
 import { type ActiveAlert, fromShared, toShared } from './alert.ts'
-import { alertsOf } from './alerts.ts'
+import { findAlerts } from './alerts.ts'
 import {
   BAD,
   BALANCER,
@@ -37,7 +37,7 @@ import {
 } from '../../../../test/support/sample-facts.ts'
 import { withCauses } from './inhibition.ts'
 import { ALERT_TYPES } from './rules/table.ts'
-import { answerFrom } from './states.ts'
+import { buildWhyResult } from './states.ts'
 import { recordTags } from '../../../../test/simulator/record-tags.ts'
 
 const ENDPOINT = { pool: 'web', port: 3000, weight: undefined, state: 'ready' } as const
@@ -642,7 +642,7 @@ const SITUATIONS: readonly Situation[] = [
   ],
 ]
 
-const alertsIn = (changes: Otherwise) => answerFrom(withFacts(changes)).alerts
+const alertsIn = (changes: Otherwise) => buildWhyResult(withFacts(changes)).alerts
 const firstAlert = (changes: Otherwise) => alertsIn(changes)[0] as ActiveAlert
 const answerTo = (changes: Otherwise) => linesOf(withFacts(changes)).join('\n')
 const textsIn = (alert: ActiveAlert) => [alert.summary, alertText(alert)]
@@ -683,7 +683,7 @@ test('strings from another agent cannot inject newlines or terminal escape codes
       services: hostile(services),
       pools: hostile(pools),
     }
-    return [...linesOf(changed), ...alertsOf(changed).flatMap(textsIn)]
+    return [...linesOf(changed), ...findAlerts(changed).flatMap(textsIn)]
   })
   expect(texts.filter(text => /\p{C}/u.test(text ?? ''))).toEqual([])
 })
@@ -709,20 +709,20 @@ test('docs/reference/alerts.md lists exactly the alert codes that exist', () => 
 test('a drained server that fails its health checks gets both alerts, but a server reported twice gets only one', () => {
   const others = alertsIn({ ...down({}), drains: [DRAIN], silent: ['web-2'] })
   expect(codesOf(others)).toEqual(['drained info', 'check-fails warning', 'agent-silent warning'])
-  expect(alertsOf({ ...FACTS, servers: [DOWN, DOWN] })).toHaveLength(1)
+  expect(findAlerts({ ...FACTS, servers: [DOWN, DOWN] })).toHaveLength(1)
 })
 
 test('muster doctor shows one line for a crashing service and its server, while muster why shows every alert', () => {
   const paused = { state: 'drain', why: 'ejected-flapping', reason: 'traffic resumes in 8 s' } as const
   const looping = service({ restarts: 3, stateAgeMs: 2_000 }, server(paused))
-  const [found, ...others] = alertsOf(withFacts({ ...looping, searchTerm: undefined }))
+  const [found, ...others] = findAlerts(withFacts({ ...looping, searchTerm: undefined }))
   expect(alertText(found as ActiveAlert)).toMatch(
     /^service app on web-2 exited .*, 3 restarts so far \(traffic resumes in 8 s\).*: muster logs app/,
   )
   expect(others).toEqual([])
 
   const crashed = service({ state: 'backoff', reason: 'exit status 1' }, down({}))
-  expect(codesOf(alertsOf(withFacts({ ...crashed, searchTerm: undefined })))).toEqual([
+  expect(codesOf(findAlerts(withFacts({ ...crashed, searchTerm: undefined })))).toEqual([
     'crashed warning',
   ])
   expect(codesOf(alertsIn(crashed))).toEqual(['crashed warning', 'check-fails warning'])
@@ -730,13 +730,13 @@ test('muster doctor shows one line for a crashing service and its server, while 
 
 test('muster doctor does not report a member that left on purpose', () => {
   const gone = { ...member({ status: 'left', tags: {}, endpoints: [] }), servers: [] }
-  expect(codesOf(alertsOf(withFacts({ ...gone, searchTerm: undefined })))).toEqual([])
+  expect(codesOf(findAlerts(withFacts({ ...gone, searchTerm: undefined })))).toEqual([])
 })
 
 test('a node with the wrong cluster key is reported as a key mismatch, not as being alone', () => {
   const alerts = [{ code: 'key-mismatch', ip: '10.0.0.9', member: undefined }] as const
   const facts = withFacts({ ...cluster({ isAlone: true }), raised: alerts })
-  expect(codesOf(alertsOf(facts))).toEqual(['key-mismatch warning'])
+  expect(codesOf(findAlerts(facts))).toEqual(['key-mismatch warning'])
 })
 
 test("a pool's total includes servers whose service is not ready", () => {
@@ -750,8 +750,8 @@ test("a pool's total includes servers whose service is not ready", () => {
 
 test('a setting that is missing from the template is reported as a warning that names the servers', () => {
   const facts = withFacts(balancer({ missingSettings: [{ setting: 'check', servers: ['web/a'] }] }))
-  expect(codesOf(alertsOf(facts))).toEqual(['missing-setting warning'])
-  expect(alertText(alertsOf(facts)[0] as ActiveAlert)).toMatch(/^check is missing for web\/a: /)
+  expect(codesOf(findAlerts(facts))).toEqual(['missing-setting warning'])
+  expect(alertText(findAlerts(facts)[0] as ActiveAlert)).toMatch(/^check is missing for web\/a: /)
 })
 
 test('if one of several services on a host crashes, there is one alert, and it names that service', () => {
@@ -766,7 +766,7 @@ test('if one of several services on a host crashes, there is one alert, and it n
       { ...(c as ServiceFacts), state: 'backoff', restarts: 6, reason: 'exit status 3' },
     ],
   })
-  expect(alertsOf(facts).map(alertText)).toEqual([
+  expect(findAlerts(facts).map(alertText)).toEqual([
     expect.stringMatching(/^service on-3003 on lb-1 exited 1 m ago .*: exit status 3/),
   ])
 })
@@ -774,7 +774,7 @@ test('if one of several services on a host crashes, there is one alert, and it n
 test('a problem in the current files is shown instead of an older problem', () => {
   const alerts = [{ code: 'template', message: 'site.hbs:1: old' }] as const
   const problem = { code: 'template', message: 'site.hbs:2: new' } as const
-  const [first] = alertsOf(withFacts({ ...raised(...alerts), balancer: { ...BALANCER, problem } }))
+  const [first] = findAlerts(withFacts({ ...raised(...alerts), balancer: { ...BALANCER, problem } }))
   expect(alertText(first as ActiveAlert)).toMatch(/site.hbs:2: new\./)
 })
 
@@ -783,7 +783,7 @@ test('a server that does not give the expected response is not reported as froze
     ...check({ status: 'L7TOUT' }),
     pools: [{ ...POOL, expects: 'string role:master' }],
   })
-  expect(codesOf(alertsOf(facts))).toEqual(['check-fails warning'])
+  expect(codesOf(findAlerts(facts))).toEqual(['check-fails warning'])
 })
 
 test("a node's worst alert comes first, and muster why finds nothing for an unknown name", () => {
@@ -791,12 +791,12 @@ test("a node's worst alert comes first, and muster why finds nothing for an unkn
     ...raised(WARNING),
     servers: [DOWN, { ...SERVER, name: 'web-3' }],
   })
-  expect(codesOf(alertsOf(facts))).toEqual(['check-fails warning', 'no-cluster-key warning'])
+  expect(codesOf(findAlerts(facts))).toEqual(['check-fails warning', 'no-cluster-key warning'])
   expect(linesOf({ ...FACTS, searchTerm: 'nobody', members: [], servers: [] })).toEqual([])
 })
 
 test('all alerts stay the same when every sentence is replaced by a random word', async () => {
-  const found = () => SITUATIONS.map(([, facts]) => codesOf(alertsOf(withFacts(facts))))
+  const found = () => SITUATIONS.map(([, facts]) => codesOf(findAlerts(withFacts(facts))))
   expect(await withRandomSentences(found)).toEqual(found())
   expect(await withRandomSentences(() => firstAlert(down({})).description)).toMatch(/^\w+$/)
 })
@@ -817,7 +817,7 @@ test('the reason that an operator gives for a drain never adds or changes an ale
         reason,
       })
       return codesOf(
-        alertsOf({
+        findAlerts({
           ...facts,
           drains: [drained],
           servers: told,
@@ -842,7 +842,7 @@ test('a service without a pool gets no alert about a missing load balancer, even
     ...alone,
     searchTerm: 'cron',
   })
-  expect(alertsOf(facts).map(({ code }) => code)).not.toContain('no-balancer')
+  expect(findAlerts(facts).map(({ code }) => code)).not.toContain('no-balancer')
 })
 
 test('a second crash raises a warning for ten minutes, even though the service is ready again', () => {
@@ -904,7 +904,7 @@ test('a server is blamed for errors only if it does worse than the other servers
       traffic: { ...TRAFFIC, errors5xx: failed },
       recent: { requests: 30, failed },
     }))
-    const alerts = alertsOf(withFacts(node({ servers, members: [] })))
+    const alerts = findAlerts(withFacts(node({ servers, members: [] })))
     return alerts.filter(({ code }) => code === 'outlier').map(({ labels }) => labels.subject)
   }
   expect(blamed(1, 2, 3)).toEqual([])
@@ -1016,7 +1016,7 @@ test('workers with the same name on two hosts get separate alerts', () => {
     pool: undefined,
     state: 'backoff',
   }))
-  expect(alertsOf(withFacts(node({ services }))).map(({ summary }) => summary)).toEqual([
+  expect(findAlerts(withFacts(node({ services }))).map(({ summary }) => summary)).toEqual([
     'jobs crashed on a',
     'jobs crashed on b',
   ])
@@ -1025,7 +1025,7 @@ test('workers with the same name on two hosts get separate alerts', () => {
 test('a disk-full alert is labeled with each application that runs on the host', () => {
   const services = [{ ...SERVICE, name: 'shop_web' }]
   const cluster = { ...CLUSTER, applications: ['blog', 'shop'], routedApplications: ['blog', 'shop'] }
-  const alerts = alertsOf(withFacts(node({ services, cluster, eventLogProblem: 'the disk is full' })))
+  const alerts = findAlerts(withFacts(node({ services, cluster, eventLogProblem: 'the disk is full' })))
   expect(alerts.find(({ code }) => code === 'disk-full')?.labels.applications).toEqual(['shop'])
 })
 
@@ -1042,7 +1042,7 @@ test('no alert puts a hostile name into a command without quoting it', () => {
     for (const value of [name, [name], [{ name }]]) {
       const fields = new Proxy({}, { get: (_, field) => (field === 'facts' ? FACTS : value) })
       try {
-        texts.push(alertText(textsOf(type as AlertType<unknown>, fields)))
+        texts.push(alertText(renderAlertTexts(type as AlertType<unknown>, fields)))
       } catch {
         // This alert type needs fields of a different shape.
       }
@@ -1079,6 +1079,6 @@ test('a lost volume is reported instead of the crashes that it causes', () => {
     cluster: { ...CLUSTER, applications: ['shop'] },
     raised: [{ code: 'volume-lost', application: 'shop', volume: 'data' }],
   })
-  const shown = withCauses(alertsOf(facts)).filter(({ isInhibited }) => !isInhibited)
+  const shown = withCauses(findAlerts(facts)).filter(({ isInhibited }) => !isInhibited)
   expect(codesOf(shown)).toEqual(['volume-lost warning'])
 })

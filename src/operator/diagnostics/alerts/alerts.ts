@@ -1,12 +1,12 @@
 /** Applies all rules to the facts, and combines the results into a single list of alerts. */
 import { bySeverity, groupBy, isFault, memoize } from '../../../base/tools/index.ts'
 import { findReplicas, type Replicas } from '../../../replicas/autoscaler/index.ts'
-import { addressesIn, problemsOf } from './addresses.ts'
+import { findMatchingVirtualIps, findVirtualIpProblems } from './addresses.ts'
 import { type ActiveAlert, makeAlert } from './alert.ts'
-import { type Case, hasPart, isServing, makeCases, poolsOf, unreadyPool } from './cases.ts'
-import { environmentDifferences } from './environments.ts'
+import { type Case, hasPart, isServing, makeCases, listCasePools, findUnreadyPool } from './cases.ts'
+import { findEnvironmentDifferences } from './environments.ts'
 import type { Facts } from './facts.ts'
-import { BLINDING } from './inhibition.ts'
+import { LOST_VISIBILITY_CODES } from './inhibition.ts'
 import { containerRule } from './rules/containers.ts'
 import { agentRule, failureRule, routeRule, tagsRule } from './rules/members.ts'
 import { isHaproxyDown, nodeRule } from './rules/node.ts'
@@ -20,42 +20,42 @@ import type { Condition } from './rules/table.ts'
  * These alerts are critical only on a load balancer that receives requests. On a standby they are
  * warnings.
  */
-const OF_OWN_TRAFFIC = ['haproxy-down', 'pool-empty', 'pool-silent']
+const CRITICAL_ONLY_WHEN_ACTIVE = ['haproxy-down', 'pool-empty', 'pool-silent']
 
-const OF_REQUESTS = ['requests-fail', 'site-down']
+const FAILED_REQUEST_CODES = ['requests-fail', 'site-down']
 
 /**
  * Returns all alerts whose conditions are currently true. The most severe alert comes first, and causes
  * come before their symptoms.
  */
-export function alertsOf(facts: Facts): ActiveAlert[] {
+export function findAlerts(facts: Facts): ActiveAlert[] {
   const cases = makeCases(facts).toSorted((a, b) => Number(isServing(a)) - Number(isServing(b)))
   const raised = raisedAlerts(facts)
   const outdated = [...raised, ...facts.reported].filter(({ code }) => code === 'release-outdated')
   // A host that missed a deploy raises one alert for the whole application, so the alert isn't repeated
   // for each service.
-  const isTold = ({ hosts }: Replicas) =>
+  const isReportedByHosts = ({ hosts }: Replicas) =>
     hosts.every(host => !host.isOutdated || outdated.some(({ labels }) => labels.subject === host.name))
   const all: ActiveAlert[] = [
     ...nodeAlerts(facts),
-    ...cases.flatMap(about => withFirstFault(caseAlerts(about))),
+    ...cases.flatMap(about => keepFirstFault(caseAlerts(about))),
     ...facts.scaled.flatMap(replicas =>
       replicaAlerts(facts, replicas).filter(
-        ({ code }) => code !== 'release-outdated' || !isTold(replicas),
+        ({ code }) => code !== 'release-outdated' || !isReportedByHosts(replicas),
       ),
     ),
     ...raised,
-    ...poolCases(facts).flatMap(about => made(facts, poolRule(about))),
+    ...buildPoolCases(facts).flatMap(about => makeAlerts(facts, poolRule(about))),
     ...facts.reported,
   ]
   const { addresses, node } = facts
-  const isBackup = addresses.length > 0 && addresses.every(({ active }) => !active.includes(node))
-  const judged = all.map(alert =>
-    isBackup && alert.topic && OF_OWN_TRAFFIC.includes(alert.code)
+  const isStandby = addresses.length > 0 && addresses.every(({ active }) => !active.includes(node))
+  const adjusted = all.map(alert =>
+    isStandby && alert.topic && CRITICAL_ONLY_WHEN_ACTIVE.includes(alert.code)
       ? { ...alert, severity: 'warning' as const }
       : alert,
   )
-  return unique(judged.toSorted(bySeverity), ({ id }) => id)
+  return removeDuplicateAlerts(adjusted.toSorted(bySeverity), ({ id }) => id)
 }
 
 /**
@@ -63,10 +63,13 @@ export function alertsOf(facts: Facts): ActiveAlert[] {
  * @returns `alerts`, which are about the search term itself, and `related`, which are about the pools
  *   that it belongs to.
  */
-export function searchedAlerts(facts: Facts): { alerts: ActiveAlert[]; related: ActiveAlert[] } {
+export function findAlertsForSearchTerm(facts: Facts): {
+  alerts: ActiveAlert[]
+  related: ActiveAlert[]
+} {
   const { searchTerm, isAboutService, node } = facts
   const cases = makeCases(facts).toSorted((a, b) => Number(isServing(a)) - Number(isServing(b)))
-  const { replicas, pools } = searchedIn(facts)
+  const { replicas, pools } = findSearchedReplicasAndPools(facts)
   const services = facts.services.filter(service => service.node === node)
   const names = [searchTerm, ...[...cases, ...facts.members, ...services].map(({ name }) => name)]
   const raised = raisedAlerts(facts)
@@ -82,19 +85,21 @@ export function searchedAlerts(facts: Facts): { alerts: ActiveAlert[]; related: 
     ...(isAboutService ? services : []).map(({ pool }) => pool),
   ]
   const isAboutRequests = ({ code, labels }: ActiveAlert) =>
-    OF_REQUESTS.includes(code) && labels.pools.some(pool => servedPools.includes(pool))
-  const isBlinding = ({ code }: ActiveAlert) => BLINDING.includes(code)
-  const alerts = unique(
+    FAILED_REQUEST_CODES.includes(code) && labels.pools.some(pool => servedPools.includes(pool))
+  const hidesServers = ({ code }: ActiveAlert) => LOST_VISIBILITY_CODES.includes(code)
+  const alerts = removeDuplicateAlerts(
     [
       ...(cases.length === 0 || isAboutService
         ? []
-        : [...raised, ...nodeAlerts(facts)].filter(isBlinding)),
+        : [...raised, ...nodeAlerts(facts)].filter(hidesServers)),
       ...(replicas === undefined ? [] : replicaAlerts(facts, replicas)),
-      ...pools.flatMap(about => made(facts, poolRule(about))),
+      ...pools.flatMap(about => makeAlerts(facts, poolRule(about))),
       ...cases.flatMap(caseAlerts),
       ...raised.filter(isNamed),
       ...[...raised, ...facts.reported].filter(isAboutRequests),
-      ...addressesIn(facts).flatMap(address => made(facts, ...problemsOf(address, facts))),
+      ...findMatchingVirtualIps(facts).flatMap(address =>
+        makeAlerts(facts, ...findVirtualIpProblems(address, facts)),
+      ),
     ],
     ({ id, code }) => `${id} ${code}`,
   )
@@ -109,27 +114,31 @@ export function searchedAlerts(facts: Facts): { alerts: ActiveAlert[]; related: 
  * Finds the replicas and pools that the search term refers to. Finds none if the term names a service
  * on this host, because that service takes precedence.
  */
-export function searchedIn(facts: Facts): { replicas: Replicas | undefined; pools: PoolCase[] } {
+export function findSearchedReplicasAndPools(facts: Facts): {
+  replicas: Replicas | undefined
+  pools: PoolCase[]
+} {
   if (facts.isAboutService) return { replicas: undefined, pools: [] }
   const replicas = findReplicas(facts.scaled, facts.searchTerm)
   const names = [replicas?.pool ?? facts.searchTerm, ...(facts.routes ?? []).map(({ pool }) => pool)]
-  return { replicas, pools: poolCases(facts).filter(({ name }) => names.includes(name)) }
+  return { replicas, pools: buildPoolCases(facts).filter(({ name }) => names.includes(name)) }
 }
 
 /** Finds the alerts of a service or pool that has a `scale` setting. */
 export function replicaAlerts(facts: Facts, replicas: Replicas): ActiveAlert[] {
-  return made(facts, ...replicaRule({ facts, name: replicas.name, replicas }))
+  return makeAlerts(facts, ...replicaRule({ facts, name: replicas.name, replicas }))
 }
 
 /**
  * Finds the servers that are missing from their pools because their service or container is not ready.
  */
-export function missingServers(cases: readonly Case[]): Case[] {
-  const isMissed = (about: Case) =>
-    (about.service ?? unreadyPool(about)) !== undefined &&
+export function findMissingServers(cases: readonly Case[]): Case[] {
+  const isMissingFromPool = (about: Case) =>
+    (about.service ?? findUnreadyPool(about)) !== undefined &&
     caseAlerts(about).some(alert => isFault(alert) && alert.topic !== 'pool')
   return cases.filter(
-    about => about.server === undefined && (about.labeled ? about.labeled.reason : isMissed(about)),
+    about =>
+      about.server === undefined && (about.labeled ? about.labeled.reason : isMissingFromPool(about)),
   )
 }
 
@@ -151,7 +160,11 @@ export const caseAlerts = memoize((about: Case): readonly ActiveAlert[] => {
         member && agentRule(member),
         ...(member ? routeRule(member) : []),
       ]
-  const alerts = made(facts, hasPart(about, 'drain') ? drainRule(about) : undefined, ...conditions)
+  const alerts = makeAlerts(
+    facts,
+    hasPart(about, 'drain') ? drainRule(about) : undefined,
+    ...conditions,
+  )
   // Operators drain a server in order to work on it, so it is expected to crash, stop or be switched
   // off. Report only the drain, unless the user asked about this server.
   const isDrained = alerts[0]?.code === 'drained' && about.server?.state !== 'ready'
@@ -162,8 +175,8 @@ export const caseAlerts = memoize((about: Case): readonly ActiveAlert[] => {
 export function raisedAlerts(facts: Facts): ActiveAlert[] {
   // If HAProxy is down, the `haproxy-down` alert reports the problem.
   const problem = isHaproxyDown(facts) ? undefined : facts.balancer?.problem
-  const environments = environmentDifferences(facts.environments)
-  return made(
+  const environments = findEnvironmentDifferences(facts.environments)
+  return makeAlerts(
     facts,
     problem,
     ...facts.raised,
@@ -171,9 +184,9 @@ export function raisedAlerts(facts: Facts): ActiveAlert[] {
   )
 }
 
-export function poolCases(facts: Facts): PoolCase[] {
+export function buildPoolCases(facts: Facts): PoolCase[] {
   const places = makeCases(facts).flatMap(about =>
-    [...new Set(poolsOf(about))].map(pool => ({ pool, about })),
+    [...new Set(listCasePools(about))].map(pool => ({ pool, about })),
   )
   const byPool = groupBy(places, ({ pool }) => pool)
   return facts.pools.map(pool => {
@@ -181,7 +194,7 @@ export function poolCases(facts: Facts): PoolCase[] {
     return {
       facts,
       name: pool.name,
-      counts: { ...pool, servers: pool.servers + missingServers(cases).length },
+      counts: { ...pool, servers: pool.servers + findMissingServers(cases).length },
       hasMembers: cases.length > 0,
       hasFault: cases.some(about => caseAlerts(about).some(isFault)),
     }
@@ -189,17 +202,17 @@ export function poolCases(facts: Facts): PoolCase[] {
 }
 
 function nodeAlerts(facts: Facts): ActiveAlert[] {
-  return made(facts, ...nodeRule(facts))
+  return makeAlerts(facts, ...nodeRule(facts))
 }
 
-function made(facts: Facts, ...conditions: readonly (Condition | undefined)[]): ActiveAlert[] {
+function makeAlerts(facts: Facts, ...conditions: readonly (Condition | undefined)[]): ActiveAlert[] {
   return conditions.flatMap(condition => (condition === undefined ? [] : makeAlert(condition, facts)))
 }
 
 /**
  * Keeps only the first fault of a server, because its other faults are usually symptoms of the first.
  */
-function withFirstFault(alerts: readonly ActiveAlert[]): ActiveAlert[] {
+function keepFirstFault(alerts: readonly ActiveAlert[]): ActiveAlert[] {
   const isOwnFault = (alert: ActiveAlert) => isFault(alert) && alert.topic !== 'pool'
   return alerts.filter(alert => !isOwnFault(alert) || alert === alerts.find(isOwnFault))
 }
@@ -208,6 +221,9 @@ function withFirstFault(alerts: readonly ActiveAlert[]): ActiveAlert[] {
  * Removes duplicate alerts, keeping the first for each key. Duplicates occur when two agents or two
  * rules detect the same problem.
  */
-function unique(alerts: readonly ActiveAlert[], keyOf: (alert: ActiveAlert) => string): ActiveAlert[] {
+function removeDuplicateAlerts(
+  alerts: readonly ActiveAlert[],
+  keyOf: (alert: ActiveAlert) => string,
+): ActiveAlert[] {
   return [...groupBy(alerts, keyOf).values()].flatMap(([first]) => first ?? [])
 }

@@ -2,10 +2,10 @@
  * Groups the facts about each server into a `Case`. Also contains the helpers that the alert rules and
  * messages use to examine a case.
  */
-import { groupBy, memoize, USUAL_START_MS } from '../../../base/tools/index.ts'
+import { groupBy, memoize, NORMAL_START_MS } from '../../../base/tools/index.ts'
 import type { HistoryRecord } from '../../../cluster/api/index.ts'
-import { poolsIn, unreadyPoolsIn } from '../../../cluster/tags/index.ts'
-import { type Detection, isListed, memberOf, toNamedServer } from '../../../balancer/pool/index.ts'
+import { listAnnouncedPools, listUnreadyPools } from '../../../cluster/tags/index.ts'
+import { type Detection, isListed, toMemberName, toNamedServer } from '../../../balancer/pool/index.ts'
 import type { LabeledServerStatus } from '../../../balancer/routes/index.ts'
 import type { Replicas } from '../../../replicas/autoscaler/index.ts'
 import type { DrainFacts, Facts, MemberFacts, ServerFacts, ServiceFacts } from './facts.ts'
@@ -18,7 +18,7 @@ export const FLAPS_MIN = 3
 const EXISTENCE_RECORD_KINDS: ReadonlySet<string> = new Set(['member', 'receipt', 'service'])
 
 /** The fields that are common to all alerts that come from a rule. */
-export interface Named {
+export interface AlertSubject {
   /** All facts, including those that are not about the subject. */
   readonly facts: Facts
   /** The subject's name as it appears in messages. */
@@ -29,7 +29,7 @@ export interface Named {
  * Everything that HAProxy, gossip, the server's host and Docker know about one server. Any of these
  * parts can be missing.
  */
-export interface Case extends Named {
+export interface Case extends AlertSubject {
   readonly server?: ServerFacts | undefined
   readonly member?: MemberFacts | undefined
   readonly service?: ServiceFacts | undefined
@@ -41,7 +41,7 @@ export interface Case extends Named {
   readonly detection?: Detection | undefined
 }
 
-export type Part = Exclude<keyof Case, keyof Named>
+export type Part = Exclude<keyof Case, keyof AlertSubject>
 
 /**
  * A `Case` in which the optional field `P` is known to be defined. This lets an alert's message use a
@@ -54,7 +54,7 @@ export function hasPart<P extends Part>(about: Case, part: P): about is CaseWith
 }
 
 /** The fields of an alert about a service or pool that has a `scale` setting. */
-export interface ReplicasCase extends Named {
+export interface ReplicasCase extends AlertSubject {
   readonly replicas: Replicas
 }
 
@@ -104,7 +104,7 @@ export const makeCases = memoize((facts: Facts): readonly Case[] => {
   const serverCases = servers.map(server => {
     // Don't match a listed server to a member. Its host can have the same name as a member, but that
     // member doesn't announce the server.
-    const memberName = isListed(server) ? '' : memberNameOf(server)
+    const memberName = isListed(server) ? '' : findMemberName(server)
     const service = servicesByNode
       .get(memberName)
       ?.find(
@@ -115,7 +115,9 @@ export const makeCases = memoize((facts: Facts): readonly Case[] => {
   })
   const serviceCases = services
     .filter(service => !used.has(service))
-    .map(service => makeCase(nameOf(service, facts), service.node, undefined, service))
+    .map(service =>
+      makeCase(chooseServiceDisplayName(service, facts), service.node, undefined, service),
+    )
   const containerCases = containers
     .filter(labeled => !used.has(labeled))
     .map((labeled): Case => ({ facts, name: labeled.container.name, labeled }))
@@ -126,7 +128,7 @@ export const makeCases = memoize((facts: Facts): readonly Case[] => {
 })
 
 /** Returns a pool's display name, such as `shop.example.org` for `site_shop_example_org`. */
-export function titleOf({ titles }: Pick<Facts, 'titles'>, pool: string): string {
+export function getPoolTitle({ titles }: Pick<Facts, 'titles'>, pool: string): string {
   return titles?.get(pool) ?? pool
 }
 
@@ -135,22 +137,22 @@ export function titleOf({ titles }: Pick<Facts, 'titles'>, pool: string): string
  * is referred to by its title, as in `pool shop.example.org`.
  */
 export function poolText(facts: Pick<Facts, 'titles'>, pool: string | undefined): string | undefined {
-  return pool === undefined ? undefined : `pool ${titleOf(facts, pool)}`
+  return pool === undefined ? undefined : `pool ${getPoolTitle(facts, pool)}`
 }
 
 /** Returns the pools that the case's server, service or member belongs to, even if it is not ready. */
-export function poolsOf({ server, service, member, labeled }: Case): string[] {
+export function listCasePools({ server, service, member, labeled }: Case): string[] {
   if (server !== undefined) return [server.pool]
   if (labeled !== undefined) return labeled.pool === undefined ? [] : [labeled.pool]
   if (service !== undefined) return service.pool === undefined ? [] : [service.pool]
   const poolsOfEndpoints = (member?.endpoints ?? []).map(({ pool }) => pool)
   // While a service is not ready, the member has no endpoint for it, only an empty entry for its pool.
-  return [...poolsOfEndpoints, ...poolsIn(member ?? { tags: {} })]
+  return [...poolsOfEndpoints, ...listAnnouncedPools(member ?? { tags: {} })]
 }
 
 /** Returns the names by which a record or a drain can refer to the case's server or member. */
-function namesOf({ server, member }: Pick<Case, 'server' | 'member'>): unknown[] {
-  return [server?.name, server?.address, server && memberNameOf(server), member?.name].filter(
+function listServerNames({ server, member }: Pick<Case, 'server' | 'member'>): unknown[] {
+  return [server?.name, server?.address, server && findMemberName(server), member?.name].filter(
     name => name !== undefined,
   )
 }
@@ -159,9 +161,11 @@ function namesOf({ server, member }: Pick<Case, 'server' | 'member'>): unknown[]
  * Finds the server's most recent removal from a pool in the event log.
  * @returns the pool, the time and the reason code, or undefined if there is no such record.
  */
-export function lastRemoval({ facts, name }: Case) {
+export function findLastRemoval({ facts, name }: Case) {
   for (const record of facts.records.toReversed()) {
-    const removal = changesIn(record).findLast(({ server, after }) => server === name && after === null)
+    const removal = listServerChanges(record).findLast(
+      ({ server, after }) => server === name && after === null,
+    )
     if (removal !== undefined)
       return { pool: removal['pool'] as string | undefined, at: record.at, why: removal.why?.code }
   }
@@ -169,12 +173,12 @@ export function lastRemoval({ facts, name }: Case) {
 }
 
 /** Returns the server changes in an event log record. Only receipts contain any. */
-export function changesIn(record: HistoryRecord) {
+export function listServerChanges(record: HistoryRecord) {
   return record.kind === 'receipt' ? record.changes : []
 }
 
 /** Converts HAProxy's status of a server, such as `DOWN 1/2`, to a code. */
-export function haproxyState({
+export function toHaproxyState({
   status = '',
 }: Partial<ServerFacts> = {}): 'maint' | 'drain' | 'down' | 'up' {
   if (status.startsWith('MAINT')) return 'maint'
@@ -184,11 +188,11 @@ export function haproxyState({
 
 /** Returns true if both Muster and HAProxy have the server in rotation. */
 export function isServing({ server }: Case): boolean {
-  return server?.state === 'ready' && haproxyState(server) === 'up'
+  return server?.state === 'ready' && toHaproxyState(server) === 'up'
 }
 
 /** Counts how often the member has failed in the last ten minutes. */
-export function recentFailures(about: Case): number {
+export function countRecentFailures(about: Case): number {
   const records = about.facts.records.filter(record => record.kind === 'member')
   return records.filter(
     ({ member, event, at }) =>
@@ -205,15 +209,19 @@ type Tagged = Pick<MemberFacts, 'tags' | 'record'>
 /**
  * Finds a pool for which the member's service is not ready.
  */
-export function unreadyPool({ member }: { readonly member?: Tagged | undefined }): string | undefined {
-  return unreadyPoolsIn(member ?? { tags: {} })[0]
+export function findUnreadyPool({
+  member,
+}: {
+  readonly member?: Tagged | undefined
+}): string | undefined {
+  return listUnreadyPools(member ?? { tags: {} })[0]
 }
 
 /**
  * Returns the newest event log record that proves that a member, server or service with the searched
  * name existed.
  */
-export function lastProofOfExistence({ records }: Facts): HistoryRecord | undefined {
+export function findLastProofOfExistence({ records }: Facts): HistoryRecord | undefined {
   return records.findLast(({ kind }) => EXISTENCE_RECORD_KINDS.has(kind))
 }
 
@@ -221,7 +229,7 @@ export function lastProofOfExistence({ records }: Facts): HistoryRecord | undefi
  * Returns true if the service has been in its current state for less time than a start usually takes.
  */
 export function isWithinStartTime({ service }: Case): boolean {
-  return (service?.stateAgeMs ?? 0) < USUAL_START_MS
+  return (service?.stateAgeMs ?? 0) < NORMAL_START_MS
 }
 
 /**
@@ -243,24 +251,24 @@ export function hasOtherReadyInstance({ facts, service }: Case): boolean {
  * to containers, and to services on other nodes that have no pool. Returns undefined for all other
  * cases.
  */
-export function hostOf({ labeled, service, facts }: Case): string | undefined {
+export function findHostToMention({ labeled, service, facts }: Case): string | undefined {
   const isRemoteWorker = service?.pool === undefined && service?.node !== facts.node
   return labeled?.container.host ?? (isRemoteWorker ? service?.node : undefined)
 }
 
 /** Returns true if the case's member has failed or left. */
-export function isOff({ member }: Pick<Case, 'member'>): boolean {
+export function isMemberGone({ member }: Pick<Case, 'member'>): boolean {
   return member?.status === 'failed' || member?.status === 'left'
 }
 
 /** Returns the names of the failed members, except those that an operator has drained. */
-export function lostMembers({ facts }: Pick<Case, 'facts'>): string[] {
+export function listUndrainedFailedMembers({ facts }: Pick<Case, 'facts'>): string[] {
   const drains = facts.drains.filter(({ takenBack, pool }) => !takenBack && pool === undefined)
   return facts.cluster.failed.filter(name => !drains.some(({ server }) => server === name))
 }
 
-function memberNameOf({ pool, name, address }: ServerFacts): string {
-  return memberOf(toNamedServer(pool, name, address))
+function findMemberName({ pool, name, address }: ServerFacts): string {
+  return toMemberName(toNamedServer(pool, name, address))
 }
 
 /**
@@ -268,9 +276,12 @@ function memberNameOf({ pool, name, address }: ServerFacts): string {
  * asked about it by name, this is the service's name. Otherwise it is the node's name, as for a server,
  * with the port appended if the pool already has a server on that node.
  */
-function nameOf({ node, name, pool, port }: ServiceFacts, { servers, isAboutService }: Facts): string {
+function chooseServiceDisplayName(
+  { node, name, pool, port }: ServiceFacts,
+  { servers, isAboutService }: Facts,
+): string {
   if (pool === undefined || isAboutService) return name
-  const isNodeInPool = servers.some(server => server.pool === pool && memberNameOf(server) === node)
+  const isNodeInPool = servers.some(server => server.pool === pool && findMemberName(server) === node)
   return isNodeInPool && port !== undefined ? `${node}:${port}` : node
 }
 
@@ -279,7 +290,7 @@ function findDrain(
   server?: ServerFacts,
   member?: MemberFacts,
 ): DrainFacts | undefined {
-  const names = drains.length === 0 ? [] : namesOf({ server, member })
+  const names = drains.length === 0 ? [] : listServerNames({ server, member })
   return drains.find(
     drain =>
       !drain.takenBack &&

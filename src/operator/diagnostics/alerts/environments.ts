@@ -10,14 +10,14 @@ export interface EnvironmentDifference {
   readonly groups: readonly (readonly string[])[]
 }
 
-export function environmentDifferences(all: readonly EnvironmentFacts[]): EnvironmentDifference[] {
+export function findEnvironmentDifferences(all: readonly EnvironmentFacts[]): EnvironmentDifference[] {
   return [...groupBy(all, ({ service }) => service)].flatMap(([name, environments]) => {
     const hosts = environments.map(({ node, variables }) => ({
       node,
       digests: new Map(variables.map(({ name, digest }) => [name, digest])),
     }))
     const names = new Set(hosts.flatMap(({ digests }) => [...digests.keys()]))
-    // A digest has two forms (see `environmentsOf`). A variable counts as identical if all hosts agree
+    // A digest has two forms (see `listHashedEnvironments`). A variable counts as identical if all hosts agree
     // in at least one of the forms.
     const differs = (variable: string) =>
       [0, -1].every(

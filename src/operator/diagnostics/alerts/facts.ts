@@ -29,7 +29,7 @@ export type ServiceFacts = HostServiceFacts & {
 }
 
 /** Returns true if the service is ready and has not failed recently. */
-export function isWell({ state, isFrozen, failure, tooLarge }: HostServiceFacts): boolean {
+export function isServiceHealthy({ state, isFrozen, failure, tooLarge }: HostServiceFacts): boolean {
   return state === 'ready' && !isFrozen && failure === undefined && tooLarge === undefined
 }
 

@@ -13,7 +13,7 @@ import {
 } from '../../../../test/support/sample-facts.ts'
 import { alertText } from '../../../base/tools/index.ts'
 import { UnobservedAlerts } from '../report/unobserved.ts'
-import { alertsOf } from './alerts.ts'
+import { findAlerts } from './alerts.ts'
 import type { ConditionFacts, Facts } from './facts.ts'
 
 const IP = '10.0.0.7'
@@ -102,7 +102,7 @@ test.for<[string, Partial<ConditionFacts>, Otherwise, string[]]>([
     ['overloaded warning', 'host-failed warning'],
   ],
 ])('%s', ([, host, changes, codes]) => {
-  expect(codesOf(alertsOf(factsWith(host, changes)))).toEqual(codes)
+  expect(codesOf(findAlerts(factsWith(host, changes)))).toEqual(codes)
 })
 
 test('requests that fail during a restart still raise an alert, but the advice is to wait (O31)', () => {
@@ -114,7 +114,7 @@ test('requests that fail during a restart still raise an alert, but the advice i
     isWidespread: true,
     cause: undefined,
   } as const
-  const [alert] = alertsOf(factsWith({}, { raised: [fail] }))
+  const [alert] = findAlerts(factsWith({}, { raised: [fail] }))
   expect(alert?.severity).toBe('critical')
   expect(alert && alertText(alert)).toMatch(/web-2 is restarting.*Wait/)
 })
@@ -127,14 +127,14 @@ test.for([
   'after crashes %i ms apart and then %i ms without a crash, the alert is "%s" (O32)',
   ([ranMs, stateAgeMs, code]) => {
     const crashed = service({ restarts: 2, ranMs, stateAgeMs, failure: 'exit status 1' })
-    expect(codesOf(alertsOf(factsWith(undefined, crashed)))).toEqual([code])
+    expect(codesOf(findAlerts(factsWith(undefined, crashed)))).toEqual([code])
   },
 )
 
 test("a host's alerts are not resolved while that host is gone (O33)", () => {
   const unobserved = new UnobservedAlerts()
   const crashing = factsWith(undefined, service({ state: 'backoff' }))
-  unobserved.update(alertsOf(crashing), crashing)
+  unobserved.update(findAlerts(crashing), crashing)
   unobserved.update([], { ...crashing, cluster: { ...CLUSTER, failed: ['web-2'] } })
   expect(unobserved.ids).toEqual(['fault app web-2'])
   unobserved.update([], crashing)

@@ -11,16 +11,22 @@ import type { ConditionFacts, Facts } from './facts.ts'
  * The value of the `reason` label on an alert that was downgraded to `info` because a host condition
  * explains it. The underlying fault still exists.
  */
-export const EXPLAINED = 'host-condition'
+export const HOST_CONDITION_REASON = 'host-condition'
 /** How long a host that has shut down may take to boot again. */
 export const BOOT_MS_MAX = 180_000
 /** How long an overloaded host may be unreachable by gossip before it is treated as having failed. */
-const BLIP_MS_MAX = 60_000
+const OVERLOAD_GRACE_MS = 60_000
 
 /** The codes of alerts that report a failed host. */
-const LOSS = ['host-failed', 'data-host-silent', 'failover-withheld', 'partitioned', 'no-balancer']
+const HOST_LOSS_CODES = [
+  'host-failed',
+  'data-host-silent',
+  'failover-withheld',
+  'partitioned',
+  'no-balancer',
+]
 /** The codes of alerts that report a slow or unresponsive agent. */
-const SILENCE = [
+const UNRESPONSIVE_AGENT_CODES = [
   'agent-silent',
   'alone',
   'cannot-ask',
@@ -35,7 +41,7 @@ const SILENCE = [
  * The codes of alerts that a host's restart can cause. They can also appear on an application's other
  * hosts while its database is unavailable.
  */
-const SERVICES = [
+const SERVICE_FAULT_CODES = [
   'check-fails',
   'containers-unseen',
   'crashed',
@@ -46,7 +52,7 @@ const SERVICES = [
   'too-few-replicas',
   'too-few-servers',
 ]
-const TRAFFIC = ['balancers-down', 'pool-empty', 'pool-silent', 'requests-fail', 'site-down']
+const TRAFFIC_CODES = ['balancers-down', 'pool-empty', 'pool-silent', 'requests-fail', 'site-down']
 
 /**
  * Adjusts an alert if a host's restart or overload explains it. The advice then names that cause, and
@@ -62,38 +68,39 @@ export function withHostConditions<T extends Alert>(alert: T, host: string, fact
     cause.condition === 'overloaded'
       ? say`${cause.name} is overloaded, which probably explains this`
       : say`${cause.name} is restarting, which probably explains this. Wait a few minutes`
-  if (TRAFFIC.includes(alert.code) || alert.severity === 'critical')
+  if (TRAFFIC_CODES.includes(alert.code) || alert.severity === 'critical')
     return { ...alert, next: { advice } }
   return {
     ...alert,
     severity: 'info',
-    labels: { ...alert.labels, reason: EXPLAINED },
+    labels: { ...alert.labels, reason: HOST_CONDITION_REASON },
     next: { advice },
   }
 }
 
 /** Returns true while a host condition is recent enough to explain other alerts. */
-export function isCurrent({ condition, status, goneMs }: ConditionFacts): boolean {
+export function isConditionCurrent({ condition, status, goneMs }: ConditionFacts): boolean {
   if (status === 'left') return condition === 'stopping' && goneMs < BOOT_MS_MAX
-  return status !== 'failed' || (condition === 'overloaded' && goneMs < BLIP_MS_MAX)
+  return status !== 'failed' || (condition === 'overloaded' && goneMs < OVERLOAD_GRACE_MS)
 }
 
 function explains(cause: ConditionFacts, alert: Alert, host: string, facts: Facts): boolean {
   const { code, labels, severity } = alert
-  if (!isCurrent(cause)) return false
+  if (!isConditionCurrent(cause)) return false
   const isRestart = cause.condition !== 'overloaded'
   const isOfApplication = labels.applications.some(name => cause.applications.includes(name))
-  if (TRAFFIC.includes(code)) return isRestart && (isOfApplication || labels.applications.length === 0)
-  if (SERVICES.includes(code)) return isRestart && (host === cause.name || isOfApplication)
+  if (TRAFFIC_CODES.includes(code))
+    return isRestart && (isOfApplication || labels.applications.length === 0)
+  if (SERVICE_FAULT_CODES.includes(code)) return isRestart && (host === cause.name || isOfApplication)
   if (severity === 'critical') return false
   // Either side of a connection could be the one that is slow.
   const isInvolved = [cause.name, facts.node].includes(host) || cause.name === facts.node
-  if (SILENCE.includes(code)) return isInvolved
-  if (!LOSS.includes(code) || !isInvolved) return false
+  if (UNRESPONSIVE_AGENT_CODES.includes(code)) return isInvolved
+  if (!HOST_LOSS_CODES.includes(code) || !isInvolved) return false
   // One host's condition must not hide the fact that another host has failed permanently.
   const failed = facts.members.filter(
     ({ name, status }) => status === 'failed' && (host === facts.node || name === host),
   )
-  const areRecent = failed.every(({ statusAgeMs = 0 }) => statusAgeMs < BLIP_MS_MAX)
+  const areRecent = failed.every(({ statusAgeMs = 0 }) => statusAgeMs < OVERLOAD_GRACE_MS)
   return areRecent && (isRestart || failed.length > 0)
 }

@@ -23,17 +23,17 @@ interface Inhibition {
 }
 
 /** The codes of alerts during which the load balancer can't observe its servers. */
-export const BLINDING = ['haproxy-down', 'partitioned']
-const OF_SERVERS = ['service', 'member', 'container', 'server']
-const OF_POOLS = ['pool-empty', 'too-few-servers', 'too-few-replicas']
+export const LOST_VISIBILITY_CODES = ['haproxy-down', 'partitioned']
+const SERVER_TOPICS = ['service', 'member', 'container', 'server']
+const POOL_CAPACITY_CODES = ['pool-empty', 'too-few-servers', 'too-few-replicas']
 
 /**
  * The first matching rule applies. The rules contain no cycles, so an alert can never end up as its own
  * cause.
  */
 const INHIBITIONS: readonly Inhibition[] = [
-  { source: BLINDING, target: ['member', 'container', 'server', 'pool', 'replicas'] },
-  { source: [...BLINDING, 'vip-none-active'], target: ['site-down'] },
+  { source: LOST_VISIBILITY_CODES, target: ['member', 'container', 'server', 'pool', 'replicas'] },
+  { source: [...LOST_VISIBILITY_CODES, 'vip-none-active'], target: ['site-down'] },
   { source: ['pool-empty', 'pool-silent', 'requests-fail'], target: ['site-down'], equal: 'pool' },
   { source: ['name-clash'], target: ['alone', 'no-balancer'] },
   { source: ['balancers-down'], target: ['no-balancer'] },
@@ -44,8 +44,8 @@ const INHIBITIONS: readonly Inhibition[] = [
   },
   { source: ['key-mismatch'], target: ['member', 'server'], equal: 'subject' },
   {
-    source: [...OF_SERVERS, 'server-list', 'crashed', 'no-image', 'info drained'],
-    target: OF_POOLS,
+    source: [...SERVER_TOPICS, 'server-list', 'crashed', 'no-image', 'info drained'],
+    target: POOL_CAPACITY_CODES,
     equal: 'pool',
   },
   {
@@ -55,7 +55,7 @@ const INHIBITIONS: readonly Inhibition[] = [
   },
   // Require a recent cause, because a host that failed last week doesn't explain today's errors.
   {
-    source: [...OF_SERVERS, 'info crashed'],
+    source: [...SERVER_TOPICS, 'info crashed'],
     target: ['requests-fail'],
     equal: 'pool',
     withinMs: 30_000,
@@ -67,19 +67,19 @@ const INHIBITIONS: readonly Inhibition[] = [
  * the most severe is chosen, and then the newest.
  */
 export function withCauses(alerts: readonly ActiveAlert[]): ActiveAlert[] {
-  const isIn = (names: readonly string[], { code, topic, severity }: ActiveAlert) =>
+  const matchesAny = (names: readonly string[], { code, topic, severity }: ActiveAlert) =>
     (isFault({ severity }) ? [code, topic ?? ''] : [`info ${code}`]).some(name => names.includes(name))
   const newestFirst = alerts.toSorted((a, b) => bySeverity(a, b) || (b.sinceMs ?? 0) - (a.sinceMs ?? 0))
   const rules = INHIBITIONS.map(rule => ({
     ...rule,
-    causeOf: causeFinder(
+    causeOf: createCauseFinder(
       rule,
-      newestFirst.filter(alert => isIn(rule.source, alert)),
+      newestFirst.filter(alert => matchesAny(rule.source, alert)),
     ),
   }))
   return alerts.map(alert => {
     const [cause] = rules
-      .filter(({ target }) => isIn(target, alert))
+      .filter(({ target }) => matchesAny(target, alert))
       .flatMap(({ causeOf }) => causeOf(alert) ?? [])
     if (cause === undefined) return alert
     return { ...alert, cause: cause.id, isInhibited: bySeverity(cause, alert) <= 0 || undefined }
@@ -91,15 +91,17 @@ export function withCauses(alerts: readonly ActiveAlert[]): ActiveAlert[] {
  * indexed so that a lookup doesn't scan them all, because a member could make up thousands of services
  * and members.
  */
-function causeFinder(rule: Inhibition, sources: readonly ActiveAlert[]) {
-  const keysOf = ({ labels }: ActiveAlert): readonly (string | undefined)[] => {
+function createCauseFinder(rule: Inhibition, sources: readonly ActiveAlert[]) {
+  const listMatchKeys = ({ labels }: ActiveAlert): readonly (string | undefined)[] => {
     if (rule.equal === 'application') return labels.applications
     return rule.equal === 'pool' ? labels.pools : [rule.equal && labels.subject]
   }
-  const entries = sources.flatMap((source, rank) => keysOf(source).map(key => ({ key, source, rank })))
+  const entries = sources.flatMap((source, rank) =>
+    listMatchKeys(source).map(key => ({ key, source, rank })),
+  )
   const byKey = groupBy(entries, ({ key }) => key)
   return (target: ActiveAlert) =>
-    keysOf(target)
+    listMatchKeys(target)
       .flatMap(key => byKey.get(key)?.find(({ source }) => explains(source, target, rule)) ?? [])
       .sort((a, b) => a.rank - b.rank)[0]?.source
 }
@@ -110,5 +112,5 @@ function explains(source: ActiveAlert, target: ActiveAlert, rule: Inhibition): b
     return false
   // Ignore another agent's alert (it has no topic), because it only affects what that agent can
   // observe.
-  return !BLINDING.includes(source.code) || source.topic !== undefined
+  return !LOST_VISIBILITY_CODES.includes(source.code) || source.topic !== undefined
 }

@@ -19,9 +19,9 @@ import {
   type LocalReplicas,
 } from '../../../cluster/tags/local-replicas.ts'
 import type { Demand } from '../../../replicas/autoscaler/index.ts'
-import { replicasIn } from '../../../replicas/autoscaler/replicas.ts'
-import { alertsOf } from './alerts.ts'
-import { answerFrom } from './states.ts'
+import { listReplicas } from '../../../replicas/autoscaler/replicas.ts'
+import { findAlerts } from './alerts.ts'
+import { buildWhyResult } from './states.ts'
 import { recordTags } from '../../../../test/simulator/record-tags.ts'
 
 const LOCAL = emptyLocalReplicas({ min: 3, max: 12, pool: 'web', desired: 5, capacity: 1 })
@@ -74,7 +74,7 @@ function factsOf(cluster: Cluster) {
     members: hosts.map(({ name, status, tags }) => ({ ...MEMBER, name, status, tags, endpoints: [] })),
     servers: [],
     cluster: { ...CLUSTER, balancers: balancers.map(({ name }) => name) },
-    scaled: replicasIn({
+    scaled: listReplicas({
       members: [...hosts, ...balancers],
       demands,
       overrideOf: () => cluster.override,
@@ -84,7 +84,7 @@ function factsOf(cluster: Cluster) {
   })
 }
 
-const doctorOn = (cluster: Cluster) => alertsOf({ ...factsOf(cluster), searchTerm: undefined })
+const doctorOn = (cluster: Cluster) => findAlerts({ ...factsOf(cluster), searchTerm: undefined })
 const without = (unschedulable: LocalReplicas['unschedulable']) => ({ capacity: 0, unschedulable })
 const EMPTY_POOL = { pools: [{ ...POOL, ready: 0, servers: 0 }] }
 const ASLEEP = { min: 0, wanted: 0, reason: { code: 'asleep' } } as const
@@ -205,7 +205,7 @@ test.each<[string, Cluster]>([
   ],
 ])('no alert is raised if %s', (_, cluster) => {
   expect(doctorOn(cluster)).toEqual([])
-  expect(answerFrom(factsOf(cluster)).alerts).toEqual([])
+  expect(buildWhyResult(factsOf(cluster)).alerts).toEqual([])
 })
 
 test('a pool with min: 0 is not treated as asleep if its replica crashes', () => {
@@ -224,7 +224,7 @@ test('a lost host does not count as replaced if it also served a pool without `s
   const members = facts.members.map(host => ({ ...host, tags }))
   const pools = [POOL, { ...POOL, name: 'blog', ready: 0 }]
   expect(
-    alertsOf({ ...facts, members, pools, searchTerm: undefined })
+    findAlerts({ ...facts, members, pools, searchTerm: undefined })
       .map(alertText)
       .join(),
   ).toContain('without it, web has 5 of 5 replicas and pool blog has 0 servers left')
@@ -256,8 +256,8 @@ test('muster doctor reports a missed deploy exactly once, whether or not the hos
   const scaled = facts.scaled.map(replicas => ({ ...replicas, name: 'shop_web' }))
   const labels = { subject: 'b', pools: [], applications: ['shop'] }
   const report = alertWith('b', { code: 'release-outdated', labels })
-  expect(alertsOf({ ...facts, scaled })).toMatchObject([{ labels: { reason: 'missed-deploy' } }])
-  expect(alertsOf({ ...facts, scaled, reported: [report] })).toEqual([report])
+  expect(findAlerts({ ...facts, scaled })).toMatchObject([{ labels: { reason: 'missed-deploy' } }])
+  expect(findAlerts({ ...facts, scaled, reported: [report] })).toEqual([report])
 })
 
 test('a worker that is about to start for the first time has no alert', () => {

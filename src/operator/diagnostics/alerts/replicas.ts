@@ -2,13 +2,13 @@
 import { memoize, sumOf } from '../../../base/tools/index.ts'
 import type { UnschedulableReason } from '../../../cluster/tags/local-replicas.ts'
 import type { DemandAlert, ReplicaHost, Replicas } from '../../../replicas/autoscaler/index.ts'
-import type { Case, Named, ReplicasCase } from './cases.ts'
+import type { Case, AlertSubject, ReplicasCase } from './cases.ts'
 
 /**
  * Returns true if replicas are missing and no host can start one. A host that is still pulling the
  * image counts as able to start a replica.
  */
-export function isBlocked(replicas: Replicas): boolean {
+export function isScaleUpBlocked(replicas: Replicas): boolean {
   return replicas.serving + replicas.starting < replicas.desired && hasNoCapacity(replicas)
 }
 
@@ -16,14 +16,14 @@ export function isBlocked(replicas: Replicas): boolean {
  * Returns the drained hosts whose replicas have to keep running because no other host can take them
  * over.
  */
-export function stuckHosts(replicas: Replicas): ReplicaHost[] {
+export function findStuckDrainedHosts(replicas: Replicas): ReplicaHost[] {
   const others = replicas.hosts.filter(({ isDrained }) => !isDrained)
   const isStuck =
     sumOf(others, 'serving') + sumOf(others, 'starting') < replicas.desired && hasNoCapacity(replicas)
   return isStuck ? replicas.hosts.filter(({ isDrained, serving }) => isDrained && serving > 0) : []
 }
 
-export function hostsWith(
+export function findUnschedulableHosts(
   { replicas }: ReplicasCase,
   unschedulable: UnschedulableReason,
 ): ReplicaHost[] {
@@ -35,11 +35,11 @@ export function hostsWith(
  * manually, all alerts except `at-max` and `hosts-busy` are ignored.
  */
 export function hasDemandAlert({ replicas }: ReplicasCase, title: DemandAlert): boolean {
-  const isUseful = !isSetByHand(replicas) || title === 'at-max' || title === 'hosts-busy'
+  const isUseful = !isScaledManually(replicas) || title === 'at-max' || title === 'hosts-busy'
   return isUseful && replicas.demand?.alerts.includes(title) === true
 }
 
-export function isSetByHand(replicas: Replicas | undefined): boolean {
+export function isScaledManually(replicas: Replicas | undefined): boolean {
   return replicas?.why.code === 'scale-by-hand'
 }
 
@@ -47,18 +47,18 @@ export function isSetByHand(replicas: Replicas | undefined): boolean {
  * Returns true if the pool may be empty on purpose, because its service can scale to zero or was
  * manually set to 0 replicas.
  */
-export function maySleep({ facts, name }: Named): boolean {
+export function isPoolAllowedToBeEmpty({ facts, name }: AlertSubject): boolean {
   const replicas = facts.scaled.find(({ pool }) => pool === name)
-  if (replicas === undefined || isBlocked(replicas)) return false
-  return isSetByHand(replicas) ? replicas.desired === 0 : replicas.min === 0
+  if (replicas === undefined || isScaleUpBlocked(replicas)) return false
+  return isScaledManually(replicas) ? replicas.desired === 0 : replicas.min === 0
 }
 
 /** Returns the services with a `scale` setting that the case's member runs, or ran before it failed. */
-export function sharedBy({ facts, member }: Case): readonly Replicas[] {
-  return (member && byHost(facts.scaled).get(member.name)) ?? []
+export function listScaledServicesOnMember({ facts, member }: Case): readonly Replicas[] {
+  return (member && groupReplicasByHost(facts.scaled).get(member.name)) ?? []
 }
 
-const byHost = memoize((all: readonly Replicas[]) => {
+const groupReplicasByHost = memoize((all: readonly Replicas[]) => {
   const found = new Map<string, Replicas[]>()
   for (const replicas of all)
     for (const { name } of [...replicas.hosts, ...replicas.lostHosts])
@@ -67,7 +67,7 @@ const byHost = memoize((all: readonly Replicas[]) => {
 })
 
 /** Finds the scaled service that the case's instance is a replica of, such as `web` for `web.2`. */
-export function replicasOfInstance({ facts, service }: Case): Replicas | undefined {
+export function findReplicasForInstance({ facts, service }: Case): Replicas | undefined {
   const names = [service?.name, service?.name.replace(/\.\d+$/, '')]
   return facts.scaled.find(
     ({ name, hosts }) => names.includes(name) && hosts.some(host => host.name === service?.node),

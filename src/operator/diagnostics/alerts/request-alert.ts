@@ -1,7 +1,7 @@
 /**
  * The codes and fields of the alerts that this load balancer derives from the requests that it handles.
  */
-import type { NotableVisitors } from '../../../balancer/haproxy/index.ts'
+import type { NotableClients } from '../../../balancer/haproxy/index.ts'
 
 /** The reason why some requests to a pool failed. */
 export interface RequestCause {
@@ -58,7 +58,7 @@ export type RequestAlert =
    */
   | {
       readonly code: 'connections-full'
-      readonly full: NotableVisitors['full']
+      readonly full: NotableClients['full']
       readonly refused: number
     }
   /**

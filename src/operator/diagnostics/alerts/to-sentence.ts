@@ -2,11 +2,11 @@
  * Combines the message tables of all modules, for use in reports, the event log and the agent's log.
  */
 import { CERTIFICATE_SENTENCES, type CertificateMessage } from '../../../balancer/acme/sentences.ts'
-import { type Log, type LogFields, sentenceMaker } from '../../../base/tools/index.ts'
+import { type Log, type LogFields, createSentenceFormatter } from '../../../base/tools/index.ts'
 import { type Rollout, ROLLOUT_SENTENCES } from '../../../replicas/rollout/sentences.ts'
 import { DRAIN_SENTENCES, type PoolBelowMinimum } from '../../../balancer/drain/sentences.ts'
 import type { DriftReport, MissingSetting } from '../../../balancer/haproxy/index.ts'
-import { DRIFTS, SETTINGS } from '../../../balancer/haproxy/sentences.ts'
+import { DRIFT_SENTENCES, MISSING_SETTING_SENTENCES } from '../../../balancer/haproxy/sentences.ts'
 import type { Detection, Reason } from '../../../balancer/pool/index.ts'
 import { DETECTIONS, SERVER_REASONS } from '../../../balancer/pool/sentences.ts'
 import { CONTAINER_SENTENCES, type ContainerReason } from '../../../balancer/routes/sentences.ts'
@@ -48,11 +48,11 @@ export const SENTENCES = {
     ...ROLLOUT_SENTENCES,
   },
   detector: DETECTIONS,
-  setting: SETTINGS,
-  outcome: DRIFTS,
+  setting: MISSING_SETTING_SENTENCES,
+  outcome: DRIFT_SENTENCES,
 }
 
-export const toSentence = sentenceMaker<
+export const toSentence = createSentenceFormatter<
   CodedMessage | Detection | MissingSetting | Pick<DriftReport, 'outcome'>
 >(SENTENCES)
 
@@ -73,7 +73,10 @@ export function reasonFields<R extends CodedMessage>(
 export function logWithSentences(log: Log): Log {
   const convert = (fields: LogFields) =>
     Object.fromEntries(
-      Object.entries(fields).map(([key, value]) => [key, isKnown(value) ? toSentence(value) : value]),
+      Object.entries(fields).map(([key, value]) => [
+        key,
+        hasSentence(value) ? toSentence(value) : value,
+      ]),
     )
   return {
     error: (fields, sentence) => log.error(convert(fields), sentence),
@@ -84,7 +87,7 @@ export function logWithSentences(log: Log): Log {
   }
 }
 
-function isKnown(value: unknown): value is CodedMessage | Detection {
+function hasSentence(value: unknown): value is CodedMessage | Detection {
   if (typeof value !== 'object' || value === null) return false
   const { code = '', detector = '' } = value as { code?: string; detector?: string }
   return Object.hasOwn(SENTENCES.code, code) || Object.hasOwn(DETECTIONS, detector)

@@ -27,8 +27,11 @@ export class Heartbeat {
    * none.
    */
   async read(): Promise<number> {
-    const timeOf = async (path: string) => (await stat(path).catch(() => undefined))?.mtimeMs ?? 0
-    return Math.round(Math.max(await timeOf(this.#inMemory), await timeOf(this.#onDisk)))
+    const readModifiedMs = async (path: string) =>
+      (await stat(path).catch(() => undefined))?.mtimeMs ?? 0
+    return Math.round(
+      Math.max(await readModifiedMs(this.#inMemory), await readModifiedMs(this.#onDisk)),
+    )
   }
 
   /** Returns true if the host has rebooted since the last heartbeat. */

@@ -6,7 +6,7 @@ import { networkInterfaces } from 'node:os'
  * unplugged. This works because the system stops listing such an interface. The function returns false
  * if no interface ever had the address, for example behind NAT.
  */
-export function watchLink(ip: string): () => boolean {
+export function createLinkDownCheck(ip: string): () => boolean {
   let name: string | undefined
   return () => {
     try {

@@ -3,10 +3,10 @@
  * on all hosts.
  */
 import {
-  alertsIn,
+  filterAlertsByScope,
   type ApplicationReport,
   type ApplicationStatus,
-  countsOf,
+  sumRequestCounts,
   NotFoundError,
   type ReportApplication,
   type ReportDeploy,
@@ -15,15 +15,15 @@ import {
   type ReportReplica,
   type ReportService,
   type ScheduleReport,
-  summaryOf,
+  summarizeReport,
   type VolumeReport,
 } from '../../../cluster/api/index.ts'
 import type { EventLog, EventLogRecord } from '../../../base/event-log/index.ts'
 import type { Scope } from '../../../base/tools/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
-import { fullNameOf } from '../../../cluster/tags/tags.ts'
+import { toFullName } from '../../../cluster/tags/tags.ts'
 import type { Serf } from '../../../gossip/serf/index.ts'
-import { domainsOf } from '../../../replicas/applications/index.ts'
+import { listDomainChanges } from '../../../replicas/applications/index.ts'
 import { EMPTY_RELEASE, type Release, releaseNameOf } from '../../../replicas/applications/schema.ts'
 import type { HostFacts } from '../responses.ts'
 import type { Builds } from './builds.ts'
@@ -32,7 +32,7 @@ interface ApplicationListDeps {
   readonly serf: Pick<Serf, 'members'>
   readonly peers: Pick<Peers, 'askEach'>
   readonly eventLog: Pick<EventLog, 'read' | 'listeners'>
-  readonly builds: Pick<Builds, 'deploysOf'>
+  readonly builds: Pick<Builds, 'listAsDeploys'>
   readonly reports: () => readonly ApplicationReport[]
   readonly schedules: () => readonly ScheduleReport[]
   readonly volumes: () => readonly VolumeReport[]
@@ -50,7 +50,7 @@ interface ApplicationListDeps {
 const DEPLOYS_MAX = 10
 /** When the agent starts, it searches this many command records in the event log for deploys. */
 const RECORDS_MAX = 1_000
-const ASK_MS = 3_000
+const PEER_TIMEOUT_MS = 3_000
 
 export class ApplicationList {
   readonly #deps: ApplicationListDeps
@@ -69,8 +69,8 @@ export class ApplicationList {
   async start(scope: Scope): Promise<void> {
     const { eventLog } = this.#deps
     for (const record of (await eventLog.read({ kinds: ['command'], limit: RECORDS_MAX })).records)
-      this.#add(record, { isOld: true })
-    scope.defer(eventLog.listeners.add(record => this.#add(record, { isOld: false })))
+      this.#addDeployRecord(record, { isOld: true })
+    scope.defer(eventLog.listeners.add(record => this.#addDeployRecord(record, { isOld: false })))
   }
 
   /** Lists the applications, or returns undefined if there are none. */
@@ -85,7 +85,7 @@ export class ApplicationList {
    */
   sites({ scale = [] }: Pick<ReportMoment['report'], 'scale'>) {
     return this.#deps.reports().flatMap(own =>
-      this.#domainsOf(own)
+      this.#listDomains(own)
         .filter(({ url }) => !url.includes('*'))
         .map(site => ({
           ...site,
@@ -100,36 +100,43 @@ export class ApplicationList {
    * services.
    * @throws NotFoundError if this load balancer doesn't have the application, or missed a restore of it
    */
-  async statusOf(name: string, { report, traffic }: ReportMoment): Promise<ApplicationStatus> {
-    const own = this.#deps.reports().find(other => other.name === name)
-    const application = own && this.#describe(own)
-    if (own === undefined || application === undefined)
+  async fetchStatus(name: string, { report, traffic }: ReportMoment): Promise<ApplicationStatus> {
+    const applicationReport = this.#deps.reports().find(other => other.name === name)
+    const application = applicationReport && this.#describe(applicationReport)
+    if (applicationReport === undefined || application === undefined)
       throw new NotFoundError(`${report.node} has no such application`)
-    if (own.isFenced)
+    if (applicationReport.isFenced)
       throw new NotFoundError(
         `${report.node} missed a restore of this application. Use another load balancer`,
       )
     const scope = { name, pools: application.pools, application: name }
-    const hosts = this.#hostsOf(own)
+    const hosts = this.#listHosts(applicationReport)
     const asked = hosts.filter(({ isAlive }) => isAlive).map(host => host.name)
     const { peers } = this.#deps
     const [facts, { responses: usage }] = await Promise.all([
-      peers.askEach(asked, 'GET /internal/facts', {}, { timeoutMs: ASK_MS }),
-      peers.askEach(asked, 'GET /internal/own-usage', { application: name }, { timeoutMs: ASK_MS }),
+      peers.askEach(asked, 'GET /internal/facts', {}, { timeoutMs: PEER_TIMEOUT_MS }),
+      peers.askEach(
+        asked,
+        'GET /internal/own-usage',
+        { application: name },
+        { timeoutMs: PEER_TIMEOUT_MS },
+      ),
     ])
-    const bytesOf = (volume: VolumeReport) =>
+    const findVolumeBytes = (volume: VolumeReport) =>
       usage
         .get(hosts.find(({ label }) => label === volume.host)?.name ?? '')
         ?.volumes?.find(each => each.name === volume.name)?.bytes
-    const sleeps = (pool: string) =>
+    const isScaledToZero = (pool: string) =>
       report.scale?.some(each => each.pool === pool && each.min === 0 && each.desired === 0)
     return {
       ...application,
-      summary: summaryOf({ ...report, recent: traffic?.recent }, scope),
-      alerts: alertsIn(report, scope),
-      recent: countsOf(traffic?.recent, application.pools),
-      services: this.#servicesOf(own, report.pools, facts.responses),
-      asleep: this.#domainsOf(own).flatMap(({ pool, url }) => (sleeps(pool) ? url : [])),
+      summary: summarizeReport({ ...report, recent: traffic?.recent }, scope),
+      alerts: filterAlertsByScope(report, scope),
+      recent: sumRequestCounts(traffic?.recent, application.pools),
+      services: this.#listServices(applicationReport, report.pools, facts.responses),
+      asleep: this.#listDomains(applicationReport).flatMap(({ pool, url }) =>
+        isScaledToZero(pool) ? url : [],
+      ),
       usage: hosts.flatMap(({ name: host }) => {
         const { cpus, memoryBytes, diskBytes } = usage.get(host) ?? {}
         return usage.has(host) ? { host, cpus, memoryBytes, diskBytes } : []
@@ -137,8 +144,8 @@ export class ApplicationList {
       backups: this.#deps
         .volumes()
         .filter(volume => volume.application === name)
-        .map(volume => ({ ...volume, bytes: bytesOf(volume) })),
-      deploys: this.#deploysOf(own),
+        .map(volume => ({ ...volume, bytes: findVolumeBytes(volume) })),
+      deploys: this.#listDeploys(applicationReport),
     }
   }
 
@@ -147,7 +154,7 @@ export class ApplicationList {
    * @param isOld true if an earlier agent wrote the record. A deploy that was running then is marked as
    *   `unknown`, and a new record follows if it is still running.
    */
-  #add(record: EventLogRecord, { isOld }: { isOld: boolean }): void {
+  #addDeployRecord(record: EventLogRecord, { isOld }: { isOld: boolean }): void {
     if (record.kind !== 'command' || record.deploy === undefined) return
     const { application, number, offer, reason, buildLines } = record.deploy
     const known = this.#recorded.get(application) ?? []
@@ -157,7 +164,7 @@ export class ApplicationList {
     const outcome = isOld && record.deploy.outcome === 'running' ? 'unknown' : record.deploy.outcome
     this.#recorded.set(
       application,
-      newestOf([...known, { ...begun, number, outcome, reason, buildLines }]),
+      selectLatestDeploys([...known, { ...begun, number, outcome, reason, buildLines }]),
     )
   }
 
@@ -165,57 +172,57 @@ export class ApplicationList {
    * Lists an application's deploys and builds, newest first. The host's own list of complete deploys
    * takes precedence over what a deploy job reported.
    */
-  #deploysOf({ name, complete }: ApplicationReport): ReportDeploy[] {
-    const building = this.#deps.builds.deploysOf(name)
-    const sure = complete.map(
+  #listDeploys({ name, complete }: ApplicationReport): ReportDeploy[] {
+    const building = this.#deps.builds.listAsDeploys(name)
+    const completed = complete.map(
       ({ isLeft, ...deploy }): ReportDeploy => ({
         ...deploy,
         outcome: isLeft ? 'rolled back' : 'complete',
       }),
     )
-    return newestOf([...(this.#recorded.get(name) ?? []), ...building, ...sure])
+    return selectLatestDeploys([...(this.#recorded.get(name) ?? []), ...building, ...completed])
   }
 
   /**
    * Describes an application for the report. Returns undefined if the application was removed or never
    * deployed.
    */
-  #describe(own: ApplicationReport): ReportApplication | undefined {
-    const [complete] = own.complete
-    const [last] = this.#deploysOf(own)
+  #describe(applicationReport: ApplicationReport): ReportApplication | undefined {
+    const [complete] = applicationReport.complete
+    const [last] = this.#listDeploys(applicationReport)
     const newer = last?.number === complete?.number ? undefined : last
     const isActive = complete !== undefined && !complete.release.startsWith(EMPTY_RELEASE)
     if (!isActive && newer === undefined) return undefined
-    const release = this.#releaseOf(own)
+    const release = this.#readActiveRelease(applicationReport)
     const isStatic = (pool: string) =>
       Number(
         release?.origin?.services.some(
-          ({ name, written }) => written.static && fullNameOf(own.name, name) === pool,
+          ({ name, written }) => written.static && toFullName(applicationReport.name, name) === pool,
         ) ?? 0,
       )
     return {
-      name: own.name,
-      domains: this.#domainsOf(own).map(({ url }) => url),
+      name: applicationReport.name,
+      domains: this.#listDomains(applicationReport).map(({ url }) => url),
       pools: Object.keys(release?.settings.balancer?.pools ?? {}).sort(
         (a, b) => isStatic(a) - isStatic(b),
       ),
-      active: isActive ? newestOf([{ ...complete, outcome: 'complete' }])[0] : undefined,
+      active: isActive ? selectLatestDeploys([{ ...complete, outcome: 'complete' }])[0] : undefined,
       newer: newer && { ...newer, buildLines: newer.buildLines && [] },
     }
   }
 
-  #domainsOf(own: ApplicationReport): { pool: string; url: string }[] {
-    const release = this.#releaseOf(own)
+  #listDomains(applicationReport: ApplicationReport): { pool: string; url: string }[] {
+    const release = this.#readActiveRelease(applicationReport)
     const { httpPort = 80, httpsPort = 443 } = this.#deps.ports()
-    return (release ? domainsOf(release) : []).map(({ name, isHttps, pool }) => ({
+    return (release ? listDomainChanges(release) : []).map(({ name, isHttps, pool }) => ({
       pool,
       url: isHttps
-        ? urlOf('https', name, httpsPort === 443 ? '' : `:${httpsPort}`)
-        : urlOf('http', name, httpPort === 80 ? '' : `:${httpPort}`),
+        ? buildUrl('https', name, httpsPort === 443 ? '' : `:${httpsPort}`)
+        : buildUrl('http', name, httpPort === 80 ? '' : `:${httpPort}`),
     }))
   }
 
-  #releaseOf({ name, complete: [active] }: ApplicationReport): Release | undefined {
+  #readActiveRelease({ name, complete: [active] }: ApplicationReport): Release | undefined {
     if (active === undefined) return undefined
     const id = active.release
     try {
@@ -227,8 +234,8 @@ export class ApplicationList {
     }
   }
 
-  #hostsOf(own: ApplicationReport) {
-    return Object.entries(this.#releaseOf(own)?.hosts ?? {})
+  #listHosts(applicationReport: ApplicationReport) {
+    return Object.entries(this.#readActiveRelease(applicationReport)?.hosts ?? {})
       .map(([label, ip]) => {
         const members = this.#deps.serf.members().filter(member => member.ip === ip)
         const alive = members.find(({ status }) => status === 'alive')
@@ -237,22 +244,25 @@ export class ApplicationList {
       .sort((a, b) => (a.name < b.name ? -1 : 1))
   }
 
-  #servicesOf(
-    own: ApplicationReport,
+  #listServices(
+    applicationReport: ApplicationReport,
     pools: readonly ReportPool[],
     responses: ReadonlyMap<string, HostFacts>,
   ): ReportService[] {
-    const [origin, hosts] = [this.#releaseOf(own)?.origin, this.#hostsOf(own)]
+    const [origin, hosts] = [
+      this.#readActiveRelease(applicationReport)?.origin,
+      this.#listHosts(applicationReport),
+    ]
     const schedules = this.#deps.schedules()
     return (origin?.services ?? []).map(({ name, variables = [], hosts: labels, written }) => {
-      const fullName = fullNameOf(own.name, name)
+      const fullName = toFullName(applicationReport.name, name)
       const schedule = schedules.find(({ service }) => service === fullName)
       if (schedule !== undefined) return { name, variables, replicas: [], schedule }
       const replicas = hosts
         .filter(({ label }) => labels?.includes(label) ?? true)
-        .flatMap(host => replicasOn(host.name, responses.get(host.name), fullName, pools))
+        .flatMap(host => listReplicasOnHost(host.name, responses.get(host.name), fullName, pools))
       const pool = written.settings.pool ?? (written.domains && name)
-      return { name, pool: pool && fullNameOf(own.name, pool), variables, replicas }
+      return { name, pool: pool && toFullName(applicationReport.name, pool), variables, replicas }
     })
   }
 }
@@ -261,7 +271,7 @@ export class ApplicationList {
  * Returns the latest `DEPLOYS_MAX` deploys, newest first. If several entries have the same deploy
  * number, the last one wins.
  */
-function newestOf(deploys: readonly ReportDeploy[]): ReportDeploy[] {
+function selectLatestDeploys(deploys: readonly ReportDeploy[]): ReportDeploy[] {
   return [...new Map(deploys.map(deploy => [deploy.number, deploy])).values()]
     .sort((a, b) => b.number - a.number)
     .slice(0, DEPLOYS_MAX)
@@ -272,15 +282,15 @@ function newestOf(deploys: readonly ReportDeploy[]): ReportDeploy[] {
  * Lists the replicas of `service` on one host.
  * @param facts undefined if the host did not respond
  */
-function replicasOn(
+function listReplicasOnHost(
   host: string,
   facts: HostFacts | undefined,
   service: string,
   pools: readonly ReportPool[],
 ): ReportReplica[] {
   if (facts === undefined) return [{ host, state: 'unknown', note: 'its agent is not responding' }]
-  const own = facts.services.filter(({ name }) => name.replace(/\.\d+$/, '') === service)
-  return own.map(({ state, isFrozen, reason = '', pool, port }) => {
+  const instances = facts.services.filter(({ name }) => name.replace(/\.\d+$/, '') === service)
+  return instances.map(({ state, isFrozen, reason = '', pool, port }) => {
     const server = pools
       .find(({ name }) => name === pool)
       ?.servers.find(({ id }) => id === `${pool}/${host}:${port}`)
@@ -295,6 +305,6 @@ function replicasOn(
  * @param domain a domain, optionally followed by a path
  * @param port a suffix such as `:8443`, or an empty string for the default port
  */
-function urlOf(scheme: string, domain: string, port: string): string {
+function buildUrl(scheme: string, domain: string, port: string): string {
   return `${scheme}://${domain.replace(/\/|$/, end => port + end)}`
 }

@@ -17,7 +17,7 @@ interface Build extends BuildProgress {
  * A build that reports nothing for this long is assumed to have been interrupted along with its
  * `muster deploy` command. A running build reports every 2 s.
  */
-const SILENCE_MS = 30_000
+const PROGRESS_TIMEOUT_MS = 30_000
 const BUILDS_MAX = 100
 
 export class Builds {
@@ -28,7 +28,7 @@ export class Builds {
     this.#deps = deps
   }
 
-  take(application: string, progress: BuildProgress): void {
+  recordProgress(application: string, progress: BuildProgress): void {
     const { clock } = this.#deps
     const atMs = this.#running.get(progress.id)?.atMs ?? Math.round(clock.wallMs())
     const build = { ...progress, application, atMs, heardAtMs: clock.nowMs() }
@@ -38,22 +38,22 @@ export class Builds {
       this.#running.set(build.id, build)
   }
 
-  deploysOf(application: string): ReportDeploy[] {
-    return this.#all()
+  listAsDeploys(application: string): ReportDeploy[] {
+    return this.#expireAndListRunning()
       .filter(build => build.application === application)
-      .map(build => ({ ...offerOf(build), outcome: 'running', buildLines: build.lines }))
+      .map(build => ({ ...toOffer(build), outcome: 'running', buildLines: build.lines }))
   }
 
   jobs(): ReportJob[] {
-    return this.#all().map(({ application, commit, user }) => ({
+    return this.#expireAndListRunning().map(({ application, commit, user }) => ({
       title: `Building ${application}`,
       note: `${commit} by ${user}`,
     }))
   }
 
-  #all(): Build[] {
+  #expireAndListRunning(): Build[] {
     for (const build of this.#running.values()) {
-      if (this.#deps.clock.nowMs() - build.heardAtMs < SILENCE_MS) continue
+      if (this.#deps.clock.nowMs() - build.heardAtMs < PROGRESS_TIMEOUT_MS) continue
       this.#running.delete(build.id)
       this.#record({ ...build, reason: 'its build stopped reporting progress' }, 'unknown')
     }
@@ -62,7 +62,7 @@ export class Builds {
 
   #record(build: Build, outcome: 'failed' | 'unknown'): void {
     const { application, user: actor, reason, lines: buildLines } = build
-    const offer = offerOf(build)
+    const offer = toOffer(build)
     const deploy = { application, number: offer.number, outcome, reason, offer, buildLines }
     this.#deps.eventLog.append({
       kind: 'command',
@@ -78,6 +78,6 @@ export class Builds {
  * Describes a build in the form of a deploy's offer. The release is empty because none exists yet, and
  * the number is the start time in seconds, as for a deploy.
  */
-function offerOf({ commit, subject, user, atMs }: Build) {
+function toOffer({ commit, subject, user, atMs }: Build) {
   return { number: Math.floor(atMs / 1_000), release: '', commit, subject, user, atMs }
 }

@@ -61,7 +61,7 @@ test('a container that starts or stops is listed as a change, but one that alrea
       routes: [],
       address: name,
     }))
-    return containers.since(labeledServers, ['a'], second * 1_000).map(({ what }) => what)
+    return containers.findChanges(labeledServers, ['a'], second * 1_000).map(({ what }) => what)
   }
   expect([rowsAt(0), rowsAt(1, 'blue'), rowsAt(60, 'green')]).toEqual([
     [],
@@ -73,12 +73,12 @@ test('a container that starts or stops is listed as a change, but one that alrea
 test('a container that the load balancer refuses is not reported as stopped', () => {
   const containers = new ContainerChanges()
   const labeled = { container: { name: 'blue', host: 'a', notes: [] }, routes: [] }
-  containers.since([{ ...labeled, address: '10.0.0.2:80' }], ['a'], 0)
+  containers.findChanges([{ ...labeled, address: '10.0.0.2:80' }], ['a'], 0)
   expect(
-    containers.since([{ ...labeled, reason: { code: 'container-not-taken' } }], ['a'], 60_000),
+    containers.findChanges([{ ...labeled, reason: { code: 'container-not-taken' } }], ['a'], 60_000),
   ).toEqual([])
   expect(
-    containers.since([{ ...labeled, reason: { code: 'container-stopped' } }], ['a'], 61_000),
+    containers.findChanges([{ ...labeled, reason: { code: 'container-stopped' } }], ['a'], 61_000),
   ).toHaveLength(1)
 })
 

@@ -1,13 +1,13 @@
 /** Selects the event log records that are worth showing on the dashboard as recent changes. */
 import {
   type Alert,
-  columnsOf,
+  formatRecordColumns,
   type HistoryRecord,
   type ReportChange,
 } from '../../../cluster/api/index.ts'
 import { formatAge } from '../../../base/tools/index.ts'
 import type { EventLogRecord } from '../../../base/event-log/index.ts'
-import { applicationOf } from '../../../cluster/tags/tags.ts'
+import { getApplicationPrefix } from '../../../cluster/tags/tags.ts'
 import { NOTIFY } from './notifier.ts'
 
 export const CHANGE_KINDS = ['alert', 'command', 'agent', 'member', 'scale', 'address'] as const
@@ -41,11 +41,15 @@ export class Changes {
    * The latest deploy of each application, if that deploy is still running or did not complete. The
    * newest is first.
    */
-  #tries: { readonly application: string; readonly startMs: number; readonly endMs: number }[] = []
+  #incompleteDeploys: {
+    readonly application: string
+    readonly startMs: number
+    readonly endMs: number
+  }[] = []
 
   add(record: EventLogRecord): void {
     if (record.kind === 'command') this.#followDeploy(record)
-    const change = this.#changeOf(record)
+    const change = this.#toChange(record)
     if (change !== undefined) this.addChange({ ...change, atMs: record.at })
   }
 
@@ -79,13 +83,13 @@ export class Changes {
   #followDeploy({ deploy, at }: RecordOf<'command'>): void {
     if (deploy === undefined) return
     const { application, outcome } = deploy
-    const last = this.#tries.find(each => each.application === application)
+    const last = this.#incompleteDeploys.find(each => each.application === application)
     const span =
       outcome === 'running'
         ? { startMs: at, endMs: Infinity }
         : { startMs: last?.endMs === Infinity ? last.startMs : at, endMs: at }
-    const others = this.#tries.filter(each => each !== last)
-    this.#tries =
+    const others = this.#incompleteDeploys.filter(each => each !== last)
+    this.#incompleteDeploys =
       outcome === 'complete' ? others : [{ application, ...span }, ...others].slice(0, CHANGES_MAX)
   }
 
@@ -94,20 +98,20 @@ export class Changes {
    * example a crash of the new release, clears because the hosts roll back, so it shouldn't be listed
    * as resolved.
    */
-  #endsWithDeploy({ event, alert, at }: RecordOf<'alert'>): boolean {
+  #isResolvedByRollback({ event, alert, at }: RecordOf<'alert'>): boolean {
     const { id = '', sinceMs = at } = (alert ?? {}) as Partial<Alert>
-    const names = id.split(' ').map(applicationOf)
+    const names = id.split(' ').map(getApplicationPrefix)
     return (
       event === 'resolved' &&
-      this.#tries.some(
+      this.#incompleteDeploys.some(
         ({ application, startMs, endMs }) =>
           names.includes(application) && sinceMs >= startMs && sinceMs <= endMs,
       )
     )
   }
 
-  #changeOf(record: EventLogRecord): Omit<Change, 'atMs'> | undefined {
-    const { what, why, who, how } = columnsOf(record as unknown as HistoryRecord)
+  #toChange(record: EventLogRecord): Omit<Change, 'atMs'> | undefined {
+    const { what, why, who, how } = formatRecordColumns(record as unknown as HistoryRecord)
     if (record.kind === 'command' && record.actor === NOTIFY)
       return record.outcome === 'done'
         ? undefined
@@ -151,11 +155,13 @@ export class Changes {
     }
     if (record.kind === 'agent' && record.event === 'absent')
       return { what: `${record.node}: ${what}`, why, who: '', isFault: false }
-    return record.kind === 'alert' && !this.#endsWithDeploy(record) ? alertChange(record) : undefined
+    return record.kind === 'alert' && !this.#isResolvedByRollback(record)
+      ? toAlertChange(record)
+      : undefined
   }
 }
 
-function alertChange({ event, alert, at }: RecordOf<'alert'>): Omit<Change, 'atMs'> | undefined {
+function toAlertChange({ event, alert, at }: RecordOf<'alert'>): Omit<Change, 'atMs'> | undefined {
   const { id, summary, severity, isInhibited, sinceMs = at } = (alert ?? {}) as Partial<Alert>
   if (summary === undefined || isInhibited === true) return undefined
   if (event === 'resolved') {

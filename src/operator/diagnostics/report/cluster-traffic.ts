@@ -8,22 +8,22 @@ import type {
 } from '../../../cluster/api/index.ts'
 import type { Clock } from '../../../base/tools/index.ts'
 import {
-  ALL,
+  ALL_POOLS,
   type AllCounts,
   type CountsExchange,
   emptyTally,
   type MetricQuery,
   RECENT_MS,
-  sumOfBalancers,
+  sumAcrossBalancers,
   type Tally,
 } from '../../../balancer/metrics/index.ts'
 import {
   type AllMetrics,
-  allMetricsOf,
-  failuresOf,
-  historyOf,
-  requestCountsOf,
-  timesOf,
+  combineBalancerMetrics,
+  buildFailureList,
+  buildMetricHistory,
+  toRequestCounts,
+  computeResponseTimes,
 } from '../traffic/cluster-metrics.ts'
 import { absenceText } from '../../../balancer/metrics/sentences.ts'
 
@@ -46,59 +46,77 @@ export class ClusterTraffic {
    * Fetches the latest counts from the other load balancers. It waits only briefly for them, and never
    * throws.
    */
-  ask(withServers = true): Promise<void> {
+  fetchLatestCounts(withServers = true): Promise<void> {
     return this.#counts.ask(withServers)
   }
 
   /** Returns the traffic of the last second and of the last 5 minutes. Call `ask` first. */
-  now(withServers = true): TrafficSample {
+  currentSample(withServers = true): TrafficSample {
     const all = this.#counts.newest(withServers)
-    const { [ALL]: total = metricsOf(emptyTally()), ...pools } = sumsOf(all, 'second', metricsOf)
+    const { [ALL_POOLS]: total = toTrafficMetrics(emptyTally()), ...pools } = sumBalancerCounts(
+      all,
+      'second',
+      toTrafficMetrics,
+    )
     const rates = [...all].flatMap(([name, counts]) => {
       const second = typeof counts === 'object' ? counts.second : undefined
-      return second ? [[name, second.pools.get(ALL)?.requests ?? 0] as const] : []
+      return second ? [[name, second.pools.get(ALL_POOLS)?.requests ?? 0] as const] : []
     })
     return {
       atMs: Math.round(this.#clock.wallMs()),
-      recent: recentOf(all),
+      recent: sumRecentCounts(all),
       total,
       pools,
-      servers: withServers ? sumsOf(all, 'servers', metricsOf) : undefined,
+      servers: withServers ? sumBalancerCounts(all, 'servers', toTrafficMetrics) : undefined,
       balancers: Object.fromEntries(rates),
-      missing: missingIn(all, 'second'),
+      missing: listMissingBalancers(all, 'second'),
     }
   }
 
   /** Collects the metrics of all load balancers, including this one. */
   async metrics(query: MetricQuery): Promise<AllMetrics> {
-    return allMetricsOf(query, this.#clock.wallMs(), await this.#counts.inRange(query))
+    return combineBalancerMetrics(
+      query,
+      this.#clock.wallMs(),
+      await this.#counts.collectForRange(query),
+    )
   }
 
   async history(query: MetricQuery): Promise<MetricHistory> {
-    return historyOf(await this.metrics(query))
+    return buildMetricHistory(await this.metrics(query))
   }
 
   async failures(query: MetricQuery): Promise<FailureList> {
-    return failuresOf(await this.metrics(query))
+    return buildFailureList(await this.metrics(query))
   }
 }
 
 type Part = 'second' | 'servers' | 'whole'
 
-function recentOf(all: AllCounts): RecentCounts {
-  const countsOf = (tally: Tally) => requestCountsOf(tally, RECENT_MS)
-  const { [ALL]: total = countsOf(emptyTally()), ...pools } = sumsOf(all, 'whole', countsOf)
-  return { total, pools, missing: missingIn(all, 'whole') }
+function sumRecentCounts(all: AllCounts): RecentCounts {
+  const countsOf = (tally: Tally) => toRequestCounts(tally, RECENT_MS)
+  const { [ALL_POOLS]: total = countsOf(emptyTally()), ...pools } = sumBalancerCounts(
+    all,
+    'whole',
+    countsOf,
+  )
+  return { total, pools, missing: listMissingBalancers(all, 'whole') }
 }
 
-function sumsOf<T>(all: AllCounts, part: Part, show: (tally: Tally) => T): Record<string, T> {
+function sumBalancerCounts<T>(
+  all: AllCounts,
+  part: Part,
+  convert: (tally: Tally) => T,
+): Record<string, T> {
   const rollups = [...all.values()].map(counts =>
     typeof counts === 'object' ? counts[part] : undefined,
   )
-  return Object.fromEntries([...sumOfBalancers(rollups)].map(([name, tally]) => [name, show(tally)]))
+  return Object.fromEntries(
+    [...sumAcrossBalancers(rollups)].map(([name, tally]) => [name, convert(tally)]),
+  )
 }
 
-function missingIn(all: AllCounts, part: Part): TrafficSample['missing'] {
+function listMissingBalancers(all: AllCounts, part: Part): TrafficSample['missing'] {
   const missing = [...all].flatMap(([name, counts]) => {
     const absence = typeof counts === 'string' ? counts : counts[part] ? undefined : 'unmeasured'
     return absence === undefined || absence === 'left' ? [] : { name, why: absenceText(absence) }
@@ -106,7 +124,7 @@ function missingIn(all: AllCounts, part: Part): TrafficSample['missing'] {
   return missing.length === 0 ? undefined : missing
 }
 
-function metricsOf(tally: Tally): TrafficMetrics {
+function toTrafficMetrics(tally: Tally): TrafficMetrics {
   const { requests, failed, waiting, timed, timedMs, windowMs } = tally
   const rounded = (rate: number) => Math.round(rate * 10) / 10
   return {
@@ -114,6 +132,6 @@ function metricsOf(tally: Tally): TrafficMetrics {
     failed: rounded(failed),
     waiting,
     responseMs: timed === 0 ? undefined : Math.round(timedMs / timed),
-    times: timesOf(tally, windowMs),
+    times: computeResponseTimes(tally, windowMs),
   }
 }

@@ -19,7 +19,7 @@ export class ContainerChanges {
    * report.
    * @param alive the names of the members that are alive
    */
-  since(
+  findChanges(
     labeledServers: readonly LabeledServerStatus[],
     alive: readonly string[],
     atMs: number,
@@ -44,14 +44,14 @@ export class ContainerChanges {
       const stopped = earlier.filter(name => !names.includes(name))
       const started = names.filter(name => !earlier.includes(name))
       return [
-        ...rowsOf(stopped, `stopped on ${host}`, atMs),
-        ...rowsOf(started, `started on ${host}`, atMs),
+        ...toChangeRows(stopped, `stopped on ${host}`, atMs),
+        ...toChangeRows(started, `started on ${host}`, atMs),
       ]
     })
   }
 }
 
-function rowsOf(names: readonly string[], event: string, atMs: number): ReportChange[] {
+function toChangeRows(names: readonly string[], event: string, atMs: number): ReportChange[] {
   const whats =
     names.length > NAMED_MAX ? [`${names.length} containers`] : names.map(name => `Container ${name}`)
   return whats.map(what => ({ atMs, what: `${what} ${event}`, why: '', who: '', isFault: false }))

@@ -4,7 +4,7 @@ import type { Alert } from '../../../cluster/api/index.ts'
  * An alert that disappears for up to this long is still treated as the same alert. For example, a
  * server that keeps crashing is briefly up after each restart.
  */
-export const PAUSE_MS_MAX = 3_000
+export const ALERT_PAUSE_MS_MAX = 3_000
 
 /**
  * Implements the `for` clause of Prometheus: an alert fires once its condition has been true for long
@@ -28,7 +28,7 @@ export class Firing {
   ): T[] {
     const ids = new Set(alerts.map(({ id }) => id))
     for (const [id, active] of this.#active) {
-      if (nowMs - (active.goneAtMs ?? nowMs) > PAUSE_MS_MAX) this.#active.delete(id)
+      if (nowMs - (active.goneAtMs ?? nowMs) > ALERT_PAUSE_MS_MAX) this.#active.delete(id)
       else active.goneAtMs = ids.has(id) ? undefined : (active.goneAtMs ?? nowMs)
     }
     return alerts.flatMap(alert => {

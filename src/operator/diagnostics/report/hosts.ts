@@ -1,6 +1,6 @@
 import type { HostList, HostRow, ReportPool } from '../../../cluster/api/index.ts'
 import { type Clock, groupBy, JobQueue, sleep, VERSION } from '../../../base/tools/index.ts'
-import { isBalancer, mayHaveServers, localReplicasIn } from '../../../cluster/tags/index.ts'
+import { isBalancer, mayHaveServers, getLocalReplicas } from '../../../cluster/tags/index.ts'
 import type { Serf, SerfMember } from '../../../gossip/serf/index.ts'
 import type { PeerRequests } from '../../../cluster/peers/index.ts'
 import { sortedByName } from './parts.ts'
@@ -14,7 +14,7 @@ interface HostsDeps {
 /** The timeout for a member's response. It is short because a user is waiting. */
 const RESPONSE_MS_MAX = 3_000
 
-interface Known {
+interface CachedVersion {
   /** The member's version of Muster. Undefined if the member has never reported one. */
   readonly version?: string | undefined
   readonly askedAtMs: number
@@ -26,7 +26,7 @@ interface Known {
  * The version has to be requested again because an upgrade with `muster handover` is not visible in
  * gossip.
  */
-const AGE_MS = { min: 10_000, perMember: 200 }
+const VERSION_CACHE_MS = { min: 10_000, perMember: 200 }
 const WAIT_MS = 1_500
 const QUESTIONS_AT_ONCE = 8
 const VERSION_PATTERN = /^[\w.+~-]{1,40}$/
@@ -37,7 +37,7 @@ const VERSION_PATTERN = /^[\w.+~-]{1,40}$/
  */
 export class Hosts {
   readonly #deps: HostsDeps
-  readonly #known = new Map<string, Known>()
+  readonly #versionCache = new Map<string, CachedVersion>()
   readonly #questions = new JobQueue(QUESTIONS_AT_ONCE)
 
   constructor(deps: HostsDeps) {
@@ -46,7 +46,7 @@ export class Hosts {
 
   async list(pools: readonly ReportPool[]): Promise<HostList> {
     await this.#askForVersions()
-    const serversOf = groupBy(
+    const serversByMember = groupBy(
       pools.flatMap(({ servers }) => servers),
       ({ member }) => member,
     )
@@ -54,9 +54,9 @@ export class Hosts {
     const members = sortedByName(this.#deps.serf.members()).toSorted((a, b) => rankOf(a) - rankOf(b))
     const hosts = members.map((member): HostRow => {
       const { name, ip, status, tags } = member
-      const servers = serversOf.get(name) ?? []
+      const servers = serversByMember.get(name) ?? []
       const ready = servers.filter(({ state }) => state === 'ready').length
-      const isServer = servers.length > 0 || mayHaveServers(member) || localReplicasIn(member).size > 0
+      const isServer = servers.length > 0 || mayHaveServers(member) || getLocalReplicas(member).size > 0
       const role = isBalancer(tags) ? 'balancer' : isServer ? 'server' : 'member'
       return {
         name,
@@ -65,17 +65,17 @@ export class Hosts {
         role,
         servers: servers.length,
         ready,
-        ...this.#versionOf(member),
+        ...this.#describeVersion(member),
       }
     })
     return { hosts }
   }
 
-  #versionOf({ name, status }: SerfMember): Pick<HostRow, 'version' | 'note'> {
+  #describeVersion({ name, status }: SerfMember): Pick<HostRow, 'version' | 'note'> {
     const { serf, peers } = this.#deps
     if (name === serf.local().name) return { version: VERSION, note: '' }
     if (!peers.canAsk('GET /v1/version')) return { note: 'cannot be queried without a cluster key' }
-    const { version, state } = this.#known.get(name) ?? {}
+    const { version, state } = this.#versionCache.get(name) ?? {}
     if (status !== 'alive') return { version, note: '' }
     if (version !== undefined)
       return { version, note: state === 'silent' ? 'its agent is not responding' : '' }
@@ -93,23 +93,27 @@ export class Hosts {
     if (!peers.canAsk('GET /v1/version')) return
     const members = serf.members()
     const names = new Set(members.map(({ name }) => name))
-    for (const name of this.#known.keys()) if (!names.has(name)) this.#known.delete(name)
-    const ageMsMax = Math.max(AGE_MS.min, members.length * AGE_MS.perMember)
+    for (const name of this.#versionCache.keys()) if (!names.has(name)) this.#versionCache.delete(name)
+    const ageMsMax = Math.max(VERSION_CACHE_MS.min, members.length * VERSION_CACHE_MS.perMember)
     const due = members.filter(({ name, status }) => {
-      const known = this.#known.get(name)
+      const known = this.#versionCache.get(name)
       const isOld = !known || (known.state !== 'asked' && clock.nowMs() - known.askedAtMs >= ageMsMax)
       return isOld && status === 'alive' && name !== serf.local().name
     })
     const ask = async ({ name }: SerfMember) => {
-      const before = this.#known.get(name)?.version
-      this.#known.set(name, { version: before, askedAtMs: clock.nowMs(), state: 'asked' })
+      const before = this.#versionCache.get(name)?.version
+      this.#versionCache.set(name, { version: before, askedAtMs: clock.nowMs(), state: 'asked' })
       const response = await this.#questions
         .run(() => peers.ask(name, 'GET /v1/version', {}, { timeoutMs: RESPONSE_MS_MAX }))
         .catch(() => undefined)
       const version = response?.version
       const isValid = version !== undefined && VERSION_PATTERN.test(version)
       const state = isValid ? 'answered' : 'silent'
-      this.#known.set(name, { version: isValid ? version : before, askedAtMs: clock.nowMs(), state })
+      this.#versionCache.set(name, {
+        version: isValid ? version : before,
+        askedAtMs: clock.nowMs(),
+        state,
+      })
     }
     const done = new AbortController()
     await Promise.race([

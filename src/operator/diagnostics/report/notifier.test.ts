@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { silentLog } from '../../../base/tools/index.ts'
-import { type Alert, summaryWith } from '../../../cluster/api/index.ts'
+import { type Alert, buildSummary } from '../../../cluster/api/index.ts'
 import { VirtualClock } from '../../../../test/support/index.ts'
 import { alertWith } from '../../../../test/support/sample-facts.ts'
 import { type Notified, Notifier } from './notifier.ts'
@@ -36,7 +36,7 @@ function openCluster(...nodes: string[]) {
       file: { read: async () => files.get(node), write: async saved => void files.set(node, saved) },
       command: () => (broken.has(node) ? 'exit 1' : `cat >>${path}`),
       secrets: () => [],
-      summaryOf: async alerts => summaryWith(alerts, { requests: 4_310, failed: 12, missing: [] }),
+      summaryOf: async alerts => buildSummary(alerts, { requests: 4_310, failed: 12, missing: [] }),
       serversSummary: () => '2 of 2 servers take traffic.',
     })
   const notifiers = nodes.map(start)

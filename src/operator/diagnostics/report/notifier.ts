@@ -12,7 +12,7 @@ import {
   alertHeadline,
   NotFoundError,
   type Status,
-  statusOf,
+  computeOverallStatus,
   type Summary,
 } from '../../../cluster/api/index.ts'
 import {
@@ -29,7 +29,7 @@ import {
 } from '../../../base/tools/index.ts'
 import type { EventLog } from '../../../base/event-log/index.ts'
 import { SentAlert } from '../responses.ts'
-import { Firing, PAUSE_MS_MAX } from './firing.ts'
+import { Firing, ALERT_PAUSE_MS_MAX } from './firing.ts'
 
 /**
  * The last message that any load balancer sent: its wall clock time, and the alerts that have been
@@ -151,7 +151,7 @@ export class Notifier {
   async load(): Promise<void> {
     const { file, clock } = this.#deps
     const notified = await file.read().catch(() => undefined)
-    this.#notified = notified && this.#byMonotonicClock(notified)
+    this.#notified = notified && this.#toMonotonicTime(notified)
     // Allow extra time before treating an alert as resolved, because this new agent only sees some
     // alerts after their `for` duration has passed.
     const seenAtMs = clock.nowMs() + GROUP_WAIT_MS
@@ -168,12 +168,12 @@ export class Notifier {
     const now = { nowMs, wallMs: clock.wallMs() }
     for (const other of notified)
       if (other.atMs > (this.notified?.atMs ?? 0) && other.atMs <= Math.ceil(now.wallMs))
-        this.#adopt(other)
+        this.#storeLastMessage(other)
     // Don't count the time during which this agent was stalled, because it couldn't see whether an
     // alert was gone.
     const gapMs = nowMs - (this.#updatedAtMs ?? nowMs)
     this.#updatedAtMs = nowMs
-    if (gapMs > PAUSE_MS_MAX)
+    if (gapMs > ALERT_PAUSE_MS_MAX)
       for (const [id, atMs] of this.#seenAtMs) this.#seenAtMs.set(id, atMs + gapMs)
     const sent = this.#notified?.alerts ?? []
     const faults = alerts.filter(isFault)
@@ -181,25 +181,27 @@ export class Notifier {
       if (this.#seenAtMs.has(id)) this.#seenAtMs.set(id, nowMs)
     // Start the timer of an inhibited alert together with that of its cause, rather than after the
     // cause ends, because the cause may end before it is reported.
-    const untold = this.#untold(faults, now)
-    const begun = untold.filter(({ isInhibited }) => !isInhibited)
+    const unreported = this.#findUnreportedFaults(faults, now)
+    const begun = unreported.filter(({ isInhibited }) => !isInhibited)
     const lasting = this.#waiting
       .update(
-        untold.map(alert => ({
+        unreported.map(alert => ({
           ...alert,
           forMs: alert.code === 'host-failed' ? HOST_WAIT_MS : GROUP_WAIT_MS,
         })),
         now,
       )
       .filter(({ isInhibited }) => !isInhibited)
-    const goneMsOf = ({ id }: SentAlert) => nowMs - (this.#seenAtMs.get(id) ?? nowMs)
-    const ended = sent.filter(told => goneMsOf(told) >= GROUP_WAIT_MS)
+    const computeGoneMs = ({ id }: SentAlert) => nowMs - (this.#seenAtMs.get(id) ?? nowMs)
+    const ended = sent.filter(told => computeGoneMs(told) >= GROUP_WAIT_MS)
     const remaining = sent.filter(told => !ended.includes(told))
     const isWorse = lasting.some(alert => sent.every(told => bySeverity(alert, told) < 0))
     const isBeginDue = lasting.length > 0 && (isWorse || nowMs - this.#groupAtMs >= GROUP_INTERVAL_MS)
-    const isWhole = (told: SentAlert) =>
+    const isWholeGroupResolved = (told: SentAlert) =>
       begun.length === 0 && !remaining.some(({ group }) => group === told.group)
-    const isEndDue = ended.some(told => isWhole(told) || goneMsOf(told) >= GROUP_INTERVAL_MS)
+    const isEndDue = ended.some(
+      told => isWholeGroupResolved(told) || computeGoneMs(told) >= GROUP_INTERVAL_MS,
+    )
     this.#dueSinceMs = isBeginDue || isEndDue ? (this.#dueSinceMs ?? nowMs) : undefined
     if (this.#dueSinceMs === undefined) this.#retry = { failures: 0, atMs: 0 }
     const command = this.#deps.command()
@@ -216,12 +218,12 @@ export class Notifier {
    * @returns a description of the problem if the command failed, otherwise undefined
    * @throws NotFoundError if `notify` is not set
    */
-  async tell(summary: string): Promise<string | undefined> {
+  async sendMessage(summary: string): Promise<string | undefined> {
     const { command, node } = this.#deps
     const line = command()
     if (line === undefined)
       throw new NotFoundError(`${node} has no notify setting; see docs/guides/notifications.md`)
-    const status = statusOf(this.#notified?.alerts ?? [])
+    const status = computeOverallStatus(this.#notified?.alerts ?? [])
     return await this.#run(line, status, { status, summary, detail: '', firing: [], resolved: [] })
   }
 
@@ -231,10 +233,10 @@ export class Notifier {
    * @param isCurrent returns false once a later move has superseded this one, which stops the retries.
    *   The message is then pointless, because a load balancer that was cut off had no clients.
    */
-  async tellOfMove(summary: string, isCurrent: () => boolean): Promise<void> {
+  async sendMoveMessage(summary: string, isCurrent: () => boolean): Promise<void> {
     const { signal } = this.#stopped
     for (let failures = 0; failures < MOVE_TRIES_MAX; failures++) {
-      if ((await this.tell(summary).catch(() => undefined)) === undefined) return
+      if ((await this.sendMessage(summary).catch(() => undefined)) === undefined) return
       await sleep(this.#deps.clock, backoffMs(RETRY_BACKOFF, failures), signal).catch(() => undefined)
       if (signal.aborted || !isCurrent()) return
     }
@@ -248,27 +250,30 @@ export class Notifier {
    * Returns the faults that have not been reported yet, or whose severity has changed since they were
    * reported.
    */
-  #untold(faults: readonly Alert[], now: { readonly nowMs: number; readonly wallMs: number }): Alert[] {
-    const toldOf = ({ id }: Pick<Alert, 'id'>) =>
+  #findUnreportedFaults(
+    faults: readonly Alert[],
+    now: { readonly nowMs: number; readonly wallMs: number },
+  ): Alert[] {
+    const findReported = ({ id }: Pick<Alert, 'id'>) =>
       (this.#notified?.alerts ?? []).filter(told => told.id === id)
     // Also report a critical alert that has dropped to a warning. Otherwise the next outage would not
     // count as new.
     const lowered = this.#lowered.update(
       faults
-        .filter(alert => toldOf(alert).some(told => bySeverity(told, alert) < 0))
+        .filter(alert => findReported(alert).some(told => bySeverity(told, alert) < 0))
         .map(alert => ({ ...alert, forMs: GROUP_INTERVAL_MS })),
       now,
     )
     for (const [id, { atMs }] of this.#inhibited)
       if (now.nowMs - atMs > GROUP_INTERVAL_MS || !faults.some(alert => alert.id === id))
         this.#inhibited.delete(id)
-    const isTold = (id = '') => toldOf({ id }).length > 0 || this.#inhibited.has(id)
+    const isReported = (id = '') => findReported({ id }).length > 0 || this.#inhibited.has(id)
     for (const { id, severity, isInhibited, cause } of faults)
-      if (isInhibited && isTold(cause)) this.#inhibited.set(id, { severity, atMs: now.nowMs })
+      if (isInhibited && isReported(cause)) this.#inhibited.set(id, { severity, atMs: now.nowMs })
     return faults.filter(
       alert =>
         lowered.some(({ id }) => id === alert.id) ||
-        [...toldOf(alert), this.#inhibited.get(alert.id)].every(
+        [...findReported(alert), this.#inhibited.get(alert.id)].every(
           known => known === undefined || bySeverity(alert, known) < 0,
         ),
     )
@@ -279,7 +284,7 @@ export class Notifier {
    * message. The times are not compared, because a message appears slightly newer each time another
    * load balancer sends it back.
    */
-  #adopt(notified: Notified): void {
+  #storeLastMessage(notified: Notified): void {
     const before = this.#notified?.alerts ?? []
     const keyOf = (alerts: readonly SentAlert[]) =>
       alerts.map(({ id, group }) => `${id} ${group}`).join()
@@ -287,7 +292,7 @@ export class Notifier {
     const nowMs = this.#deps.clock.nowMs()
     const hasNew = notified.alerts.some(({ group }) => !before.some(told => told.group === group))
     this.#groupAtMs = hasNew ? nowMs : Number.NEGATIVE_INFINITY
-    this.#notified = this.#byMonotonicClock(notified)
+    this.#notified = this.#toMonotonicTime(notified)
     this.#waiting = new Firing()
     this.#seenAtMs = new Map(notified.alerts.map(({ id }) => [id, this.#seenAtMs.get(id) ?? nowMs]))
     this.#dueSinceMs = undefined
@@ -296,7 +301,7 @@ export class Notifier {
     this.#deps.file.write(notified).catch(() => undefined)
   }
 
-  #byMonotonicClock(notified: Notified): Notified {
+  #toMonotonicTime(notified: Notified): Notified {
     const { clock } = this.#deps
     return { ...notified, atMs: clock.nowMs() - Math.max(0, clock.wallMs() - notified.atMs) }
   }
@@ -312,18 +317,18 @@ export class Notifier {
     // their cause, although that was already reported.
     const news = alerts.filter(alert => begun.some(({ id, cause }) => [id, cause].includes(alert.id)))
     const { headline } = await summaryOf(news)
-    const resolved = limited(ended.map(alert => `Resolved: ${alertHeadline(alert)}`))
-    const still = limited(remaining.map(alert => `Not resolved: ${alertHeadline(alert)}`))
+    const resolved = truncateList(ended.map(alert => `Resolved: ${alertHeadline(alert)}`))
+    const unresolved = truncateList(remaining.map(alert => `Not resolved: ${alertHeadline(alert)}`))
     const [summary = '', ...details] =
       begun.length > 0
         ? [
             headline,
-            ...limited(begun.map(alert => `${alert.severity}: ${alertText(alert)}`)),
+            ...truncateList(begun.map(alert => `${alert.severity}: ${alertText(alert)}`)),
             ...resolved,
           ]
-        : [...resolved, headline, serversSummary(), ...still]
-    const problem = await this.#run(command, statusOf([...ended, ...remaining]), {
-      status: statusOf(told),
+        : [...resolved, headline, serversSummary(), ...unresolved]
+    const problem = await this.#run(command, computeOverallStatus([...ended, ...remaining]), {
+      status: computeOverallStatus(told),
       summary,
       // Put each item on its own line, so that users can copy a command at the end of it.
       detail: details.filter(Boolean).join('\n'),
@@ -331,7 +336,8 @@ export class Notifier {
       resolved: ended.map(alert => ({ ...alert, group: undefined })),
     })
     if (this.#stopped.signal.aborted) return
-    if (problem === undefined) return this.#adopt({ atMs: Math.round(clock.wallMs()), alerts: told })
+    if (problem === undefined)
+      return this.#storeLastMessage({ atMs: Math.round(clock.wallMs()), alerts: told })
     const { failures } = this.#retry
     this.#retry = { failures: failures + 1, atMs: clock.nowMs() + backoffMs(RETRY_BACKOFF, failures) }
     log.error(
@@ -380,7 +386,7 @@ interface Message {
   readonly resolved: readonly Omit<SentAlert, 'group'>[]
 }
 
-function limited(texts: readonly string[]): string[] {
+function truncateList(texts: readonly string[]): string[] {
   const more = texts.length > NAMED_MAX ? [`And ${texts.length - NAMED_MAX} more.`] : []
   return [...texts.slice(0, NAMED_MAX), ...more].map(text => say`${text}`)
 }

@@ -40,7 +40,7 @@ async function viewsAfterAlert({ mayCommand }: { mayCommand: boolean }) {
     },
     () => undefined,
   )
-  await views.follow('lb-2')
+  await views.fetchChangedView('lb-2')
   return { views, other }
 }
 

@@ -4,18 +4,18 @@
  */
 import {
   type Alert,
-  statusOf,
+  computeOverallStatus,
   type SummaryResponse,
-  summaryWith,
+  buildSummary,
   unknownSummary,
 } from '../../../cluster/api/index.ts'
 import { bySeverity, type Clock, say } from '../../../base/tools/index.ts'
-import { balancersIn, isBalancer, otherBalancers } from '../../../cluster/tags/index.ts'
+import { listAliveBalancers, isBalancer, listOtherBalancers } from '../../../cluster/tags/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
 import type { Serf } from '../../../gossip/serf/index.ts'
-import { fromShared, limitedToWarnings, toPublic, toShared } from '../alerts/alert.ts'
+import { fromShared, limitToWarnings, toPublic, toShared } from '../alerts/alert.ts'
 import type { BalancerView } from '../responses.ts'
-import { mayKeep } from '../why/other-agents.ts'
+import { canCacheResponse } from '../why/other-agents.ts'
 import type { Notified } from './notifier.ts'
 
 interface Deps {
@@ -53,7 +53,7 @@ const BALANCERS_MAX = 16
 export class OtherBalancerViews {
   readonly #deps: Deps
   readonly #onChange: () => void
-  readonly #heard = new Map<
+  readonly #storedViews = new Map<
     string,
     { readonly view: DatedBalancerView; readonly atMs: number; readonly bytes: number }
   >()
@@ -64,7 +64,7 @@ export class OtherBalancerViews {
    * true if the load balancer has announced another change in the meantime.
    */
   readonly #following = new Map<string, boolean>()
-  #told = { key: '', atMs: Number.NEGATIVE_INFINITY }
+  #lastExchange = { key: '', atMs: Number.NEGATIVE_INFINITY }
 
   constructor(deps: Deps, onChange: () => void) {
     this.#deps = deps
@@ -73,7 +73,7 @@ export class OtherBalancerViews {
 
   /** Returns the latest views of the other load balancers that are alive and responding. */
   views(): DatedBalancerView[] {
-    const [alive, unheard] = [otherBalancers(this.#deps.serf), this.unheard()]
+    const [alive, unheard] = [listOtherBalancers(this.#deps.serf), this.listUnresponsive()]
     return this.#lastViews().filter(
       ({ balancer }) => alive.includes(balancer) && !unheard.includes(balancer),
     )
@@ -87,10 +87,10 @@ export class OtherBalancerViews {
    */
   unknownAlerts(firing: readonly Alert[]): string[] {
     const heard = this.views()
-    return [...this.#heard].flatMap(([name, last]) => {
+    return [...this.#storedViews].flatMap(([name, last]) => {
       if (heard.includes(last.view)) return []
       const alerts = last.view.alerts.filter(({ id }) => !firing.some(alert => alert.id === id))
-      this.#heard.set(name, { ...last, view: { ...last.view, alerts } })
+      this.#storedViews.set(name, { ...last, view: { ...last.view, alerts } })
       return alerts.map(({ id }) => id)
     })
   }
@@ -99,17 +99,17 @@ export class OtherBalancerViews {
    * Lists the load balancers that have stopped responding. Gossip takes a few seconds longer to mark
    * them as failed.
    */
-  unheard(): string[] {
-    const alive = otherBalancers(this.#deps.serf)
+  listUnresponsive(): string[] {
+    const alive = listOtherBalancers(this.#deps.serf)
     for (const name of this.#misses.keys()) if (!alive.includes(name)) this.#misses.delete(name)
     return [...this.#misses]
-      .filter(([name, misses]) => misses >= MISSES_MIN && this.#heard.has(name))
+      .filter(([name, misses]) => misses >= MISSES_MIN && this.#storedViews.has(name))
       .map(([name]) => name)
   }
 
   /** Fetches the view of a load balancer that has announced a change. Never throws. */
-  async follow(name: string): Promise<void> {
-    if (!otherBalancers(this.#deps.serf).includes(name)) return
+  async fetchChangedView(name: string): Promise<void> {
+    if (!listOtherBalancers(this.#deps.serf).includes(name)) return
     if (this.#following.has(name)) return void this.#following.set(name, true)
     do {
       this.#following.set(name, false)
@@ -124,46 +124,53 @@ export class OtherBalancerViews {
    */
   async exchange(own: DatedBalancerView): Promise<void> {
     const { serf, clock } = this.#deps
-    const others = otherBalancers(serf)
-    const key = JSON.stringify([others, keyOf(own), own.notifies, own.notified?.alerts])
+    const others = listOtherBalancers(serf)
+    const key = JSON.stringify([others, buildChangeKey(own), own.notifies, own.notified?.alerts])
     const pauseMs = Math.min(
-      ...[own, ...this.views()].map(view => REPEAT_MS[statusOf(view.alerts)]),
+      ...[own, ...this.views()].map(view => REPEAT_MS[computeOverallStatus(view.alerts)]),
       ...[...this.#misses.values()].map(misses => (misses <= RETRIES_MAX ? 0 : REPEAT_MS.degraded)),
     )
-    if (others.length === 0 || (key === this.#told.key && clock.nowMs() - this.#told.atMs < pauseMs))
+    if (
+      others.length === 0 ||
+      (key === this.#lastExchange.key && clock.nowMs() - this.#lastExchange.atMs < pauseMs)
+    )
       return
-    const hasChanged = key !== this.#told.key || this.#misses.size > 0
-    this.#told = { key, atMs: clock.nowMs() }
+    const hasChanged = key !== this.#lastExchange.key || this.#misses.size > 0
+    this.#lastExchange = { key, atMs: clock.nowMs() }
     await this.#ask(others, hasChanged ? own.balancer : undefined)
   }
 
   #lastViews(): DatedBalancerView[] {
     const known = this.#deps.serf.members().filter(({ status }) => status !== 'left')
-    for (const name of this.#heard.keys())
+    for (const name of this.#storedViews.keys())
       if (!known.some(member => member.name === name && isBalancer(member.tags)))
-        this.#heard.delete(name)
-    return [...this.#heard.values()].map(({ view }) => view)
+        this.#storedViews.delete(name)
+    return [...this.#storedViews.values()].map(({ view }) => view)
   }
 
   async #ask(names: readonly string[], changed: string | undefined): Promise<void> {
     if (!this.#deps.peers.canAsk('GET /internal/view')) return
     const askedAtMs = this.#deps.clock.nowMs()
     const views = await askForViews(this.#deps, names, changed, view => this.#store(view, askedAtMs))
-    const before = this.unheard().join()
+    const before = this.listUnresponsive().join()
     for (const name of names.filter(name => !views.some(({ balancer }) => balancer === name)))
-      if ((this.#heard.get(name)?.atMs ?? 0) < askedAtMs)
+      if ((this.#storedViews.get(name)?.atMs ?? 0) < askedAtMs)
         this.#misses.set(name, (this.#misses.get(name) ?? 0) + 1)
-    if (this.unheard().join() !== before) this.#onChange()
+    if (this.listUnresponsive().join() !== before) this.#onChange()
   }
 
   #store(view: DatedBalancerView, askedAtMs: number): void {
-    const before = this.#heard.get(view.balancer)
+    const before = this.#storedViews.get(view.balancer)
     // The response to a later request has already arrived.
     if (before !== undefined && before.atMs > askedAtMs) return
-    const others = [...this.#heard.values()].filter(other => other !== before)
-    const fits = mayKeep(JSON.stringify(view).length, others)
+    const others = [...this.#storedViews.values()].filter(other => other !== before)
+    const fits = canCacheResponse(JSON.stringify(view).length, others)
     const kept = fits ? view : { ...view, alerts: [], notified: undefined }
-    this.#heard.set(view.balancer, { view: kept, atMs: askedAtMs, bytes: JSON.stringify(kept).length })
+    this.#storedViews.set(view.balancer, {
+      view: kept,
+      atMs: askedAtMs,
+      bytes: JSON.stringify(kept).length,
+    })
     const wasUnheard = this.#misses.delete(view.balancer)
     if (wasUnheard || view.alerts.length + (before?.view.alerts.length ?? 0) > 0) this.#onChange()
   }
@@ -174,7 +181,7 @@ export class OtherBalancerViews {
  * balancers, and uses the view of the one that has the most severe alert.
  */
 export async function askForSummary({ serf, peers, clock }: Deps): Promise<SummaryResponse> {
-  const balancers = balancersIn(serf).slice(0, BALANCERS_MAX)
+  const balancers = listAliveBalancers(serf).slice(0, BALANCERS_MAX)
   const hasKey = peers.canAsk('GET /internal/cluster-view')
   // Allow extra time, because each load balancer in turn queries the others for their counts.
   const options = { timeoutMs: 2 * TIMEOUT_MS }
@@ -184,12 +191,12 @@ export async function askForSummary({ serf, peers, clock }: Deps): Promise<Summa
     {},
     options,
   )
-  const worstOf = ({ alerts }: { alerts: readonly Pick<Alert, 'severity'>[] }) =>
+  const getWorstAlert = ({ alerts }: { alerts: readonly Pick<Alert, 'severity'>[] }) =>
     alerts[0] ?? ({ severity: 'info' } as const)
-  const [view] = [...responses.values()].sort((a, b) => bySeverity(worstOf(a), worstOf(b)))
+  const [view] = [...responses.values()].sort((a, b) => bySeverity(getWorstAlert(a), getWorstAlert(b)))
   if (view !== undefined) {
     const alerts = view.alerts.map(alert => toPublic(fromShared(alert, clock.wallMs())))
-    return { summary: summaryWith(alerts, view.count), alerts }
+    return { summary: buildSummary(alerts, view.count), alerts }
   }
   const known = serf.members().flatMap(({ name, tags }) => (isBalancer(tags) ? name : []))
   if (known.length === 0) return { alerts: [] }
@@ -236,7 +243,7 @@ function fromResponse(balancer: string, view: BalancerView, nowMs: number): Date
   }
 }
 
-function keyOf({ alerts }: DatedBalancerView) {
+function buildChangeKey({ alerts }: DatedBalancerView) {
   return alerts.map(({ id, code, severity, cause }) => [id, code, severity, cause])
 }
 
@@ -248,12 +255,12 @@ async function askForViews(
 ): Promise<DatedBalancerView[]> {
   const views: DatedBalancerView[] = []
   const onResponse = (name: string, response: BalancerView) => {
-    const told = fromResponse(name, response, clock.wallMs())
+    const received = fromResponse(name, response, clock.wallMs())
     // Any member can pose as a load balancer. Restrict the view of an untrusted member, so that it
     // can't prevent this load balancer from sending a notification.
     const view = peers.mayCommand(name)
-      ? told
-      : { ...told, alerts: limitedToWarnings(told.alerts), notifies: false, notified: undefined }
+      ? received
+      : { ...received, alerts: limitToWarnings(received.alerts), notifies: false, notified: undefined }
     views.push(view)
     onView?.(view)
   }

@@ -27,19 +27,19 @@ import { addressBalancerText, addressRole, addressUseText } from '../../../balan
 import {
   type Case,
   hasOtherReadyInstance,
-  isOff,
+  isMemberGone,
   isWithinStartTime,
   makeCases,
-  poolsOf,
-  titleOf,
+  listCasePools,
+  getPoolTitle,
 } from '../alerts/cases.ts'
 import type { DrainFacts, Facts, RaisedAlert } from '../alerts/facts.ts'
-import { serverIdOf } from '../alerts/alert.ts'
+import { buildServerId } from '../alerts/alert.ts'
 import { caseAlerts } from '../alerts/alerts.ts'
-import { replicasOfInstance, sharedBy } from '../alerts/replicas.ts'
+import { findReplicasForInstance, listScaledServicesOnMember } from '../alerts/replicas.ts'
 import type { BackupServer } from '../../../balancer/metrics/index.ts'
 import { isPartition } from '../alerts/rules/node.ts'
-import { stateOf as stateText } from '../alerts/states.ts'
+import { describeCaseState as stateText } from '../alerts/states.ts'
 
 const OFF_NAMED_MAX = 2
 const STARTING = 'starting'
@@ -51,18 +51,24 @@ const NO_CLUSTER_KEY = 'Agents can only query each other if they have a cluster 
  * Builds the report's pools, with all servers that each pool has or should have.
  * @param canAskOthers false if other agents can't be queried because there is no cluster key
  */
-export function poolsFor(
+export function buildReportPools(
   facts: Facts,
   { pools }: BalancerStatus,
   backups: readonly BackupServer[],
   canAskOthers: boolean,
 ): ReportPool[] {
-  const cases = makeCases(facts).filter(about => about.server !== undefined || isMissing(about))
-  const pairs = cases.flatMap(about => [...new Set(poolsOf(about))].map(pool => ({ pool, about })))
+  const cases = makeCases(facts).filter(
+    about => about.server !== undefined || shouldListMissingServer(about),
+  )
+  const pairs = cases.flatMap(about =>
+    [...new Set(listCasePools(about))].map(pool => ({ pool, about })),
+  )
   const byPool = groupBy(pairs, ({ pool }) => pool)
   return pools.map(({ name: pool, staticServers }) => {
-    const ofMembers = (byPool.get(pool) ?? []).map(({ about }) => serverFor(pool, about, canAskOthers))
-    const ofTemplate = staticServers.map(
+    const memberServers = (byPool.get(pool) ?? []).map(({ about }) =>
+      buildReportServer(pool, about, canAskOthers),
+    )
+    const templateServers = staticServers.map(
       ({ name, state, address }): ReportServer => ({
         id: `${pool}/${name}`,
         name,
@@ -73,16 +79,19 @@ export function poolsFor(
         unreachable: 'The template lists this server. It has no agent.',
       }),
     )
-    const ofBackups = backups.filter(backup => backup.pool === pool).map(backupFor)
+    const backupServers = backups.filter(backup => backup.pool === pool).map(buildBackupServer)
     // Remove duplicate IDs. While a service changes its port, HAProxy can still have the old server
     // under the same ID.
     const unique = new Map(
-      [...ofTemplate, ...ofBackups, ...ofMembers.toReversed()].map(server => [server.id, server]),
+      [...templateServers, ...backupServers, ...memberServers.toReversed()].map(server => [
+        server.id,
+        server,
+      ]),
     )
     return {
       name: pool,
-      title: titleOf(facts, pool),
-      servers: withTellingWeights(sortedByName([...unique.values()])),
+      title: getPoolTitle(facts, pool),
+      servers: omitEqualWeights(sortedByName([...unique.values()])),
     }
   })
 }
@@ -91,7 +100,7 @@ export function poolsFor(
  * Removes the weights from a pool's servers if they are all equal, because weights are only worth
  * showing when they differ.
  */
-function withTellingWeights(servers: readonly ReportServer[]): readonly ReportServer[] {
+function omitEqualWeights(servers: readonly ReportServer[]): readonly ReportServer[] {
   const weights = new Set(servers.flatMap(({ weight }) => weight ?? []))
   return weights.size > 1 ? servers : servers.map(server => ({ ...server, weight: undefined }))
 }
@@ -108,7 +117,7 @@ export function sortedByName<T extends { readonly name: string }>(items: readonl
     .map(({ item }) => item)
 }
 
-function backupFor({ pool, name, address, isUp }: BackupServer): ReportServer {
+function buildBackupServer({ pool, name, address, isUp }: BackupServer): ReportServer {
   return {
     id: `${pool}/${name}`,
     name,
@@ -125,7 +134,7 @@ function backupFor({ pool, name, address, isUp }: BackupServer): ReportServer {
  * Lists the containers whose labels request a route but that were not added to a pool. Returns
  * undefined if there are none.
  */
-export function refusalsFor(facts: Facts): ReportRefusal[] | undefined {
+export function buildReportRefusals(facts: Facts): ReportRefusal[] | undefined {
   const labeledServers = (facts.containers ?? []).filter(isRefused)
   const worstFirst = labeledServers.toSorted(
     (a, b) => Number(b.isBlocked === true) - Number(a.isBlocked === true),
@@ -150,32 +159,34 @@ export function isRefused(labeled: Case['labeled']): boolean {
  * Returns true if the report should list a server that HAProxy doesn't have, for example because its
  * service is not ready. The server of a member that has left is listed only if it is drained.
  */
-function isMissing(about: Case): boolean {
+function shouldListMissingServer(about: Case): boolean {
   const { member, service, labeled } = about
   if (labeled !== undefined) return true
   // It is normal for replicas to come and go, for a host to have none, and for an instance to stop once
   // its replacement is ready. List these only while they are starting or have a fault.
   const isReplica =
-    service === undefined ? sharedBy(about).length > 0 : replicasOfInstance(about) !== undefined
+    service === undefined
+      ? listScaledServicesOnMember(about).length > 0
+      : findReplicasForInstance(about) !== undefined
   if (isReplica || (service?.state === 'stopping' && hasOtherReadyInstance(about)))
     return isStarting(about) || caseAlerts(about).some(isFault)
   return (member?.status !== 'left' || about.drain !== undefined) && service?.state !== 'ready'
 }
 
-function serverFor(pool: string, about: Case, canAskOthers: boolean): ReportServer {
+function buildReportServer(pool: string, about: Case, canAskOthers: boolean): ReportServer {
   const { name, server, member, labeled } = about
   const alerts = caseAlerts(about)
   const fault = alerts.find(isFault)
   const shown = fault ?? alerts.find(({ code }) => code === 'drained' || code === 'container-out')
   const isCutOff = member?.status === 'failed' && isPartition(about.facts)
-  const state = stateOf(about)
+  const state = toReportState(about)
   const sessions = server?.traffic?.sessions ?? 0
   const left = sessions > 0 ? `, ${formatCount(sessions, 'request')} left` : ''
-  const off = state === 'drained' && isOff(about) ? ', off' : ''
+  const off = state === 'drained' && isMemberGone(about) ? ', off' : ''
   const stateNote = state === 'ready' ? '' : isStarting(about) ? STARTING : `${state}${off || left}`
   const usual = state === 'ready' ? undefined : stateText(about)
   return {
-    id: serverIdOf(pool, about),
+    id: buildServerId(pool, about),
     name: server?.name ?? name,
     member: member?.name ?? labeled?.container.host,
     container: labeled?.container,
@@ -183,7 +194,7 @@ function serverFor(pool: string, about: Case, canAskOthers: boolean): ReportServ
     state,
     needsLook: fault !== undefined && !isStarting(about),
     note: fault === undefined || isStarting(about) ? stateNote : fault.code.replaceAll('-', ' '),
-    sentence: isCutOff ? unheardText(about) : shown ? alertText(shown) : usual,
+    sentence: isCutOff ? unreachableAgentText(about) : shown ? alertText(shown) : usual,
     errorLine: fault?.errorLine,
     isSlow: about.detection?.detector === 'slow server' || undefined,
     weight: state === 'ready' ? server?.weight : undefined,
@@ -193,12 +204,12 @@ function serverFor(pool: string, about: Case, canAskOthers: boolean): ReportServ
   }
 }
 
-function unheardText({ name, facts, server }: Case): string {
+function unreachableAgentText({ name, facts, server }: Case): string {
   const serves = server?.state === 'ready' ? ` ${name} is still in rotation.` : ''
   return `${facts.node} cannot reach the agent on ${name}.${serves}`
 }
 
-function stateOf({ server, drain }: Case): ReportServer['state'] {
+function toReportState({ server, drain }: Case): ReportServer['state'] {
   if (server?.state === 'ready') return 'ready'
   if (drain !== undefined) return 'drained'
   return server?.state === 'drain' && server.why !== 'ejected-flapping' && server.why !== 'ejected'
@@ -239,7 +250,7 @@ export function serversSummary(pools: readonly ReportPool[], facts: Facts): stri
   if (servers.length === 0 && pools.length > 0) return 'No servers are needed right now.'
   const ready = servers.filter(({ state }) => state === 'ready').length
   const off = facts.drains.filter(({ server }) =>
-    facts.members.some(member => member.name === server && isOff({ member })),
+    facts.members.some(member => member.name === server && isMemberGone({ member })),
   )
   const offText = off
     .slice(0, OFF_NAMED_MAX)
@@ -271,16 +282,21 @@ export function serversSummary(pools: readonly ReportPool[], facts: Facts): stri
  * Lists this node, followed by the other load balancers that have not left the cluster. Each entry
  * includes that load balancer's problem, if it has one.
  */
-export function balancersFor({ node, members }: Facts, alerts: readonly Alert[]): ReportBalancer[] {
+export function buildReportBalancers(
+  { node, members }: Facts,
+  alerts: readonly Alert[],
+): ReportBalancer[] {
   const others = members.filter(
     member => isBalancer(member.tags) && member.name !== node && member.status !== 'left',
   )
   return [{ name: node, status: 'alive' }, ...sortedByName(others)].map(({ name, status }) => {
     if (status === 'failed') return { name, problem: 'is unreachable' }
-    const own = alerts.filter(({ labels }) => labels.subject === name && labels.server === undefined)
-    if (own.some(({ code }) => code === 'haproxy-down'))
+    const balancerAlerts = alerts.filter(
+      ({ labels }) => labels.subject === name && labels.server === undefined,
+    )
+    if (balancerAlerts.some(({ code }) => code === 'haproxy-down'))
       return { name, problem: 'HAProxy is down', isDown: true }
-    return { name, problem: own.find(isFault)?.code.replaceAll('-', ' ') }
+    return { name, problem: balancerAlerts.find(isFault)?.code.replaceAll('-', ' ') }
   })
 }
 
@@ -288,7 +304,7 @@ export function balancersFor({ node, members }: Facts, alerts: readonly Alert[])
  * Lists the virtual IPs with their load balancers.
  * @param moves how many times each virtual IP has moved
  */
-export function sharedAddressesFor(
+export function buildReportVirtualIps(
   { addresses }: Facts,
   alerts: readonly Alert[],
   moves: ReadonlyMap<string, number>,
@@ -302,12 +318,13 @@ export function sharedAddressesFor(
     }
     const balancers = address.balancers.map(balancer => {
       const { name, role, health, isSilent } = balancer
-      const isWell = ['ready', 'drained', 'leaving'].includes(health) && role !== 'fault' && !isSilent
+      const isHealthy =
+        ['ready', 'drained', 'leaving'].includes(health) && role !== 'fault' && !isSilent
       return {
         name,
         role: addressRole(address, balancer),
         note: addressBalancerText(address, balancer),
-        needsLook: !isWell,
+        needsLook: !isHealthy,
       }
     })
     const notes = alerts.filter(isNote).map(alertText)
@@ -320,7 +337,7 @@ export function sharedAddressesFor(
  * responding. The provider doesn't report this fault itself, because it keeps listing the containers
  * that it saw last, so the fault is taken from the `containers-unseen` alert.
  */
-export function providersFor(
+export function buildReportProviders(
   providers: readonly ReportProvider[],
   raised: readonly RaisedAlert[],
 ): ReportProvider[] {
@@ -333,19 +350,19 @@ export function providersFor(
 }
 
 /** Lists the addresses on which HAProxy accepts requests, such as `:443`. */
-export function addressesFor({ frontends }: BalancerSettings): string[] {
+export function listFrontendAddresses({ frontends }: BalancerSettings): string[] {
   const binds = Object.values(frontends).flatMap(({ bind, tls }) => [...bind, ...(tls?.bind ?? [])])
   return binds.map(bind => bind.split(' ')[0] as string) // A `bind` line can have parameters after the address.
 }
 
 /** Lists each route (a domain and path) with its pool and the expiry time of its certificate. */
-export function routesFor(
+export function buildReportRoutes(
   { frontends }: BalancerSettings,
   certificates: readonly CertificateMessage[],
 ): ReportRoute[] {
   const byName = new Map(certificates.map(message => [message.name, message]))
   const routes = Object.values(frontends).flatMap(({ routes, pool, tls }) => {
-    const endOf = (host: string | undefined) => {
+    const findCertificateExpiryMs = (host: string | undefined) => {
       const wildcard = host?.replace(/^[^.]+/, '*')
       const files = tls?.certificates ?? []
       const { until } =
@@ -376,7 +393,7 @@ export function routesFor(
     return [...listed, ...others].map(route => ({
       ...route,
       pool: route.pool === NO_SITE_POOL ? undefined : route.pool,
-      certificateEndMs: endOf(route.host),
+      certificateEndMs: findCertificateExpiryMs(route.host),
     }))
   })
   // HTTP and HTTPS share one row, which shows the certificate that expires first.
@@ -391,7 +408,7 @@ export function routesFor(
  * Lists the work in progress: drains that operators have started, and planned stops and starts of
  * services.
  */
-export function jobsFor(facts: Facts): ReportJob[] {
+export function buildReportJobs(facts: Facts): ReportJob[] {
   const { drains, servers } = facts
   const stops = servers
     .filter(({ why }) => why === 'draining')
@@ -406,10 +423,18 @@ export function jobsFor(facts: Facts): ReportJob[] {
       title: `Starting ${name} on ${node}`,
       note: 'it will get requests once it is ready',
     }))
-  return [...drains.map(drainJob), ...stops, ...starts]
+  return [...drains.map(toDrainJob), ...stops, ...starts]
 }
 
-function drainJob({ server, pool, by, reason, sessions, heldBack, addresses }: DrainFacts): ReportJob {
+function toDrainJob({
+  server,
+  pool,
+  by,
+  reason,
+  sessions,
+  heldBack,
+  addresses,
+}: DrainFacts): ReportJob {
   const usesAddress = addresses !== undefined && (addresses.held > 0 || addresses.connections !== 0)
   const isDone = sessions === 0 && heldBack === undefined && !usesAddress
   const left = usesAddress ? addressUseText(addresses) : `${formatCount(sessions, 'request')} left`

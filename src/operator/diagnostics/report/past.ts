@@ -5,14 +5,14 @@ import {
   type ReportMoment,
   type ReportServer,
   type Status,
-  statusOf,
+  computeOverallStatus,
 } from '../../../cluster/api/index.ts'
 import { bySeverity, type Clock, groupBy, isFault } from '../../../base/tools/index.ts'
 import type { EventLog, PoolServer } from '../../../base/event-log/index.ts'
-import { PAUSE_MS_MAX } from './firing.ts'
+import { ALERT_PAUSE_MS_MAX } from './firing.ts'
 
 /** How long a new agent may need to detect the alerts that were firing under the previous agent. */
-const RETURN_MS = 15_000
+const REDETECTION_MS = 15_000
 /** The number of event log records that are searched for the start of an alert. */
 const RECORDS_MAX = 1_000
 
@@ -20,7 +20,7 @@ const RECORDS_MAX = 1_000
  * Records the start and end of each warning or critical alert in the event log, and reads these records
  * back to reconstruct the past.
  */
-export class Past {
+export class AlertHistory {
   readonly #eventLog: EventLog
   readonly #clock: Clock
   /**
@@ -36,7 +36,7 @@ export class Past {
 
   /** Loads the alerts that the previous agent left open. Call this before `record`. */
   async load(): Promise<void> {
-    const endsAtMs = this.#clock.nowMs() + RETURN_MS
+    const endsAtMs = this.#clock.nowMs() + REDETECTION_MS
     for (const alert of (await this.#read()).alerts) this.#open.set(alert.id, { alert, endsAtMs })
   }
 
@@ -51,13 +51,13 @@ export class Past {
     const keyOf = ({ code, severity, cause }: Alert) => `${code} ${severity} ${cause}`
     for (const [id, alert] of firing) {
       const known = this.#open.get(id)?.alert
-      const isNews = known === undefined || keyOf(known) !== keyOf(alert)
-      this.#open.set(id, { alert: isNews ? alert : known })
-      if (isNews) this.#write(known === undefined ? 'firing' : 'changed', alert)
+      const hasChanged = known === undefined || keyOf(known) !== keyOf(alert)
+      this.#open.set(id, { alert: hasChanged ? alert : known })
+      if (hasChanged) this.#write(known === undefined ? 'firing' : 'changed', alert)
     }
     for (const [id, open] of this.#open) {
       if (firing.has(id) || isOnFailedHost(open.alert, alerts)) continue
-      open.endsAtMs ??= nowMs + PAUSE_MS_MAX
+      open.endsAtMs ??= nowMs + ALERT_PAUSE_MS_MAX
       if (nowMs < open.endsAtMs) continue
       this.#open.delete(id)
       this.#write('resolved', open.alert)
@@ -111,7 +111,7 @@ export class Past {
   }
 
   #write(event: 'firing' | 'changed' | 'resolved', alert: Alert): void {
-    const status = statusOf([...this.#open.values()].map(open => open.alert))
+    const status = computeOverallStatus([...this.#open.values()].map(open => open.alert))
     this.#eventLog.append({ kind: 'alert', event, alert, status })
   }
 

@@ -6,9 +6,9 @@ import {
   type ReportJob,
   type ReportMoment,
   type RequestSender,
-  statusOf,
+  computeOverallStatus,
   type Summary,
-  summaryOf,
+  summarizeReport,
   type SummaryResponse,
   type TrafficHistory,
   type TrafficSample,
@@ -30,19 +30,19 @@ import { isBalancer } from '../../../cluster/tags/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
 import type { EventLog, EventLogRecord } from '../../../base/event-log/index.ts'
 import type { Sample } from '../../../balancer/metrics/index.ts'
-import { isShared, toPublic, toShared } from '../alerts/alert.ts'
-import { alertsOf } from '../alerts/alerts.ts'
-import { lostMembers, makeCases } from '../alerts/cases.ts'
+import { isSharedWithOtherHosts, toPublic, toShared } from '../alerts/alert.ts'
+import { findAlerts } from '../alerts/alerts.ts'
+import { listUndrainedFailedMembers, makeCases } from '../alerts/cases.ts'
 import type { Facts, RaisedAlert } from '../alerts/facts.ts'
-import { EXPLAINED } from '../alerts/host-conditions.ts'
+import { HOST_CONDITION_REASON } from '../alerts/host-conditions.ts'
 import { withCauses } from '../alerts/inhibition.ts'
 import { reachesNoServer } from '../alerts/rules/node.ts'
 import { Heartbeat } from '../drivers/heartbeat.ts'
-import { watchLink } from '../drivers/link.ts'
+import { createLinkDownCheck } from '../drivers/link.ts'
 import { TrafficWatch } from '../traffic/traffic-watch.ts'
 import { collectFacts } from '../why/collect.ts'
 import { SHARED_ALERTS_MAX } from '../why/own-facts.ts'
-import { scaleReport } from '../why/scale.ts'
+import { toScaleReport } from '../why/scale.ts'
 import type { BalancerSource, Sources } from '../why/sources.ts'
 import { CHANGE_KINDS, Changes } from './changes.ts'
 import type { ClusterTraffic } from './cluster-traffic.ts'
@@ -52,7 +52,7 @@ import { Gaps } from './gaps.ts'
 import { NOTIFIED, Notifier } from './notifier.ts'
 import { type DatedBalancerView, OtherBalancerViews, toResponse } from './other-balancers.ts'
 import * as parts from './parts.ts'
-import { Past } from './past.ts'
+import { AlertHistory } from './past.ts'
 import { UnobservedAlerts } from './unobserved.ts'
 
 export interface ReporterDeps {
@@ -114,7 +114,7 @@ const MISSES_MIN = { halted: 2, running: 3 }
  * informs the dashboards, the other load balancers and the notifier.
  */
 export class Reporter {
-  readonly past: Past
+  readonly past: AlertHistory
   readonly notifier: Notifier
   readonly #deps: ReporterDeps
   readonly #traffic = new TrafficWatch()
@@ -129,7 +129,7 @@ export class Reporter {
   #haproxyDown: readonly RaisedAlert[] = []
   #misses = 0
   /** The alerts that are firing on this load balancer. */
-  #own: readonly Alert[] = []
+  #localAlerts: readonly Alert[] = []
   /** True if a fault is pending or firing. */
   #hasFault = false
   #serversSummary = ''
@@ -159,7 +159,7 @@ export class Reporter {
     const { clock, log, serf } = deps.sources
     const { eventLog, config } = deps
     this.#deps = deps
-    this.past = new Past(eventLog, clock)
+    this.past = new AlertHistory(eventLog, clock)
     this.#others = new OtherBalancerViews({ serf, clock, peers: deps.peers }, () => this.wake())
     this.notifier = new Notifier({
       clock,
@@ -169,7 +169,7 @@ export class Reporter {
       file: new StateFile(join(config().state_dir, 'notified.json'), NOTIFIED),
       command: () => config().notify,
       secrets: () => config().secrets,
-      summaryOf: alerts => this.#summaryOf(alerts),
+      summaryOf: alerts => this.#buildSummary(alerts),
       serversSummary: () => this.#serversSummary,
     })
     this.#gaps = new Gaps({
@@ -178,7 +178,7 @@ export class Reporter {
       heartbeat: new Heartbeat(config()),
       node: serf.local().name,
     })
-    this.#isLinkDown = watchLink(serf.local().ip)
+    this.#isLinkDown = createLinkDownCheck(serf.local().ip)
     this.#listeners = new Listeners('report', log)
   }
 
@@ -196,7 +196,7 @@ export class Reporter {
     scope.defer(sources.serf.onChange(wake))
     const hasBooted = await new Heartbeat(this.#deps.config()).hasBooted()
     const gapMs = await this.#gaps.start()
-    if (hasBooted && gapMs > 0) scope.run(signal => this.#tellOfDowntime(gapMs, signal))
+    if (hasBooted && gapMs > 0) scope.run(signal => this.#notifyAboutDowntime(gapMs, signal))
     await this.past.load()
     await this.#pass()
     scope.defer(balancing.metrics.onSample(sample => this.#tick(sample)))
@@ -228,12 +228,12 @@ export class Reporter {
     const { traffic } = this.#deps
     if (atMs !== undefined && atMs < this.#wallMs())
       return await this.past.momentAt(atMs, this.report())
-    await traffic.ask()
-    return { ...this.#now(), traffic: this.#sample() }
+    await traffic.fetchLatestCounts()
+    return { ...this.#currentMoment(), traffic: this.#sample() }
   }
 
   report(): HealthReport {
-    return this.#now().report
+    return this.#currentMoment().report
   }
 
   /**
@@ -243,13 +243,13 @@ export class Reporter {
   async summary(): Promise<SummaryResponse> {
     await this.#nextPass()
     const { alerts } = this.report()
-    return { summary: await this.#summaryOf(alerts), alerts }
+    return { summary: await this.#buildSummary(alerts), alerts }
   }
 
   /** Builds the response to `GET /internal/cluster-view`. */
   async clusterView({ isRestricted }: RequestSender): Promise<ClusterView> {
     const { alerts } = this.report()
-    const { count } = await this.#summaryOf(alerts)
+    const { count } = await this.#buildSummary(alerts)
     const shared = alerts.filter(isFault).map(alert => toShared(alert, this.#wallMs(), isRestricted))
     return { alerts: shared, count }
   }
@@ -268,7 +268,7 @@ export class Reporter {
     // In that case, send the traffic in a separate event shortly afterward.
     listener({
       event: 'report',
-      data: { ...this.#now(), traffic: sample?.missing ? undefined : sample },
+      data: { ...this.#currentMoment(), traffic: sample?.missing ? undefined : sample },
     })
     if (sample?.missing) void this.#sendTraffic(true)
     if (this.#bye !== undefined) listener(this.#bye)
@@ -309,7 +309,7 @@ export class Reporter {
    *   then fetched.
    */
   view(changed: string | undefined, { isRestricted }: RequestSender): BalancerView {
-    if (changed !== undefined) void this.#others.follow(changed)
+    if (changed !== undefined) void this.#others.fetchChangedView(changed)
     return toResponse(this.#ownView(), this.#wallMs(), isRestricted)
   }
 
@@ -333,7 +333,7 @@ export class Reporter {
       const startMs = clock.nowMs()
       await this.#nextPass().catch(failure => this.#logFailure(failure))
       tookMs = clock.nowMs() - startMs
-      this.#askOthers()
+      this.#refreshRemoteFacts()
     } while (this.#isPassRequested)
     this.#passLoop = undefined
   }
@@ -342,11 +342,13 @@ export class Reporter {
    * Sends a notification about the downtime after a reboot if this is the only host in the cluster,
    * because no other host could report it at the time.
    */
-  async #tellOfDowntime(gapMs: number, signal: AbortSignal): Promise<void> {
+  async #notifyAboutDowntime(gapMs: number, signal: AbortSignal): Promise<void> {
     const { clock, serf } = this.#deps.sources
     await sleep(clock, JOINED_MS, signal).catch(() => undefined)
     if (!signal.aborted && serf.members().length === 1 && this.#deps.config().notify !== undefined)
-      await this.notifier.tell(`This host rebooted. Its sites were down for about ${formatAge(gapMs)}.`)
+      await this.notifier.sendMessage(
+        `This host rebooted. Its sites were down for about ${formatAge(gapMs)}.`,
+      )
   }
 
   /**
@@ -373,7 +375,7 @@ export class Reporter {
     if (this.#haveAddressesChanged() || conditions() !== before || isPassDue) this.wake()
     this.#deps.traffic.setPools(pools)
     if (this.#watchers > 0) void this.#sendTraffic(areServersDue)
-    this.#askOthers()
+    this.#refreshRemoteFacts()
     const [own, others] = [this.#ownView(), this.#others.views()]
     void this.#others.exchange(own)
     this.past.record(alerts)
@@ -382,7 +384,7 @@ export class Reporter {
       unknown: [
         ...this.#others.unknownAlerts(alerts),
         ...this.#unobserved.ids,
-        ...alerts.flatMap(({ id, labels }) => (labels.reason === EXPLAINED ? id : [])),
+        ...alerts.flatMap(({ id, labels }) => (labels.reason === HOST_CONDITION_REASON ? id : [])),
       ],
       position: others.filter(({ notifies, balancer }) => notifies && balancer < own.balancer).length,
       notified: others.flatMap(({ notified }) => notified ?? []),
@@ -404,9 +406,13 @@ export class Reporter {
       this.#haproxyDown = [{ code: 'haproxy-down', isHalted }]
   }
 
-  async #summaryOf(alerts: readonly Alert[]): Promise<Summary> {
-    await this.#deps.traffic.ask(false)
-    return summaryOf({ ...this.report(), alerts, recent: this.#deps.traffic.now(false).recent })
+  async #buildSummary(alerts: readonly Alert[]): Promise<Summary> {
+    await this.#deps.traffic.fetchLatestCounts(false)
+    return summarizeReport({
+      ...this.report(),
+      alerts,
+      recent: this.#deps.traffic.currentSample(false).recent,
+    })
   }
 
   /**
@@ -433,18 +439,18 @@ export class Reporter {
 
   /** Fetches the traffic of the other load balancers, and sends the total to every open stream. */
   async #sendTraffic(withServers: boolean): Promise<void> {
-    await this.#deps.traffic.ask(withServers)
+    await this.#deps.traffic.fetchLatestCounts(withServers)
     const data = this.#sample(withServers)
     if (data !== undefined && this.#bye === undefined)
       this.#listeners.notify({ event: 'traffic', data })
   }
 
   #sample(withServers = true): TrafficSample | undefined {
-    return this.#seconds === 0 ? undefined : this.#deps.traffic.now(withServers)
+    return this.#seconds === 0 ? undefined : this.#deps.traffic.currentSample(withServers)
   }
 
   /** Requests the facts from the agents on the servers' hosts, without waiting for the responses. */
-  #askOthers(): void {
+  #refreshRemoteFacts(): void {
     const ageMsMax = this.#isWatched() ? RESPONSE_AGE_MS.watched : RESPONSE_AGE_MS.unwatched
     void this.#deps.sources.others
       .askDue(this.#downMembers, ageMsMax)
@@ -465,22 +471,28 @@ export class Reporter {
     const facts = await this.#collectFacts()
     if (this.#bye !== undefined) return
     const atMs = this.#wallMs()
-    const active = alertsOf(facts)
+    const active = findAlerts(facts)
     const firing = this.#firing.update(active, {
       nowMs: this.#deps.sources.clock.nowMs(),
       wallMs: atMs,
     })
     this.#unobserved.update(firing, facts)
-    this.#hasFault = active.some(alert => isFault(alert) || alert.labels.reason === EXPLAINED)
-    this.#own = withCauses(firing).map(toPublic)
+    this.#hasFault = active.some(
+      alert => isFault(alert) || alert.labels.reason === HOST_CONDITION_REASON,
+    )
+    this.#localAlerts = withCauses(firing).map(toPublic)
     const down = makeCases(facts).filter(({ server }) => server?.state === 'down')
     this.#downMembers = new Set(down.flatMap(({ member }) => member?.name ?? []))
     const alive = facts.members.filter(({ status }) => status === 'alive').map(({ name }) => name)
-    for (const change of this.#containers.since(facts.containers ?? [], alive, Math.floor(facts.nowMs)))
+    for (const change of this.#containers.findChanges(
+      facts.containers ?? [],
+      alive,
+      Math.floor(facts.nowMs),
+    ))
       this.#changes.addChange(change)
-    const alerts = merged([...this.#own, ...this.reported()])
+    const alerts = mergeAlerts([...this.#localAlerts, ...this.reported()])
     this.past.record(alerts)
-    const report = this.#reportOf(facts, alerts)
+    const report = this.#buildReport(facts, alerts)
     const json = JSON.stringify(report)
     if (json === this.#momentJson) return
     this.#momentJson = json
@@ -499,9 +511,9 @@ export class Reporter {
     const fileProblem = () => Promise.resolve(undefined)
     // Leave out the alerts of other load balancers here, because they have already applied `for` and
     // the inhibition rules to them.
-    const own = { ...sources, fileProblem, reported: () => [] }
-    const facts = await collectFacts(own, undefined, { isQuick: true })
-    const unheard = this.#unheardBalancers(facts)
+    const localSources = { ...sources, fileProblem, reported: () => [] }
+    const facts = await collectFacts(localSources, undefined, { isQuick: true })
+    const unheard = this.#listUnreachableBalancers(facts)
     const others = facts.cluster.balancers.filter(name => name !== facts.node)
     const hearsNoBalancer = unheard.length > 0 && others.every(name => unheard.includes(name))
     const evidence = this.#isLinkDown()
@@ -518,16 +530,16 @@ export class Reporter {
     }
   }
 
-  #unheardBalancers(facts: Facts): string[] {
-    const lost = lostMembers({ facts })
+  #listUnreachableBalancers(facts: Facts): string[] {
+    const lost = listUndrainedFailedMembers({ facts })
     const failed = facts.members.filter(({ name, tags }) => isBalancer(tags) && lost.includes(name))
-    return [...failed.map(({ name }) => name), ...this.#others.unheard()]
+    return [...failed.map(({ name }) => name), ...this.#others.listUnresponsive()]
   }
 
-  #reportOf(facts: Facts, alerts: readonly Alert[]): HealthReport {
+  #buildReport(facts: Facts, alerts: readonly Alert[]): HealthReport {
     const { sources, balancing, config, peers, deploys } = this.#deps
     const { node, cluster, nowMs } = facts
-    const pools = parts.poolsFor(
+    const pools = parts.buildReportPools(
       facts,
       balancing.status(),
       balancing.metrics.backups(),
@@ -541,26 +553,26 @@ export class Reporter {
       colour: config().dashboard.colour,
       node,
       hears: { alive: cluster.alive, all: cluster.alive + cluster.failed.length },
-      status: statusOf(alerts),
+      status: computeOverallStatus(alerts),
       alerts,
-      addresses: parts.addressesFor(balancing.settings()),
-      balancers: parts.balancersFor(facts, alerts),
+      addresses: parts.listFrontendAddresses(balancing.settings()),
+      balancers: parts.buildReportBalancers(facts, alerts),
       ...(facts.addresses.length > 0 && {
-        sharedAddresses: parts.sharedAddressesFor(facts, alerts, this.#moves),
+        sharedAddresses: parts.buildReportVirtualIps(facts, alerts, this.#moves),
       }),
       pools: pools.map(pool => ({ ...pool, needsServer: emptyPools.includes(pool.name) || undefined })),
-      scale: facts.scaled.map(scaleReport),
+      scale: facts.scaled.map(toScaleReport),
       ...(sinks.length > 0 && { sinks }),
-      providers: parts.providersFor(balancing.providers(), facts.raised),
-      routes: parts.routesFor(balancing.settings(), sources.certificates()),
-      refusals: parts.refusalsFor(facts),
-      jobs: [...deploys(), ...parts.jobsFor(facts)],
+      providers: parts.buildReportProviders(balancing.providers(), facts.raised),
+      routes: parts.buildReportRoutes(balancing.settings(), sources.certificates()),
+      refusals: parts.buildReportRefusals(facts),
+      jobs: [...deploys(), ...parts.buildReportJobs(facts)],
       applications: this.#deps.applications(),
       changes: this.#changes.list(Math.ceil(nowMs) + 1),
     }
   }
 
-  #now(): ReportMoment {
+  #currentMoment(): ReportMoment {
     const { report } = this.#moment as ReportMoment // `start` has already created the first report.
     return { atMs: this.#wallMs(), report }
   }
@@ -572,7 +584,7 @@ export class Reporter {
   #ownView(): DatedBalancerView {
     return {
       balancer: this.#deps.sources.serf.local().name,
-      alerts: this.#own.filter(isShared).slice(0, SHARED_ALERTS_MAX),
+      alerts: this.#localAlerts.filter(isSharedWithOtherHosts).slice(0, SHARED_ALERTS_MAX),
       notifies: this.#deps.config().notify !== undefined,
       notified: this.notifier.notified,
     }
@@ -601,7 +613,7 @@ export class Reporter {
  * Merges the alerts of all load balancers. If several alerts have the same ID, the most severe is kept.
  * At equal severity, an alert that is not inhibited is preferred.
  */
-function merged(alerts: readonly Alert[]): Alert[] {
+function mergeAlerts(alerts: readonly Alert[]): Alert[] {
   const sorted = alerts.toSorted(
     (a, b) => bySeverity(a, b) || Number(a.isInhibited ?? false) - Number(b.isInhibited ?? false),
   )

@@ -2,16 +2,16 @@
  * When no load balancer is alive, the other hosts send the notification about it. They share the last
  * sent message, so that only one of them sends it.
  */
-import { type Alert, summaryWith } from '../../../cluster/api/index.ts'
+import { type Alert, buildSummary } from '../../../cluster/api/index.ts'
 import { isBalancer } from '../../../cluster/tags/index.ts'
 import type { SharedState } from '../../../cluster/state/index.ts'
 import type { EventLog } from '../../../base/event-log/index.ts'
 import { poll } from '../../../base/tools/index.ts'
 import type { Sources } from '../why/sources.ts'
-import { quickReport } from '../why/why.ts'
+import { buildQuickReport } from '../why/why.ts'
 import { NOTIFIED, Notifier } from './notifier.ts'
 
-interface StandInDeps {
+interface FallbackNotifierDeps {
   readonly sources: Sources
   readonly state: SharedState
   readonly eventLog: Pick<EventLog, 'append'>
@@ -28,7 +28,10 @@ interface StandInDeps {
 const POSITION_MAX = 12
 
 /** Runs the notifier on a host that is not a load balancer, until `signal` aborts. */
-export async function standIn(deps: StandInDeps, signal: AbortSignal): Promise<void> {
+export async function runFallbackNotifier(
+  deps: FallbackNotifierDeps,
+  signal: AbortSignal,
+): Promise<void> {
   const { sources, state, eventLog, command, secrets } = deps
   const { clock, log, serf } = sources
   const node = serf.local().name
@@ -47,7 +50,7 @@ export async function standIn(deps: StandInDeps, signal: AbortSignal): Promise<v
         if (notified.atMs !== last()?.atMs) await table.set('no-balancer', notified)
       },
     },
-    summaryOf: async alerts => summaryWith(alerts, undefined),
+    summaryOf: async alerts => buildSummary(alerts, undefined),
     serversSummary: () => '',
   })
   await notifier.load()
@@ -59,7 +62,7 @@ export async function standIn(deps: StandInDeps, signal: AbortSignal): Promise<v
     const hasBalancer = alive.some(({ tags }) => isBalancer(tags))
     if (hasBalancer || command() === undefined) alerts = []
     else if (alerts.length === 0 && serf.members().some(({ tags }) => isBalancer(tags))) {
-      const report = await quickReport(sources).catch(() => undefined)
+      const report = await buildQuickReport(sources).catch(() => undefined)
       alerts = report?.alerts.filter(({ code }) => code === 'balancers-down') ?? []
     }
     await notifier.update({

@@ -4,11 +4,11 @@ import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import type { Range } from '../../../cluster/api/index.ts'
 import { silentLog, systemClock } from '../../../base/tools/index.ts'
-import { ALL, emptyTally, type RequestFailure } from '../../../balancer/metrics/index.ts'
-import { bucketOf } from '../../../balancer/metrics/histogram.ts'
+import { ALL_POOLS, emptyTally, type RequestFailure } from '../../../balancer/metrics/index.ts'
+import { toBucket } from '../../../balancer/metrics/histogram.ts'
 import type { SlowPath } from '../../../balancer/metrics/slow-paths.ts'
-import { Counts, countsJson, TrafficStore } from '../../../balancer/metrics/traffic-store.ts'
-import { failuresOf, historyOf } from './cluster-metrics.ts'
+import { Counts, serializeCounts, TrafficStore } from '../../../balancer/metrics/traffic-store.ts'
+import { buildFailureList, buildMetricHistory } from './cluster-metrics.ts'
 
 const MINUTE_MS = 60_000
 const DAY_MS = 1_440 * MINUTE_MS
@@ -42,12 +42,12 @@ class Counter {
         ...emptyTally(),
         requests,
         failed: failures.length,
-        times: new Map([[bucketOf(ms), requests]]),
+        times: new Map([[toBucket(ms), requests]]),
         failures,
         slow,
       }
       const pools = new Map([
-        [ALL, { ...web, failures: [] }],
+        [ALL_POOLS, { ...web, failures: [] }],
         ['web', web],
       ])
       this.store.add({ atMs: this.wallMs, measuredMs: stepMs, isSampled: false, pools })
@@ -80,7 +80,7 @@ async function allOf(range: Range, ...counters: Counter[]) {
   const query = { range, pool: 'web' }
   const responses = new Map()
   for (const [index, { store }] of counters.entries()) {
-    const json = JSON.stringify(countsJson(await store.metrics(query)))
+    const json = JSON.stringify(serializeCounts(await store.metrics(query)))
     responses.set(`lb-${index + 1}`, Counts.parse(JSON.parse(json)))
   }
   return { query, untilMs: counters[0]?.wallMs ?? 0, responses, missing: [] }
@@ -91,7 +91,7 @@ test('response times are computed over the requests of both load balancers, even
   quick.count(MINUTE_MS, { rate: 90, ms: 20 })
   slow.count(MINUTE_MS, { rate: 10, ms: 900 })
 
-  const { series, notes } = historyOf(await allOf('10m', quick, slow))
+  const { series, notes } = buildMetricHistory(await allOf('10m', quick, slow))
 
   expect(series.points).toHaveLength(6)
   expect(series.points[0]).toEqual({
@@ -116,12 +116,12 @@ test('killing an agent loses at most 10 s of metrics in each range, and its down
   other.count(9 * MINUTE_MS)
 
   for (const range of ['1h', '24h', '7d'] as const)
-    expect(historyOf(await allOf(range, killed))).toMatchObject({
+    expect(buildMetricHistory(await allOf(range, killed))).toMatchObject({
       series: { requests: 8 * 60 * 10 },
       notes: [expect.stringMatching(/^For 1 m of this period, lb-1 recorded no metrics/)],
     })
-  expect(historyOf(await allOf('1h', killed)).series.points).toHaveLength(8 * 6)
-  const { points } = historyOf(await allOf('1h', killed, other)).series
+  expect(buildMetricHistory(await allOf('1h', killed)).series.points).toHaveLength(8 * 6)
+  const { points } = buildMetricHistory(await allOf('1h', killed, other)).series
   expect(points.filter(({ isPartial }) => isPartial).map(({ requests }) => requests)).toEqual(
     Array(6).fill(10),
   )
@@ -137,7 +137,7 @@ test('a week of metrics is kept, and the files stop growing', { tags: 'slow' }, 
   counter.count(22 * DAY_MS, { stepMs: 30 * MINUTE_MS })
   await counter.kill(0)
 
-  const { series } = historyOf(await allOf('7d', counter))
+  const { series } = buildMetricHistory(await allOf('7d', counter))
 
   expect(series.points.length).toBeGreaterThanOrEqual(7 * 48 - 2)
   expect(bytes()).toBeLessThan(6 * 370 * 110)
@@ -163,7 +163,7 @@ test('a flood of distinct paths does not hide a frequent path, or any status or 
     counter.count(1_000, { failures: [...flood, cart, cart] })
   }
 
-  const { requests, failed, others } = failuresOf(await allOf('1h', counter))
+  const { requests, failed, others } = buildFailureList(await allOf('1h', counter))
 
   expect(requests.slice(0, 2)).toMatchObject([
     { status: 500, path: '*', server: 'web-1' },
@@ -177,7 +177,7 @@ test('a note says when metrics cannot be saved to disk', async () => {
   rmSync(counter.directory, { recursive: true })
   writeFileSync(counter.directory, '')
   counter.count(MINUTE_MS)
-  expect(historyOf(await allOf('1h', counter)).notes).toEqual([
+  expect(buildMetricHistory(await allOf('1h', counter)).notes).toEqual([
     expect.stringContaining('cannot be saved on lb-1'),
   ])
 })
@@ -201,7 +201,7 @@ test('the slowest paths from all load balancers are listed, slowest first', asyn
   const once = (path: string, ms: number) => ({ method: 'GET', path, count: 1, totalMs: ms, maxMs: ms })
   first.count(20_000, { slow: [once('/search', 300), once('/report', 1_000)] })
   second.count(20_000, { slow: [once('/report', 3_000)] })
-  expect(failuresOf(await allOf('10m', first, second)).slow).toMatchObject([
+  expect(buildFailureList(await allOf('10m', first, second)).slow).toMatchObject([
     { pool: 'web', path: '/report', count: 40, meanMs: 2_000, maxMs: 3_000 },
     { path: '/search', count: 20, meanMs: 300 },
   ])

@@ -14,14 +14,14 @@ import type {
 import { groupBy, sumOf } from '../../../base/tools/index.ts'
 import {
   addTally,
-  ALL,
+  ALL_POOLS,
   type AllCounts,
   type Counts,
   countUpTo,
   emptyTally,
   mergeFailures,
   type MetricQuery,
-  percentilesOf,
+  computePercentiles,
   POOLS_MAX,
   type Rollup,
   startOfStep,
@@ -48,7 +48,7 @@ export interface AllMetrics {
 const GAP_MS_MIN = 3_000
 const REQUESTS_LISTED = 20
 
-export function allMetricsOf(query: MetricQuery, wallMs: number, all: AllCounts): AllMetrics {
+export function combineBalancerMetrics(query: MetricQuery, wallMs: number, all: AllCounts): AllMetrics {
   const responses = new Map<string, Counts>()
   const missing: MissingBalancer[] = []
   for (const [name, counts] of all)
@@ -61,34 +61,34 @@ export function allMetricsOf(query: MetricQuery, wallMs: number, all: AllCounts)
  * Converts a tally to request counts. A request is counted when it starts, but its outcome when it
  * ends, so `requests` is raised if necessary to be at least as large as each outcome count.
  */
-export function requestCountsOf(tally: Tally, windowMs: number): RequestCounts {
+export function toRequestCounts(tally: Tally, windowMs: number): RequestCounts {
   const [failed, clientErrors] = [Math.round(tally.failed), Math.round(tally.clientErrors)]
   const requests = Math.max(Math.round(tally.requests), failed, clientErrors)
-  return { requests, failed, clientErrors, times: timesOf(tally, windowMs) }
+  return { requests, failed, clientErrors, times: computeResponseTimes(tally, windowMs) }
 }
 
-export function timesOf({ times }: Tally, windowMs: number): ResponseTimes | undefined {
-  const percentiles = percentilesOf(times)
+export function computeResponseTimes({ times }: Tally, windowMs: number): ResponseTimes | undefined {
+  const percentiles = computePercentiles(times)
   return percentiles && { ...percentiles, responses: countUpTo(times), windowMs }
 }
 
-export function historyOf(all: AllMetrics): MetricHistory {
-  return { ...coverageOf(all), series: seriesOf(all) }
+export function buildMetricHistory(all: AllMetrics): MetricHistory {
+  return { ...describeCoverage(all), series: buildSeries(all) }
 }
 
-export function failuresOf(all: AllMetrics): FailureList {
-  const { pool: asked = ALL } = all.query
-  const requests = (asked === ALL ? [ALL, ...poolsIn(all)] : [asked])
+export function buildFailureList(all: AllMetrics): FailureList {
+  const { pool: asked = ALL_POOLS } = all.query
+  const requests = (asked === ALL_POOLS ? [ALL_POOLS, ...listPoolNames(all)] : [asked])
     .flatMap(pool =>
-      mergeFailures(wholeOf(all, pool).failures, REQUESTS_LISTED).map(
+      mergeFailures(sumPoolOverRange(all, pool).failures, REQUESTS_LISTED).map(
         ({ code, ...failure }): FailedRequests => ({ pool, what: failureText(code), ...failure }),
       ),
     )
     .sort((a, b) => b.count - a.count)
     .slice(0, REQUESTS_LISTED)
-  const slow = (asked === ALL ? poolsIn(all) : [asked])
+  const slow = (asked === ALL_POOLS ? listPoolNames(all) : [asked])
     .flatMap(pool =>
-      wholeOf(all, pool).slow.map(({ totalMs, ...path }) => ({
+      sumPoolOverRange(all, pool).slow.map(({ totalMs, ...path }) => ({
         pool,
         ...path,
         meanMs: Math.round(totalMs / Math.max(1, path.count)),
@@ -96,9 +96,9 @@ export function failuresOf(all: AllMetrics): FailureList {
     )
     .sort((a, b) => b.meanMs - a.meanMs)
     .slice(0, REQUESTS_LISTED)
-  const failed = Math.round(wholeOf(all, asked).failed)
+  const failed = Math.round(sumPoolOverRange(all, asked).failed)
   return {
-    ...coverageOf(all),
+    ...describeCoverage(all),
     failed,
     requests,
     slow: slow.length === 0 ? undefined : slow,
@@ -106,7 +106,7 @@ export function failuresOf(all: AllMetrics): FailureList {
   }
 }
 
-function coverageOf({ query: { range }, untilMs, responses, missing }: AllMetrics) {
+function describeCoverage({ query: { range }, untilMs, responses, missing }: AllMetrics) {
   const lacks = [...responses].flatMap(([balancer, { lacks, whole }]) =>
     (whole.isSampled ? [...lacks, 'sampled' as MetricsLack] : lacks).map(lack => ({ lack, balancer })),
   )
@@ -117,14 +117,14 @@ function coverageOf({ query: { range }, untilMs, responses, missing }: AllMetric
     ),
   )
   for (const [balancer, metrics] of responses) {
-    const gapMs = gapIn(metrics, metrics.whole.atMs, metrics.untilMs, metrics.whole)
+    const gapMs = computeGapMs(metrics, metrics.whole.atMs, metrics.untilMs, metrics.whole)
     if (gapMs > 0) notes.push(gapText(balancer, gapMs))
   }
   return { range, fromMs: untilMs - STEPS[range].rangeMs, untilMs, missing, notes }
 }
 
-function seriesOf(all: AllMetrics): MetricSeries {
-  const { range, pool = ALL } = all.query
+function buildSeries(all: AllMetrics): MetricSeries {
+  const { range, pool = ALL_POOLS } = all.query
   const { rangeMs, stepMs } = STEPS[range]
   const balancers = [...all.responses.values()].map(metrics => ({
     metrics,
@@ -137,20 +137,20 @@ function seriesOf(all: AllMetrics): MetricSeries {
     const parts = balancers.map(({ metrics, shiftMs, rollups }) => {
       const beginMs = atMs - shiftMs
       const rollup = rollups.get(beginMs)
-      return { rollup, gapMs: gapIn(metrics, beginMs, beginMs + stepMs, rollup) }
+      return { rollup, gapMs: computeGapMs(metrics, beginMs, beginMs + stepMs, rollup) }
     })
     const rollups = parts.flatMap(({ rollup }) => (rollup?.measuredMs ? rollup : []))
     const isPartial = sumOf(parts, 'gapMs') > 0 || undefined
-    if (rollups.length > 0) points.push({ atMs, ...pointOf(rollups, pool), isPartial })
+    if (rollups.length > 0) points.push({ atMs, ...buildPoint(rollups, pool), isPartial })
   }
-  return { stepMs, points, ...requestCountsOf(wholeOf(all, pool), rangeMs) }
+  return { stepMs, points, ...toRequestCounts(sumPoolOverRange(all, pool), rangeMs) }
 }
 
 /**
  * Adds up a pool's traffic in one time step to form a point of a chart.
  * @param rollups one rollup from each load balancer
  */
-function pointOf(rollups: readonly Rollup[], pool: string): Omit<MetricPoint, 'atMs'> {
+function buildPoint(rollups: readonly Rollup[], pool: string): Omit<MetricPoint, 'atMs'> {
   const parts = rollups.map(({ pools, measuredMs }) => {
     const tally = pools.get(pool) ?? emptyTally()
     const seconds = measuredMs / 1_000
@@ -169,7 +169,7 @@ function pointOf(rollups: readonly Rollup[], pool: string): Omit<MetricPoint, 'a
     failed: rounded(failed),
     clientErrors: rounded(clientErrors),
     waiting,
-    ...percentilesOf(times),
+    ...computePercentiles(times),
   }
 }
 
@@ -177,19 +177,24 @@ function pointOf(rollups: readonly Rollup[], pool: string): Omit<MetricPoint, 'a
  * Returns how many milliseconds of a period a load balancer did not measure, or 0 if that is less than
  * `GAP_MS_MIN`. `beginMs` and `endMs` are times on that load balancer's clock.
  */
-function gapIn(metrics: Counts, beginMs: number, endMs: number, rollup: Rollup | undefined): number {
+function computeGapMs(
+  metrics: Counts,
+  beginMs: number,
+  endMs: number,
+  rollup: Rollup | undefined,
+): number {
   const { sinceMs = metrics.untilMs, untilMs, whole } = metrics
   const expectedMs = Math.min(endMs, untilMs) - Math.max(beginMs, sinceMs, whole.atMs)
   const gapMs = expectedMs - (rollup?.measuredMs ?? 0)
   return gapMs >= GAP_MS_MIN ? gapMs : 0
 }
 
-function wholeOf({ responses }: AllMetrics, pool: string): Tally {
+function sumPoolOverRange({ responses }: AllMetrics, pool: string): Tally {
   const tallies = [...responses.values()].flatMap(({ whole }) => whole.pools.get(pool) ?? [])
   return tallies.reduce(addTally, emptyTally())
 }
 
-function poolsIn({ responses }: AllMetrics): string[] {
+function listPoolNames({ responses }: AllMetrics): string[] {
   const names = new Set([...responses.values()].flatMap(({ whole }) => [...whole.pools.keys()]))
-  return [...names].filter(name => name !== ALL).slice(0, POOLS_MAX)
+  return [...names].filter(name => name !== ALL_POOLS).slice(0, POOLS_MAX)
 }

@@ -1,12 +1,12 @@
 import { groupBy, sumOf } from '../../../base/tools/index.ts'
 import type { AccessRecord } from '../../../balancer/haproxy/index.ts'
-import { isAbandoned, isFailedCall, isOverLimit } from '../../../balancer/metrics/index.ts'
+import { isAbandoned, isFailedGrpcCall, isOverLimit } from '../../../balancer/metrics/index.ts'
 import { RECENT_MS } from '../alerts/cases.ts'
 import type { RequestCause } from '../alerts/request-alert.ts'
 
 const KEPT_MAX = 200
 /**
- * The maximum length of a request's method and path in a message. Paths are untrusted, so `nameOf`
+ * The maximum length of a request's method and path in a message. Paths are untrusted, so `formatRequest`
  * truncates them and replaces characters that are special to a shell.
  */
 const PATH_LENGTH_MAX = 80
@@ -33,8 +33,8 @@ export class RequestCauses {
    * refused requests comes first.
    */
   get refused(): { readonly address: string; readonly pool: string }[] {
-    return byFrequency(this.#refused, ({ client, pool }) => `${client} ${pool}`).flatMap(([first]) =>
-      first ? { address: first.client, pool: first.pool } : [],
+    return groupByFrequency(this.#refused, ({ client, pool }) => `${client} ${pool}`).flatMap(
+      ([first]) => (first ? { address: first.client, pool: first.pool } : []),
     )
   }
 
@@ -57,7 +57,7 @@ export class RequestCauses {
       .filter(request => atMs - request.atMs < RECENT_MS)
       .slice(-KEPT_MAX)
     const added = earlyEnds.flatMap(request => {
-      const code = codeOf(request)
+      const code = classifyRequestFailure(request)
       return code === undefined ? [] : [{ ...request, code }]
     })
     const recent = [...this.#requests, ...added].filter(request => atMs - request.atMs < RECENT_MS)
@@ -68,12 +68,14 @@ export class RequestCauses {
    * Groups the requests since `sinceMs` by cause and pool, and returns one entry per group, with the
    * most frequent first.
    */
-  since(sinceMs: number): RequestCause[] {
+  listSince(sinceMs: number): RequestCause[] {
     const recent = this.#requests.filter(({ atMs }) => atMs >= sinceMs)
-    return byFrequency(recent, ({ code, pool }) => `${code} ${pool}`).flatMap(group => {
+    return groupByFrequency(recent, ({ code, pool }) => `${code} ${pool}`).flatMap(group => {
       const [first] = group
       if (first === undefined) return []
-      const requests = byFrequency(group, nameOf).flatMap(same => same.slice(0, 1).map(nameOf))
+      const requests = groupByFrequency(group, formatRequest).flatMap(same =>
+        same.slice(0, 1).map(formatRequest),
+      )
       // Round to 100 ms, because a client's timeout of 3 s is logged as 2,998 ms, which messages would
       // round down.
       const tookMs = Math.min(...group.map(({ durationMs }) => Math.round(durationMs / 100) * 100))
@@ -82,7 +84,7 @@ export class RequestCauses {
   }
 }
 
-function codeOf(request: AccessRecord): RequestCause['code'] | undefined {
+function classifyRequestFailure(request: AccessRecord): RequestCause['code'] | undefined {
   if (request.isSuspect) return 'request-crashes'
   if (request.server === undefined) return undefined
   if (request.ending === 'PH' && request.status === 502) return 'response-refused'
@@ -90,14 +92,14 @@ function codeOf(request: AccessRecord): RequestCause['code'] | undefined {
   if (request.ending === 'sH') return 'request-timed-out'
   if (request.ending === 'sD' && request.status !== 101) return 'response-timed-out'
   if (request.ending === 'SD' && request.status !== 101) return 'response-broken'
-  if (isFailedCall(request)) return 'call-failed'
+  if (isFailedGrpcCall(request)) return 'call-failed'
   return isAbandoned(request) ? 'request-abandoned' : undefined
 }
 
-function nameOf({ method, path }: AccessRecord): string {
+function formatRequest({ method, path }: AccessRecord): string {
   return `${method} ${path}`.slice(0, PATH_LENGTH_MAX).replace(/[^\w /.%~@:,=+-]/g, '_')
 }
 
-function byFrequency<T>(items: readonly T[], keyOf: (item: T) => string): T[][] {
+function groupByFrequency<T>(items: readonly T[], keyOf: (item: T) => string): T[][] {
   return [...groupBy(items, keyOf).values()].sort((a, b) => b.length - a.length)
 }

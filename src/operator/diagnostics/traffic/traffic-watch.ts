@@ -1,8 +1,8 @@
 import { groupBy, sumOf } from '../../../base/tools/index.ts'
-import type { NotableVisitors } from '../../../balancer/haproxy/index.ts'
+import type { NotableClients } from '../../../balancer/haproxy/index.ts'
 import {
   type PoolSample,
-  rateOf,
+  computeRequestRate,
   RECENT_REQUESTS_MIN,
   type Sample,
 } from '../../../balancer/metrics/index.ts'
@@ -28,7 +28,7 @@ const MISSED_FAILURES_MAX = 6
  * The minimum number and share of failed requests for the `requests-fail` alert. A scanner alone can
  * cause one or two failures.
  */
-const FAILED = { countMin: 3, shareMin: 0.01 }
+const FAILURE_THRESHOLDS = { countMin: 3, shareMin: 0.01 }
 /**
  * The thresholds at which `requests-fail` becomes critical. At least `visitorsMin` clients must be
  * affected, and the failures must reach `countMin` and `shareMin` even without the client that has the
@@ -44,7 +44,7 @@ const PROXY = { shareMin: 0.5, requestsMin: 3 }
  * The number of unparsable requests within ten minutes that triggers an alert. Scanners always send a
  * few requests that are not HTTP.
  */
-const UNREAD_MIN = 10
+const UNPARSABLE_REQUESTS_MIN = 10
 /** The maximum number of additional addresses that the `client-limited` alert names. */
 const OTHERS_MAX = 4
 
@@ -58,7 +58,7 @@ export class TrafficWatch {
   /** The time of the last failure in each pool that has a failure in `#samples`. */
   readonly #failedAtMs = new Map<string, number>()
   readonly #causes = new RequestCauses()
-  #visitors: NotableVisitors = { full: undefined, proxies: [], limited: [], addressCount: 0 }
+  #notableClients: NotableClients = { full: undefined, proxies: [], limited: [], addressCount: 0 }
   #alerts: readonly RequestAlert[] = []
 
   /** The alerts whose conditions were true at the last sample. */
@@ -77,35 +77,36 @@ export class TrafficWatch {
       if (nowMs - atMs >= WINDOW_MS.max) this.#failedAtMs.delete(pool)
     const { atMs, wallMs, spanMs, pools } = sample
     this.#samples = [{ atMs, wallMs, spanMs, pools, refused: sample.refused }, ...this.#samples]
-    for (const [pool, counts] of pools) if (failedIn(counts) > 0) this.#failedAtMs.set(pool, atMs)
+    for (const [pool, counts] of pools) if (countFailed(counts) > 0) this.#failedAtMs.set(pool, atMs)
     this.#causes.add(sample.earlyEnds, wallMs)
-    this.#visitors = sample.visitors ?? this.#visitors
+    this.#notableClients = sample.visitors ?? this.#notableClients
     const refused = this.#causes.unread
     this.#alerts = [
       ...[...pools].flatMap(([pool, { queued }]) => [
         ...(queued > 0 ? [{ code: 'requests-queue', pool, queued } as const] : []),
-        ...this.#failuresIn(pool, nowMs),
+        ...this.#findFailureAlerts(pool, nowMs),
       ]),
-      ...this.#causes.since(0).filter(isLasting),
-      ...this.#visitorAlerts(nowMs),
-      ...(refused >= UNREAD_MIN ? [{ code: 'request-too-large', refused } as const] : []),
+      ...this.#causes.listSince(0).filter(isLasting),
+      ...this.#findClientAlerts(nowMs),
+      ...(refused >= UNPARSABLE_REQUESTS_MIN ? [{ code: 'request-too-large', refused } as const] : []),
     ]
   }
 
-  #failuresIn(pool: string, nowMs: number): RequestAlert[] {
+  #findFailureAlerts(pool: string, nowMs: number): RequestAlert[] {
     if (!this.#failedAtMs.has(pool)) return []
-    const long = this.#window(pool, nowMs, LASTING_REQUESTS_MIN)
+    const long = this.#selectWindow(pool, nowMs, LASTING_REQUESTS_MIN)
     const { samples, begun, fromMs } = long.goesOn
       ? long
-      : this.#window(pool, nowMs, RECENT_REQUESTS_MIN)
-    const failed = sumOf(samples, failedIn)
+      : this.#selectWindow(pool, nowMs, RECENT_REQUESTS_MIN)
+    const failed = sumOf(samples, countFailed)
     const requests = Math.max(begun, failed) // A request can start before the window and fail inside it.
-    if (failed < Math.max(FAILED.countMin, FAILED.shareMin * requests)) return []
+    if (failed < Math.max(FAILURE_THRESHOLDS.countMin, FAILURE_THRESHOLDS.shareMin * requests))
+      return []
     const cause =
       this.#causes
-        .since(fromMs)
+        .listSince(fromMs)
         .find(found => found.pool === pool && found.code !== 'response-timed-out') ??
-      errorResponsesIn(pool, samples)
+      findErrorResponses(pool, samples)
     return [
       { code: 'requests-fail', pool, requests, failed, cause, isWidespread: isWidespread(samples) },
     ]
@@ -116,7 +117,7 @@ export class TrafficWatch {
    * In the result, `goesOn` is true if the failures have lasted for more than 10 s and have not
    * stopped.
    */
-  #window(pool: string, nowMs: number, requestsMin: number) {
+  #selectWindow(pool: string, nowMs: number, requestsMin: number) {
     const samples: PoolSample[] = []
     const failing: { readonly atMs: number; readonly requestsSince: number }[] = []
     let [begun, fromMs] = [0, 0]
@@ -124,7 +125,7 @@ export class TrafficWatch {
       if (nowMs - atMs >= WINDOW_MS.min && begun >= requestsMin) break
       const sample = pools.get(pool)
       if (sample !== undefined) samples.push(sample)
-      if (sample && failedIn(sample) > 0) failing.push({ atMs, requestsSince: begun })
+      if (sample && countFailed(sample) > 0) failing.push({ atMs, requestsSince: begun })
       begun += sample?.requests ?? 0
       fromMs = wallMs - spanMs
     }
@@ -133,13 +134,13 @@ export class TrafficWatch {
       last !== undefined &&
       first !== undefined &&
       last.atMs - first.atMs > WINDOW_MS.min &&
-      last.requestsSince * sumOf(samples, failedIn) <=
+      last.requestsSince * sumOf(samples, countFailed) <=
         MISSED_FAILURES_MAX * (first.requestsSince - last.requestsSince)
     return { samples, begun, fromMs, goesOn }
   }
 
-  #visitorAlerts(nowMs: number): RequestAlert[] {
-    const { full, proxies, limited } = this.#visitors
+  #findClientAlerts(nowMs: number): RequestAlert[] {
+    const { full, proxies, limited } = this.#notableClients
     const refused = sumOf(
       this.#samples.filter(({ atMs }) => nowMs - atMs < WINDOW_MS.min),
       'refused',
@@ -158,7 +159,7 @@ export class TrafficWatch {
       alerts.push({ code: 'client-limited', ...worst, others: [...others].slice(0, OTHERS_MAX) })
     }
     if (proxies.length === 0) return alerts
-    const requests = this.#samples.reduce((sum, sample) => sum + rateOf(sample), 0)
+    const requests = this.#samples.reduce((sum, sample) => sum + computeRequestRate(sample), 0)
     if (sumOf(proxies, 'forwarded') >= Math.max(PROXY.requestsMin, PROXY.shareMin * requests)) {
       const addresses = proxies
         .toSorted((a, b) => b.forwarded - a.forwarded)
@@ -173,19 +174,19 @@ export class TrafficWatch {
  * Counts the failed requests in a sample, excluding those that were refused because of a limit. Limits
  * have separate alerts, so a client can't wake up an operator by flooding the site until it is refused.
  */
-function failedIn({ failed, limited }: PoolSample): number {
+function countFailed({ failed, limited }: PoolSample): number {
   return failed - limited
 }
 
 function isWidespread(samples: readonly PoolSample[]): boolean {
-  const byVisitor = new Map<string, number>()
-  for (const [visitor, count] of samples.flatMap(({ failedByVisitor }) => [...failedByVisitor]))
-    byVisitor.set(visitor, count + (byVisitor.get(visitor) ?? 0))
-  const [most = 0, ...others] = [...byVisitor.values()].sort((a, b) => b - a)
+  const byClient = new Map<string, number>()
+  for (const [client, count] of samples.flatMap(({ failedByVisitor }) => [...failedByVisitor]))
+    byClient.set(client, count + (byClient.get(client) ?? 0))
+  const [most = 0, ...others] = [...byClient.values()].sort((a, b) => b - a)
   const failed = others.reduce((sum, count) => sum + count, 0)
   const { visitorsMin, countMin, shareMin } = WIDESPREAD
   const requests = sumOf(samples, 'requests') - most
-  return byVisitor.size >= visitorsMin && failed >= Math.max(countMin, shareMin * requests)
+  return byClient.size >= visitorsMin && failed >= Math.max(countMin, shareMin * requests)
 }
 
 function isLasting(cause: RequestCause): cause is RequestCause & RequestAlert {
@@ -196,7 +197,7 @@ function isLasting(cause: RequestCause): cause is RequestCause & RequestAlert {
  * Finds the requests to which servers responded with a 5xx status, with the most frequent first.
  * Returns undefined if there are none.
  */
-function errorResponsesIn(pool: string, samples: readonly PoolSample[]): RequestCause | undefined {
+function findErrorResponses(pool: string, samples: readonly PoolSample[]): RequestCause | undefined {
   const errors = samples.flatMap(({ failures }) =>
     failures.filter(({ code, path }) => code === 'server-error' && path !== '*'),
   )

@@ -3,25 +3,30 @@ import type { AddressReport, DrainReport, HistoryRecord } from '../../../cluster
 import { hasTunnel } from '../drivers/link.ts'
 import type { HostFacts } from '../responses.ts'
 import { type Clock, deferred, formatAddress, groupBy, ipToBytes } from '../../../base/tools/index.ts'
-import { addressUseOf } from '../../../balancer/drain/index.ts'
+import { countAddressUse } from '../../../balancer/drain/index.ts'
 import type { ServerStatus } from '../../../balancer/haproxy/index.ts'
 import { toBalancerProblem } from '../../../balancer/haproxy/sentences.ts'
 import type { EventLogQuery } from '../../../base/event-log/index.ts'
-import { drainedAmong, memberOf, SERVER_NAME, toNamedServer } from '../../../balancer/pool/index.ts'
+import {
+  createDrainedServerFinder,
+  toMemberName,
+  SERVER_NAME,
+  toNamedServer,
+} from '../../../balancer/pool/index.ts'
 import { findReplicas } from '../../../replicas/autoscaler/index.ts'
 import type { SerfMember } from '../../../gossip/serf/index.ts'
 import {
-  applicationsIn,
-  balancersIn,
+  listAnnouncedApplications,
+  listAliveBalancers,
   isBalancer,
-  isServerAddress,
-  otherBalancers,
+  isAllowedServerAddress,
+  listOtherBalancers,
   readableTags,
   readPortRanges,
   recordOf,
-  traefikAgentsIn,
+  listTraefikAgents,
 } from '../../../cluster/tags/index.ts'
-import { fromShared, limitedToWarnings } from '../alerts/alert.ts'
+import { fromShared, limitToWarnings } from '../alerts/alert.ts'
 import type {
   AgentFacts,
   BalancerFacts,
@@ -30,11 +35,11 @@ import type {
   Facts,
   MemberFacts,
 } from '../alerts/facts.ts'
-import { environmentsOf, localFacts } from './local-facts.ts'
+import { listHashedEnvironments, collectLocalFacts } from './local-facts.ts'
 import { runsServices } from './other-agents.ts'
 import { findSites } from './site-search.ts'
 import type { Sources } from './sources.ts'
-import { matchesMember, nameInEventLog } from './search-term.ts'
+import { matchesMember, resolveEventLogName } from './search-term.ts'
 
 const CONDITIONS = ['stopping', 'starting', 'overloaded'] as const
 const PROBE_MS = 1_500
@@ -67,8 +72,8 @@ export async function collectFacts(
 ): Promise<Facts> {
   const { serf, balancer, eventLog, clock } = sources
   const node = serf.local().name
-  const known = sources.overview.known()
-  const replicas = findReplicas(known, searchTerm)
+  const knownReplicas = sources.overview.known()
+  const replicas = findReplicas(knownReplicas, searchTerm)
   // The first replica has the same name as its service, but a query for that name is about all
   // replicas.
   const service = replicas === undefined ? findLocalService(sources, searchTerm) : undefined
@@ -77,22 +82,22 @@ export async function collectFacts(
     service?.endpoint === undefined
       ? (replicas?.pool ?? searchTerm)
       : `${node}:${service.endpoint.port}`
-  const local = await localFacts(sources, isQuick ? 0 : PROBE_MS, sharedName)
+  const local = await collectLocalFacts(sources, isQuick ? 0 : PROBE_MS, sharedName)
   const services = local.services.filter(({ name }) => service === undefined || name === service.name)
-  const own = { ...local, services }
-  const members = findMembers(sources, service === undefined ? sharedName : node, own)
+  const localAgentFacts = { ...local, services }
+  const members = findMembers(sources, service === undefined ? sharedName : node, localAgentFacts)
   const recordQuery =
     searchTerm === undefined
       ? { kinds: NODE_RECORDS }
-      : { subject: nameInEventLog(searchTerm, own.servers) }
+      : { subject: resolveEventLogName(searchTerm, localAgentFacts.servers) }
   const [others, drains, records, balancerFacts, scaled, addresses, checked] = await Promise.all([
     isQuick
       ? { responses: [...sources.others.lastResponses()], silent: [] }
-      : askOthers(sources, members, own, sharedName),
-    isQuick ? localDrains(sources, own) : readDrains(sources),
+      : askOthers(sources, members, localAgentFacts, sharedName),
+    isQuick ? localDrains(sources, localAgentFacts) : readDrains(sources),
     isQuick ? [] : readRecords(sources, recordQuery),
     readBalancerFacts(sources, isQuick),
-    isQuick ? known : sources.overview.ask(searchTerm),
+    isQuick ? knownReplicas : sources.overview.ask(searchTerm),
     readAddresses(sources, searchTerm),
     isQuick || searchTerm !== undefined ? [] : sources.slowChecks(),
   ])
@@ -100,14 +105,22 @@ export async function collectFacts(
     balancer?.status().pools.flatMap(pool => pool.servers) ?? [],
     ({ ip }) => ip,
   )
-  const all = [own, ...others.responses.map(([name, response]) => factsFrom(name, response))]
-  const last = [...sources.others.lastResponses()]
-  const environments = [[node, { environments: environmentsOf(sources) }] as const, ...last]
+  const all = [
+    localAgentFacts,
+    ...others.responses.map(([name, response]) => attributeFactsToAgent(name, response)),
+  ]
+  const cachedResponses = [...sources.others.lastResponses()]
+  const environments = [
+    [node, { environments: listHashedEnvironments(sources) }] as const,
+    ...cachedResponses,
+  ]
   return {
     searchTerm,
     node,
     isAboutService: service !== undefined,
-    members: members.map(member => memberFacts(sources, member, records, serversByIp.get(member.ip))),
+    members: members.map(member =>
+      buildMemberFacts(sources, member, records, serversByIp.get(member.ip)),
+    ),
     servers: all.flatMap(agent => agent.servers),
     services: all.flatMap(agent => agent.services),
     pools: all.flatMap(agent => agent.pools),
@@ -121,7 +134,7 @@ export async function collectFacts(
     undeployed: sources.undeployed(),
     titles: balancer?.titles() ?? new Map(),
     balancer: balancerFacts,
-    cluster: clusterFacts(sources),
+    cluster: buildClusterFacts(sources),
     raised: [
       ...serf.alerts(),
       ...sources.raised(),
@@ -129,8 +142,8 @@ export async function collectFacts(
       ...checked,
     ],
     reported: [
-      ...last.flatMap(([host, { alerts }]) =>
-        limitedToWarnings(alerts.map(alert => ({ ...fromShared(alert, clock.wallMs()), host }))),
+      ...cachedResponses.flatMap(([host, { alerts }]) =>
+        limitToWarnings(alerts.map(alert => ({ ...fromShared(alert, clock.wallMs()), host }))),
       ),
       ...sources.reported(),
     ],
@@ -158,7 +171,11 @@ function findLocalService({ services, serf, balancer }: Sources, searchTerm: str
  * Finds the members that the search term refers to. Without a search term, a load balancer returns all
  * members, and any other node returns only itself and the members that have failed.
  */
-function findMembers(sources: Sources, searchTerm: string | undefined, own: AgentFacts): SerfMember[] {
+function findMembers(
+  sources: Sources,
+  searchTerm: string | undefined,
+  localAgentFacts: AgentFacts,
+): SerfMember[] {
   const { serf, balancer } = sources
   const all = serf.members().filter(({ status }) => status !== 'none')
   if (searchTerm === undefined)
@@ -166,14 +183,14 @@ function findMembers(sources: Sources, searchTerm: string | undefined, own: Agen
       ? all.filter(({ name, status }) => name === serf.local().name || status === 'failed')
       : all
   const names = new Set([
-    ...own.services.map(({ node }) => node),
-    ...own.servers.flatMap(({ pool, name, address }) => [
+    ...localAgentFacts.services.map(({ node }) => node),
+    ...localAgentFacts.servers.flatMap(({ pool, name, address }) => [
       name,
-      memberOf(toNamedServer(pool, name, address)),
+      toMemberName(toNamedServer(pool, name, address)),
     ]),
   ])
   return all.filter(
-    member => names.has(member.name) || matchesMember(searchTerm, member, defaultPoolOf(sources)),
+    member => names.has(member.name) || matchesMember(searchTerm, member, getDefaultPool(sources)),
   )
 }
 
@@ -181,7 +198,7 @@ function findMembers(sources: Sources, searchTerm: string | undefined, own: Agen
  * Returns the pool that plain Serf members belong to, which is `plain_pool` on a load balancer and
  * `web` elsewhere.
  */
-function defaultPoolOf({ balancer }: Sources): string {
+function getDefaultPool({ balancer }: Sources): string {
   return balancer?.settings().plain_pool ?? 'web'
 }
 
@@ -194,7 +211,7 @@ function defaultPoolOf({ balancer }: Sources): string {
 async function askOthers(
   sources: Sources,
   members: readonly SerfMember[],
-  own: AgentFacts,
+  localAgentFacts: AgentFacts,
   searchTerm?: string,
 ) {
   const { serf, balancer, others } = sources
@@ -204,12 +221,12 @@ async function askOthers(
     return { responses: [...others.lastResponses()], silent }
   }
   const isReady = (member: string) =>
-    own.servers.some(({ name, state }) => name === member && state === 'ready')
+    localAgentFacts.servers.some(({ name, state }) => name === member && state === 'ready')
   const nodes = members
     .filter(member => member.name !== self && runsServices(member))
     .map(({ name }) => name)
     .sort((a, b) => Number(isReady(a)) - Number(isReady(b)))
-  const balancers = balancer === undefined ? otherBalancers(serf) : []
+  const balancers = balancer === undefined ? listOtherBalancers(serf) : []
   const { responses, silent } = await others.askAbout([...balancers, ...nodes], searchTerm ?? self)
   return { responses: [...responses], silent }
 }
@@ -218,7 +235,7 @@ async function askOthers(
  * Labels each fact with the name of the agent that was queried, so that an agent can't respond in the
  * name of another.
  */
-function factsFrom(node: string, { services, pools, servers }: HostFacts): AgentFacts {
+function attributeFactsToAgent(node: string, { services, pools, servers }: HostFacts): AgentFacts {
   return {
     services: services.map(service => ({ ...service, node })),
     pools: pools.map(pool => ({ ...pool, balancer: node })),
@@ -233,14 +250,14 @@ function factsFrom(node: string, { services, pools, servers }: HostFacts): Agent
 function localDrains({ balancer, addresses }: Sources, { servers }: AgentFacts): DrainFacts[] {
   const records = balancer?.drains.active() ?? []
   if (records.length === 0) return []
-  const serversOf = drainedAmong(
+  const findDrainedServers = createDrainedServerFinder(
     servers.map(({ pool, name, address, traffic }) => ({
       traffic,
       ...toNamedServer(pool, name, address),
     })),
   )
   return records.map(record => {
-    const drained = serversOf(record)
+    const drained = findDrainedServers(record)
     return {
       server: record.server,
       pool: record.pool,
@@ -253,34 +270,35 @@ function localDrains({ balancer, addresses }: Sources, { servers }: AgentFacts):
       heldBack: record.forced
         ? undefined
         : drained.find(server => balancer?.drains.isSuspendedIn(server.pool))?.pool,
-      addresses: record.pool === undefined ? addressUseOf(addresses(), record.server) : undefined,
+      addresses: record.pool === undefined ? countAddressUse(addresses(), record.server) : undefined,
       silent: [],
     }
   })
 }
 
 async function readDrains({ clock, drains }: Sources): Promise<readonly DrainReport[]> {
-  return (await withLimit(clock, drains())) ?? []
+  return (await withReadTimeout(clock, drains())) ?? []
 }
 
 async function readAddresses(sources: Sources, searchTerm = ''): Promise<readonly AddressReport[]> {
   const { serf, clock, balancer } = sources
   if (balancer !== undefined) return sources.addresses()
-  const mayBeAboutOne = ipToBytes(searchTerm) !== undefined || balancersIn(serf).includes(searchTerm)
-  return (mayBeAboutOne && (await withLimit(clock, sources.askForAddresses()))) || []
+  const mayBeAboutOne =
+    ipToBytes(searchTerm) !== undefined || listAliveBalancers(serf).includes(searchTerm)
+  return (mayBeAboutOne && (await withReadTimeout(clock, sources.askForAddresses()))) || []
 }
 
 async function readRecords(
   { clock, eventLog }: Sources,
   query: EventLogQuery,
 ): Promise<HistoryRecord[]> {
-  const page = await withLimit(clock, eventLog.read({ ...query, limit: RECORDS_MAX }))
+  const page = await withReadTimeout(clock, eventLog.read({ ...query, limit: RECORDS_MAX }))
   return (page?.records ?? []).map(
     record => ({ ...record, at: new Date(record.at).toISOString() }) as HistoryRecord,
   )
 }
 
-function memberFacts(
+function buildMemberFacts(
   sources: Sources,
   member: SerfMember,
   records: readonly HistoryRecord[],
@@ -288,19 +306,19 @@ function memberFacts(
 ): MemberFacts {
   const { serf, clock, balancer } = sources
   const { name, ip, status, tags, goneAtMs } = member
-  const { ranges, refused } = readPortRanges(member, defaultPoolOf(sources))
+  const { ranges, refused } = readPortRanges(member, getDefaultPool(sources))
   const change = records.findLast(record => hasNewStatus(record, name, status))
   const recordAgeMs = change && Math.max(0, clock.wallMs() - Date.parse(change.at))
   const statusAgeMs = goneAtMs > 0 ? clock.nowMs() - goneAtMs : recordAgeMs
   const problems = [...refused]
   if (balancer !== undefined && ranges.length > 0) {
-    if (!isServerAddress(ip, serf.local().ip))
+    if (!isAllowedServerAddress(ip, serf.local().ip))
       problems.push(`other hosts cannot reach its address ${ip}; bind or advertise a different address`)
     if (!SERVER_NAME.test(name)) problems.push('its name is not a valid server name')
   }
   const isRival = (server: ServerStatus) =>
     ranges.some(({ port, lastPort }) => port <= server.port && server.port <= lastPort) &&
-    memberOf(server) !== name
+    toMemberName(server) !== name
   const rival = status === 'alive' && ranges.length > 0 ? serversAtItsIp.find(isRival) : undefined
   return {
     name,
@@ -322,24 +340,24 @@ function hasNewStatus(record: HistoryRecord, member: string, status: string): bo
   return record.after.status === status && record.before?.status !== status
 }
 
-function clusterFacts(sources: Sources): ClusterFacts {
+function buildClusterFacts(sources: Sources): ClusterFacts {
   const { serf, clock, hasJoinList } = sources
   const members = serf.members()
   const failed = members.filter(({ status }) => status === 'failed')
-  const applicationsOf = (hosts: readonly SerfMember[]) => [
-    ...new Set(hosts.flatMap(member => applicationsIn(member))),
+  const listApplications = (hosts: readonly SerfMember[]) => [
+    ...new Set(hosts.flatMap(member => listAnnouncedApplications(member))),
   ]
   return {
     alive: members.filter(({ status }) => status === 'alive').length,
     failed: failed.map(({ name }) => name),
     failedTogether: countFailedTogether(failed, clock.nowMs()),
     left: members.filter(({ status }) => status === 'left').length,
-    balancers: balancersIn(serf),
-    applications: applicationsOf(members),
-    routedApplications: applicationsOf(
+    balancers: listAliveBalancers(serf),
+    applications: listApplications(members),
+    routedApplications: listApplications(
       members.filter(({ status, tags }) => status === 'alive' && isBalancer(tags)),
     ),
-    ...(traefikAgentsIn(serf).length > 0 && { hasTraefik: true }),
+    ...(listTraefikAgents(serf).length > 0 && { hasTraefik: true }),
     ...(failed.length > 0 && hasTunnel() && { hasTunnel: true }),
     isAlone: members.length <= 1 && hasJoinList,
     conditions: members.flatMap(member =>
@@ -349,7 +367,7 @@ function clusterFacts(sources: Sources): ClusterFacts {
         condition,
         status: member.status,
         goneMs: ['failed', 'left'].includes(member.status) ? clock.nowMs() - member.goneAtMs : 0,
-        applications: applicationsIn(member),
+        applications: listAnnouncedApplications(member),
       })),
     ),
   }
@@ -374,7 +392,7 @@ async function readBalancerFacts(
   // Read the files again after an error even in quick mode, because `fileProblem` also clears the alert
   // once the error has been corrected.
   const readsFiles = !isQuick || sources.raised().some(raised => 'message' in raised)
-  const fileProblem = readsFiles ? await withLimit(clock, sources.fileProblem()) : undefined
+  const fileProblem = readsFiles ? await withReadTimeout(clock, sources.fileProblem()) : undefined
   if (balancer === undefined) return undefined
   const { haproxy, reloads, problem, drifts, missingSettings, detections } = balancer.status()
   return {
@@ -390,7 +408,7 @@ async function readBalancerFacts(
 }
 
 /** Waits for `work`, but returns undefined if it takes longer than `READ_TIMEOUT_MS`. */
-async function withLimit<T>(clock: Clock, work: Promise<T>): Promise<T | undefined> {
+async function withReadTimeout<T>(clock: Clock, work: Promise<T>): Promise<T | undefined> {
   const timeout = deferred<undefined>()
   const timer = clock.after(READ_TIMEOUT_MS, () => timeout.resolve(undefined))
   return Promise.race([work, timeout.promise]).finally(() => timer.cancel())

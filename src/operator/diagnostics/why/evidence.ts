@@ -1,7 +1,7 @@
 /** Formats the facts behind the alerts for the API. */
 import {
   type AddressReport,
-  placesOf,
+  describeReplicasByHost,
   type WhyEvidence,
   type WhyFact,
 } from '../../../cluster/api/index.ts'
@@ -10,7 +10,7 @@ import { toOneLine } from '../../../base/tools/index.ts'
 import type { Detection } from '../../../balancer/pool/index.ts'
 import type { LabeledServerStatus } from '../../../balancer/routes/index.ts'
 import { addressBalancerText, addressRole } from '../../../balancer/vip/sentences.ts'
-import { addressesIn } from '../alerts/addresses.ts'
+import { findMatchingVirtualIps } from '../alerts/addresses.ts'
 import { makeAlert } from '../alerts/alert.ts'
 import type {
   BalancerFacts,
@@ -22,7 +22,7 @@ import type {
 } from '../alerts/facts.ts'
 import { findReplicas, type Replicas } from '../../../replicas/autoscaler/index.ts'
 import { toSentence } from '../alerts/to-sentence.ts'
-import { scaleReport } from './scale.ts'
+import { toScaleReport } from './scale.ts'
 
 /**
  * A list of servers, services or members is shown in full if it has at most this many entries. A longer
@@ -34,9 +34,9 @@ const SHOWN_MAX = 40
 /**
  * Returns one block of facts for each service, member, server, drain and detection that is relevant to
  * the query.
- * @param isWell true if the result of the query contains no fault
+ * @param isHealthy true if the result of the query contains no fault
  */
-export function evidenceOf(facts: Facts, isWell: boolean): WhyEvidence[] {
+export function buildEvidence(facts: Facts, isHealthy: boolean): WhyEvidence[] {
   const { node, balancer, eventLogProblem, searchTerm } = facts
   const isAboutNode = searchTerm === undefined || searchTerm === node || searchTerm === 'haproxy'
   const subjects = [...facts.members, ...facts.servers]
@@ -48,7 +48,7 @@ export function evidenceOf(facts: Facts, isWell: boolean): WhyEvidence[] {
   // for every healthy server.
   const isAboutSite = facts.pools.some(({ name }) => name === searchTerm) || facts.routes?.length
   const hasSeveralServers = new Set(facts.servers.map(({ address }) => address)).size > 1
-  const allMax = isAboutSite || (isWell && hasSeveralServers) ? 1 : SHOW_ALL_MAX
+  const allMax = isAboutSite || (isHealthy && hasSeveralServers) ? 1 : SHOW_ALL_MAX
   const selectShown = <T>(all: readonly T[], hasProblem: (item: T) => boolean) =>
     (all.length <= allMax ? all : all.filter(hasProblem)).slice(0, SHOWN_MAX)
   const services = selectShown(facts.services, service => service.state !== 'ready' || service.isFrozen)
@@ -65,7 +65,7 @@ export function evidenceOf(facts: Facts, isWell: boolean): WhyEvidence[] {
   const replicas = facts.isAboutService ? undefined : findReplicas(facts.scaled, searchTerm)
   return [
     ...(replicas === undefined ? [] : [replicaEvidence(node, replicas)]),
-    ...addressesIn(facts).map(address => addressEvidence(node, address)),
+    ...findMatchingVirtualIps(facts).map(address => addressEvidence(node, address)),
     ...services.flatMap(serviceEvidence),
     ...selectShown(
       isAboutNode ? [] : (facts.containers ?? []),
@@ -79,20 +79,20 @@ export function evidenceOf(facts: Facts, isWell: boolean): WhyEvidence[] {
     ...(isAboutNode || facts.raised.length > 0 ? [clusterEvidence(facts)] : []),
     ...(eventLogProblem === undefined
       ? []
-      : [block('balancer', 'event-log', node, { problem: eventLogProblem })]),
+      : [createEvidenceBlock('balancer', 'event-log', node, { problem: eventLogProblem })]),
   ]
 }
 
 function replicaEvidence(node: string, replicas: Replicas): WhyEvidence {
-  const { name, min, max, desired, serving, starting, need, hosts } = scaleReport(replicas)
-  return block('replicas', name, node, {
+  const { name, min, max, desired, serving, starting, need, hosts } = toScaleReport(replicas)
+  return createEvidenceBlock('replicas', name, node, {
     min,
     max,
     desired,
     serving,
     starting,
     need,
-    hosts: placesOf(hosts),
+    hosts: describeReplicasByHost(hosts),
   })
 }
 
@@ -102,17 +102,24 @@ function addressEvidence(node: string, address: AddressReport): WhyEvidence {
     balancer =>
       `${balancer.name}: ${addressRole(address, balancer)}, ${addressBalancerText(address, balancer)}`,
   )
-  return block('virtual IP', ip, node, { active, movingTo, balancers })
+  return createEvidenceBlock('virtual IP', ip, node, { active, movingTo, balancers })
 }
 
 function containerEvidence({ container, routes, address }: LabeledServerStatus): WhyEvidence {
   const { name, host, project, service, image, health } = container
-  return block('container', name, host, { project, service, image, health, routes, address })
+  return createEvidenceBlock('container', name, host, {
+    project,
+    service,
+    image,
+    health,
+    routes,
+    address,
+  })
 }
 
 function serviceEvidence(service: ServiceFacts): WhyEvidence[] {
   const { node, name, state, stateAgeMs, pid, restarts, reason, pool, port } = service
-  const process = block('process', name, node, {
+  const process = createEvidenceBlock('process', name, node, {
     state,
     sinceMs: stateAgeMs,
     pid,
@@ -131,7 +138,7 @@ function serviceEvidence(service: ServiceFacts): WhyEvidence[] {
 function memberEvidence({ node, raised }: Facts, member: MemberFacts): WhyEvidence {
   const { name, status, statusAgeMs, address, refused, rival } = member
   const hasOtherKey = raised.some(alert => alert.code === 'key-mismatch' && alert.member === name)
-  return block('gossip', name, node, {
+  return createEvidenceBlock('gossip', name, node, {
     status,
     sinceMs: statusAgeMs,
     address,
@@ -148,7 +155,7 @@ function serverEvidence(server: ServerFacts): WhyEvidence[] {
   const { address, state, reason, slot, status, weight, haproxyWeight, downs } = server
   const { balancer, check, traffic, drift, statusAgeMs } = server
   const name = `${server.pool}/${server.name}`
-  const haproxy = block('haproxy', name, balancer, {
+  const haproxy = createEvidenceBlock('haproxy', name, balancer, {
     address,
     state,
     reason,
@@ -166,7 +173,8 @@ function serverEvidence(server: ServerFacts): WhyEvidence[] {
     checksFailed: check?.failed,
     changedByHand: drift && `${drift.outcome}, ${Math.round(drift.agoMs / 1000)} s ago`,
   })
-  const trafficBlocks = traffic === undefined ? [] : [block('traffic', name, balancer, { ...traffic })]
+  const trafficBlocks =
+    traffic === undefined ? [] : [createEvidenceBlock('traffic', name, balancer, { ...traffic })]
   return [haproxy, ...probeEvidence(name, balancer, server.probe), ...trafficBlocks]
 }
 
@@ -175,7 +183,7 @@ function probeEvidence(about: string, seenBy: string, probe: ProbeFacts | undefi
   const { request, problem, code, body, tookMs } = probe
   const response = problem ?? (code === undefined ? 'good' : `answered ${code}`)
   return [
-    block('readiness', about, seenBy, {
+    createEvidenceBlock('readiness', about, seenBy, {
       asked: request,
       response,
       body: body && toOneLine(body),
@@ -188,7 +196,7 @@ function drainEvidence(node: string, drain: DrainFacts): WhyEvidence {
   const { pool, by, since, reason, sessions, oldestMs, done, heldBack, silent } = drain
   const forced = drain.forced || undefined
   const facts = { pool, by, since, reason, forced, sessions, oldestMs, done, heldBack, silent }
-  return block('drain', drain.server, node, facts)
+  return createEvidenceBlock('drain', drain.server, node, facts)
 }
 
 /**
@@ -197,12 +205,16 @@ function drainEvidence(node: string, drain: DrainFacts): WhyEvidence {
  */
 function detectionEvidence(node: string, report: Detection): WhyEvidence {
   const { detector, pool, server } = report
-  return block('outlier', server ?? pool, node, { detector, pool, acts: toSentence(report) })
+  return createEvidenceBlock('outlier', server ?? pool, node, {
+    detector,
+    pool,
+    acts: toSentence(report),
+  })
 }
 
 function balancerEvidence({ node }: Facts, balancer: BalancerFacts): WhyEvidence {
   const { version, haproxy, pid, reloads, problem, drifts, missingSettings } = balancer
-  return block('balancer', 'haproxy', node, {
+  return createEvidenceBlock('balancer', 'haproxy', node, {
     version,
     state: haproxy,
     pid,
@@ -217,10 +229,10 @@ function clusterEvidence(facts: Facts): WhyEvidence {
   const { node, cluster, raised } = facts
   const { alive, failed, left, balancers } = cluster
   const alerts = raised.map(alert => makeAlert(alert, facts).description)
-  return block('cluster', node, node, { alive, left, failed, balancers, alerts })
+  return createEvidenceBlock('cluster', node, node, { alive, left, failed, balancers, alerts })
 }
 
-function block(
+function createEvidenceBlock(
   from: string,
   about: string,
   seenBy: string,

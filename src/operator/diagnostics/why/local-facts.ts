@@ -4,7 +4,7 @@
  */
 import { createHash } from 'node:crypto'
 import type { HostEnvironment, ProbeFacts } from '../responses.ts'
-import { concurrenciesIn } from '../../../cluster/tags/index.ts'
+import { computePoolConcurrencies } from '../../../cluster/tags/index.ts'
 import {
   formatAddress,
   groupBy,
@@ -16,7 +16,7 @@ import {
   readProcess,
 } from '../../../base/tools/index.ts'
 import type { PoolSettings, ServerStatistics, ServerStatus } from '../../../balancer/haproxy/index.ts'
-import { checkReadiness, readinessOf, type ServiceStatus } from '../../../host/supervisor/index.ts'
+import { checkReadiness, toProbeTarget, type ServiceStatus } from '../../../host/supervisor/index.ts'
 import type { AgentFacts, PoolFacts, ServerFacts, ServiceFacts } from '../alerts/facts.ts'
 import { RECENT_MS } from '../alerts/cases.ts'
 import type { Series } from '../../../balancer/metrics/index.ts'
@@ -34,23 +34,23 @@ const BODY_LENGTH_MAX = 200
  * Collects the facts about this agent's services, servers and pools.
  * @param probeMs the timeout of each probe. Pass 0 to skip the probes.
  */
-export async function localFacts(
+export async function collectLocalFacts(
   sources: Sources,
   probeMs: number,
   searchTerm?: string,
 ): Promise<AgentFacts> {
   const [services, servers] = await Promise.all([
-    serviceFacts(sources, probeMs, searchTerm),
-    serverFacts(sources, probeMs, searchTerm),
+    collectServiceFacts(sources, probeMs, searchTerm),
+    collectServerFacts(sources, probeMs, searchTerm),
   ])
-  return { services, servers, pools: poolFacts(sources) }
+  return { services, servers, pools: collectPoolFacts(sources) }
 }
 
 /**
  * Returns a service's last failure, or undefined if the service has since been ready for longer than
  * `RECENT_MS`.
  */
-export function recentFailureOf({ state, failure }: ServiceStatus, stateAgeMs: number) {
+export function findRecentFailure({ state, failure }: ServiceStatus, stateAgeMs: number) {
   return state === 'ready' && stateAgeMs > RECENT_MS ? undefined : failure
 }
 
@@ -58,14 +58,21 @@ export function recentFailureOf({ state, failure }: ServiceStatus, stateAgeMs: n
  * Returns the reason why a ready instance is being replaced, or why it recently replaced the previous
  * instance. Returns undefined if neither applies.
  */
-export function replacementOf({ state, replaceCause, replaced }: ServiceStatus, stateAgeMs: number) {
+export function findReplacementReason(
+  { state, replaceCause, replaced }: ServiceStatus,
+  stateAgeMs: number,
+) {
   if (state !== 'ready') return undefined
   if (replaceCause !== undefined) return { code: 'being-replaced', cause: replaceCause } as const
   if (replaced === undefined || stateAgeMs > RECENT_MS) return undefined
   return { code: 'service-replaced', cause: replaced } as const
 }
 
-function serviceFacts(sources: Sources, probeMs: number, searchTerm?: string): Promise<ServiceFacts[]> {
+function collectServiceFacts(
+  sources: Sources,
+  probeMs: number,
+  searchTerm?: string,
+): Promise<ServiceFacts[]> {
   const { name: node, ip } = sources.serf.local()
   const matches = ({ name, endpoint, owner, spec, state, failure }: ServiceStatus) => {
     if (name === searchTerm) return true
@@ -77,11 +84,11 @@ function serviceFacts(sources: Sources, probeMs: number, searchTerm?: string): P
     if (endpoint === undefined) return [undefined, node, spec.replicaOf].includes(searchTerm)
     return matchesServer(searchTerm, { name: node, ip, ...endpoint })
   }
-  const factsOf = async (service: ServiceStatus): Promise<ServiceFacts> => {
+  const collectFacts = async (service: ServiceStatus): Promise<ServiceFacts> => {
     const { pid, reason, endpoint, lastLines } = service
     const stateAgeMs = Math.max(0, sources.clock.wallMs() - service.since)
-    const failure = recentFailureOf(service, stateAgeMs)
-    const replacement = replacementOf(service, stateAgeMs)
+    const failure = findRecentFailure(service, stateAgeMs)
+    const replacement = findReplacementReason(service, stateAgeMs)
     // Finding the ports reads all of /proc.
     const needsPorts = service.state === 'starting' || searchTerm !== undefined
     return {
@@ -98,7 +105,7 @@ function serviceFacts(sources: Sources, probeMs: number, searchTerm?: string): P
       ranMs: failure?.ranMs && Math.round(failure.ranMs),
       errorLine: failure?.reason.line,
       loggedError: endpoint && service.state === 'ready' ? service.findLoggedError?.() : undefined,
-      checksPage: readinessOf(service.spec)?.kind === 'http' || undefined,
+      checksPage: toProbeTarget(service.spec)?.kind === 'http' || undefined,
       replacement: replacement && toSentence(replacement),
       tooLarge: service.tooLarge && toSentence({ code: 'service-too-large', ...service.tooLarge }),
       pool: endpoint?.pool,
@@ -111,13 +118,13 @@ function serviceFacts(sources: Sources, probeMs: number, searchTerm?: string): P
       probe:
         pid === undefined
           ? undefined
-          : await probeServer(sources, readinessOf(service.spec), probeMs, checkReadiness),
+          : await probeServer(sources, toProbeTarget(service.spec), probeMs, checkReadiness),
     }
   }
-  return Promise.all(sources.services().filter(matches).map(factsOf))
+  return Promise.all(sources.services().filter(matches).map(collectFacts))
 }
 
-async function serverFacts(
+async function collectServerFacts(
   sources: Sources,
   probeMs: number,
   searchTerm?: string,
@@ -130,23 +137,25 @@ async function serverFacts(
   const byName = groupBy(statistics, row => row.server)
   const byAddress = groupBy(statistics, row => row.address)
   const sites = searchTerm === undefined ? undefined : findSites(sources, searchTerm)
-  const isOfSite = (server: PoolServer) =>
+  const belongsToSite = (server: PoolServer) =>
     sites?.routes.some(({ pool }) => pool === server.pool) ||
     sites?.containers.some(
       ({ pool, address }) => pool === server.pool && address === formatAddress(server),
     )
   const servers = pools
     .flatMap(pool => pool.servers.map(server => ({ pool: pool.name, ...server })))
-    .filter(server => matchesServer(searchTerm, server) || isOfSite(server))
+    .filter(server => matchesServer(searchTerm, server) || belongsToSite(server))
   // If there are too many servers to probe them all, probe only the servers that are out of rotation.
   const candidates =
     servers.length <= PROBES_MAX ? servers : servers.filter(({ state }) => state !== 'ready')
   const probed = new Set(candidates.slice(0, PROBES_MAX))
-  const factsOf = async (server: PoolServer): Promise<ServerFacts> => {
+  const collectFacts = async (server: PoolServer): Promise<ServerFacts> => {
     const { pool, name, reason, weight } = server
-    const series = balancer.metrics.ofServer(pool, formatAddress(server))
+    const series = balancer.metrics.serverSeries(pool, formatAddress(server))
     const drift = drifts.findLast(drift => drift.server === `${pool}/${name}`)
-    const target = probed.has(server) ? checkTarget(balancer.settings().pools[pool], server) : undefined
+    const target = probed.has(server)
+      ? buildProbeTarget(balancer.settings().pools[pool], server)
+      : undefined
     return {
       // Must come first, because V8 creates a separate hidden class for each object that starts with a
       // spread.
@@ -156,19 +165,19 @@ async function serverFacts(
       reason: toSentence(reason),
       why: reason.code,
       haproxyWeight: weight, // overwritten by the next line if HAProxy has the server
-      ...statisticsFor(byName, byAddress, server, series),
+      ...findServerStatistics(byName, byAddress, server, series),
       recent: series?.recentRequests(clock.nowMs()) ?? NO_REQUESTS,
       drift: drift && { outcome: toSentence(drift), agoMs: clock.nowMs() - drift.atMs },
       probe: target && (await probeServer(sources, target, probeMs)),
     }
   }
-  return Promise.all(servers.map(factsOf))
+  return Promise.all(servers.map(collectFacts))
 }
 
-function poolFacts({ balancer, serf }: Sources): PoolFacts[] {
+function collectPoolFacts({ balancer, serf }: Sources): PoolFacts[] {
   if (balancer === undefined) return []
   const settings = balancer.settings().pools
-  const concurrencies = concurrenciesIn(serf.members())
+  const concurrencies = computePoolConcurrencies(serf.members())
   const backups = new Set(balancer.metrics.backups().map(({ pool, name }) => `${pool}/${name}`))
   const withoutBackups = <T extends { readonly name: string }>(pool: string, servers: readonly T[]) =>
     servers.filter(({ name }) => !backups.has(`${pool}/${name}`))
@@ -209,7 +218,7 @@ type PoolServer = ServerStatus & { readonly pool: string }
 
 type Rows = ReadonlyMap<string | undefined, readonly ServerStatistics[]>
 
-function statisticsFor(
+function findServerStatistics(
   byName: Rows,
   byAddress: Rows,
   server: PoolServer,
@@ -222,13 +231,13 @@ function statisticsFor(
       ? [...(byAddress.get(address) ?? []), ...(byName.get(server.name) ?? [])]
       : (byAddress.get(address) ?? []).filter(row => row.server === server.slot)
   // If a user's template names the backend differently, search all backends.
-  const found = rows.find(row => row.backend === server.pool) ?? rows[0]
-  if (found === undefined) return {}
-  const { status, weight, check, statusAgeMs, traffic } = found
+  const mainRow = rows.find(row => row.backend === server.pool) ?? rows[0]
+  if (mainRow === undefined) return {}
+  const { status, weight, check, statusAgeMs, traffic } = mainRow
   // Each pool has a second backend with the same servers, for requests that are unsafe to retry. Add
   // its traffic too.
-  const namesakes = server.slot === undefined ? byName.get(found.server) : rows
-  const unsafe = namesakes?.find(row => row.backend === `${found.backend}.unsafe`)
+  const rowsWithSameName = server.slot === undefined ? byName.get(mainRow.server) : rows
+  const unsafe = rowsWithSameName?.find(row => row.backend === `${mainRow.backend}.unsafe`)
   const total = unsafe === undefined ? traffic : addTraffic(traffic, unsafe.traffic)
   // Take these counts from the agent's metrics, because HAProxy's counters include errors from earlier
   // releases and are reset by a reload.
@@ -264,7 +273,7 @@ type Target = ProbeTarget & { readonly acceptsAnyStatus?: boolean }
  * Builds the target for a probe that imitates HAProxy's health check. Returns undefined if the pool is
  * unknown, or if it uses TLS or the PROXY protocol.
  */
-function checkTarget(pool: PoolSettings | undefined, server: ServerStatus): Target | undefined {
+function buildProbeTarget(pool: PoolSettings | undefined, server: ServerStatus): Target | undefined {
   if (pool === undefined || pool.server_tls !== null || pool.send_proxy !== null) return undefined
   const { http, host, expect, port } = pool.check
   const address = { ip: server.ip, port: port ?? server.port }
@@ -300,7 +309,7 @@ async function probeServer(
  * Returns the environment variables of each ready service, with hashed values. Only one replica of each
  * service is included.
  */
-export function environmentsOf({ services, serf }: Sources): HostEnvironment[] {
+export function listHashedEnvironments({ services, serf }: Sources): HostEnvironment[] {
   const { name: node, ip } = serf.local()
   const ready = services().filter(
     ({ owner, state }) => state === 'ready' && owner !== 'balancer' && owner !== 'vip',
@@ -311,22 +320,28 @@ export function environmentsOf({ services, serf }: Sources): HostEnvironment[] {
     const all = [...new Map([...fromFiles, ...Object.entries(spec.env)])].slice(0, VARIABLES_MAX)
     return {
       service,
-      variables: all.map(([name, value]) => ({ name, digest: digestOf(String(value), [node, ip]) })),
+      variables: all.map(([name, value]) => ({
+        name,
+        digest: hashVariableValue(String(value), [node, ip]),
+      })),
     }
   })
 }
 
 /**
  * Hashes the value of an environment variable, so that hosts can compare it. Returns two short hashes
- * separated by a space: first of the value with `ownWords` removed, then of the unchanged value.
- * @param ownWords this host's name and IP address. Values are expected to differ in these words from
+ * separated by a space: first of the value with `hostIdentifiers` removed, then of the unchanged value.
+ * @param hostIdentifiers this host's name and IP address. Values are expected to differ in these words from
  *   host to host. The second hash covers the case in which all hosts refer to the same host, such as
  *   their database host.
  */
-function digestOf(value: string, ownWords: readonly string[]): string {
-  const words = ownWords.map(word => word.replaceAll(/\W/g, '\\$&')).join('|')
-  const general = value.replaceAll(new RegExp(`(?<![a-z\\d])(?:${words})(?![a-z\\d])`, 'gi'), '')
-  return [general, value]
+function hashVariableValue(value: string, hostIdentifiers: readonly string[]): string {
+  const words = hostIdentifiers.map(word => word.replaceAll(/\W/g, '\\$&')).join('|')
+  const withoutIdentifiers = value.replaceAll(
+    new RegExp(`(?<![a-z\\d])(?:${words})(?![a-z\\d])`, 'gi'),
+    '',
+  )
+  return [withoutIdentifiers, value]
     .map(text => createHash('sha256').update(text).digest('hex').slice(0, 4))
     .join(' ')
 }

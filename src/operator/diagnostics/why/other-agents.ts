@@ -1,10 +1,16 @@
 import type { HostFacts, HostServiceFacts } from '../responses.ts'
-import { backoffMs, type Clock, crowdPauseMs, isFault, sumOf } from '../../../base/tools/index.ts'
+import {
+  backoffMs,
+  type Clock,
+  computeLargeClusterDelayMs,
+  isFault,
+  sumOf,
+} from '../../../base/tools/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
-import { poolsIn, localReplicasIn, unreadyPoolsIn } from '../../../cluster/tags/index.ts'
+import { listAnnouncedPools, getLocalReplicas, listUnreadyPools } from '../../../cluster/tags/index.ts'
 import type { Serf, SerfMember } from '../../../gossip/serf/index.ts'
-import { unreadyPool } from '../alerts/cases.ts'
-import { isWell } from '../alerts/facts.ts'
+import { findUnreadyPool } from '../alerts/cases.ts'
+import { isServiceHealthy } from '../alerts/facts.ts'
 
 interface OtherAgentsDeps {
   readonly serf: Pick<Serf, 'local' | 'members'>
@@ -20,7 +26,7 @@ const ASKED_MAX = 16
  * How old a healthy agent's response can get before the agent is queried again: `perMember` times the
  * number of members, but at least `min`. This limits the queries to healthy agents to two per second.
  */
-const WELL_AGE_MS = { min: 5_000, perMember: 500 }
+const HEALTHY_REFRESH_MS = { min: 5_000, perMember: 500 }
 /**
  * The backoff between requests to a member that has never responded. Such a member may be a plain Serf
  * agent.
@@ -31,18 +37,21 @@ const UNANSWERED_BACKOFF = { minMs: 1_000, maxMs: 600_000 }
  * combined size stays within `inAll`. The limit is needed because a malicious member could invent other
  * members, and send a response of the maximum size for each of them.
  */
-const KEPT_BYTES = { usual: 16 * 1024, inAll: 2 ** 20 }
+const CACHE_LIMIT_BYTES = { usual: 16 * 1024, inAll: 2 ** 20 }
 
 /**
  * Returns true if a response with this many bytes of JSON fits into the cache, given the `others` that
  * are already cached.
  */
-export function mayKeep(bytes: number, others: readonly { readonly bytes: number }[]): boolean {
-  const large = others.filter(other => other.bytes > KEPT_BYTES.usual)
-  return bytes <= KEPT_BYTES.usual || sumOf(large, 'bytes') + bytes <= KEPT_BYTES.inAll
+export function canCacheResponse(
+  bytes: number,
+  others: readonly { readonly bytes: number }[],
+): boolean {
+  const large = others.filter(other => other.bytes > CACHE_LIMIT_BYTES.usual)
+  return bytes <= CACHE_LIMIT_BYTES.usual || sumOf(large, 'bytes') + bytes <= CACHE_LIMIT_BYTES.inAll
 }
 
-interface Known {
+interface CacheEntry {
   /**
    * A JSON string of the member's state when it was last queried: its tags, and whether any of its
    * servers was down.
@@ -63,7 +72,7 @@ interface Known {
  */
 export class OtherAgents {
   readonly #deps: OtherAgentsDeps
-  readonly #known = new Map<string, Known>()
+  readonly #cache = new Map<string, CacheEntry>()
   #nextRoundMs = Number.NEGATIVE_INFINITY
 
   constructor(deps: OtherAgentsDeps) {
@@ -83,11 +92,11 @@ export class OtherAgents {
     const nowMs = this.#deps.clock.nowMs()
     const members = new Map(this.#members().map(member => [member.name, member]))
     const responses = new Map<string, HostFacts>()
-    for (const [name, { response }] of this.#known) {
+    for (const [name, { response }] of this.#cache) {
       const member = members.get(name)
-      if (member === undefined) this.#known.delete(name)
+      if (member === undefined) this.#cache.delete(name)
       else if (response !== undefined)
-        responses.set(name, asOfNow(response.facts, nowMs - response.atMs, member))
+        responses.set(name, updateCachedFacts(response.facts, nowMs - response.atMs, member))
     }
     return responses
   }
@@ -97,13 +106,13 @@ export class OtherAgents {
    * this agent has no cluster key, no node is queried.
    * @returns the `responses`, and in `silent` the names of the queried nodes that didn't respond
    */
-  async askAbout(nodes: readonly string[], what: string) {
+  async askAbout(nodes: readonly string[], searchTerm: string) {
     const { peers } = this.#deps
     const asked = peers.canAsk('GET /internal/facts') ? nodes.slice(0, ASKED_MAX) : []
     const { responses, failures } = await peers.askEach(
       asked,
       'GET /internal/facts',
-      { what, probe: true },
+      { what: searchTerm, probe: true },
       { timeoutMs: TIMEOUT_MS },
     )
     return { responses, silent: [...failures.keys()] }
@@ -115,7 +124,9 @@ export class OtherAgents {
    * @returns the names of the queried members that run services but didn't respond
    */
   async askAll(): Promise<string[]> {
-    const likely = this.#members().filter(member => runsServices(member) || this.#mayAnswer(member))
+    const likely = this.#members().filter(
+      member => runsServices(member) || this.#isLikelyToRespond(member),
+    )
     const silent = await this.#ask(likely, true)
     return silent.filter(runsServices).map(({ name }) => name)
   }
@@ -123,7 +134,7 @@ export class OtherAgents {
   /** Queries each member that has an unready service, to find out why the service isn't ready. */
   async askUnready(): Promise<void> {
     await this.#ask(
-      this.#members().filter(member => unreadyPool({ member }) !== undefined),
+      this.#members().filter(member => findUnreadyPool({ member }) !== undefined),
       false,
     )
   }
@@ -132,33 +143,38 @@ export class OtherAgents {
    * Queries the members whose state has changed or whose cached response is too old. Call this once a
    * second.
    * @param down the names of the members that have a server with failing health checks
-   * @param unwellAgeMs how long to wait before querying an unhealthy member again
+   * @param unhealthyRefreshMs how long to wait before querying an unhealthy member again
    * @returns true if the responses may have changed the alerts
    */
-  async askDue(down: ReadonlySet<string>, unwellAgeMs: number): Promise<boolean> {
+  async askDue(down: ReadonlySet<string>, unhealthyRefreshMs: number): Promise<boolean> {
     const nowMs = this.#deps.clock.nowMs()
     if (nowMs < this.#nextRoundMs) return false
     const members = this.#members()
-    this.#nextRoundMs = nowMs + crowdPauseMs(members)
-    const wellAgeMs = Math.max(WELL_AGE_MS.min, members.length * WELL_AGE_MS.perMember)
+    this.#nextRoundMs = nowMs + computeLargeClusterDelayMs(members)
+    const healthyRefreshMs = Math.max(
+      HEALTHY_REFRESH_MS.min,
+      members.length * HEALTHY_REFRESH_MS.perMember,
+    )
     const stateOf = ({ name, tags }: SerfMember) => JSON.stringify([tags, down.has(name)])
-    const hasChanged = (member: SerfMember) => this.#known.get(member.name)?.state !== stateOf(member)
-    const isUnwell = (member: SerfMember) => down.has(member.name) || this.#isUnwell(member)
+    const hasChanged = (member: SerfMember) => this.#cache.get(member.name)?.state !== stateOf(member)
+    const isUnhealthy = (member: SerfMember) => down.has(member.name) || this.#isUnhealthy(member)
     const due = members.filter(member => {
-      const known = this.#known.get(member.name)
+      const known = this.#cache.get(member.name)
       if (known === undefined || hasChanged(member)) return true
       // Query healthy members too from time to time, because a service without a pool can crash without
       // changing the member's tags.
-      const ageMsMax = isUnwell(member) ? Math.min(unwellAgeMs, wellAgeMs) : wellAgeMs
+      const ageMsMax = isUnhealthy(member)
+        ? Math.min(unhealthyRefreshMs, healthyRefreshMs)
+        : healthyRefreshMs
       const pauseMs =
         known.response === undefined && !runsServices(member)
           ? backoffMs(UNANSWERED_BACKOFF, known.questions)
           : ageMsMax
       return nowMs - known.askedAtMs >= pauseMs
     })
-    const wasNotable = due.some(member => hasChanged(member) || isUnwell(member))
+    const wasNotable = due.some(member => hasChanged(member) || isUnhealthy(member))
     await this.#ask(due, false, stateOf)
-    return wasNotable || due.some(isUnwell)
+    return wasNotable || due.some(isUnhealthy)
   }
 
   /**
@@ -173,17 +189,18 @@ export class OtherAgents {
   ): Promise<SerfMember[]> {
     const { peers, clock } = this.#deps
     const askedAtMs = clock.nowMs()
-    const lastMsOf = ({ name }: SerfMember) => this.#known.get(name)?.askedAtMs ?? 0
+    const lastMsOf = ({ name }: SerfMember) => this.#cache.get(name)?.askedAtMs ?? 0
     const asked = members
       .toSorted(
-        (a, b) => Number(this.#isUnwell(b)) - Number(this.#isUnwell(a)) || lastMsOf(a) - lastMsOf(b),
+        (a, b) =>
+          Number(this.#isUnhealthy(b)) - Number(this.#isUnhealthy(a)) || lastMsOf(a) - lastMsOf(b),
       )
       .slice(0, ASKED_MAX)
     // Record the query before sending it, so that the member isn't queried again while the request is
     // pending. The previous response stays in use until the new response arrives.
     for (const member of asked) {
-      const { state = '', questions = 0, response } = this.#known.get(member.name) ?? {}
-      this.#known.set(member.name, {
+      const { state = '', questions = 0, response } = this.#cache.get(member.name) ?? {}
+      this.#cache.set(member.name, {
         state: stateOf?.(member) ?? state,
         askedAtMs,
         questions: questions + 1,
@@ -192,15 +209,18 @@ export class OtherAgents {
     }
     if (asked.length === 0 || !peers.canAsk('GET /internal/facts')) return []
     const onResponse = (name: string, facts: HostFacts) => {
-      const known = this.#known.get(name)
+      const known = this.#cache.get(name)
       if (known === undefined || askedAtMs < (known.response?.atMs ?? 0)) return
       const bytes = JSON.stringify(facts).length
-      const others = [...this.#known.values()].flatMap(other =>
+      const others = [...this.#cache.values()].flatMap(other =>
         other === known ? [] : (other.response ?? []),
       )
       // Don't cache pools and servers, because they are only requested together with a search term.
       const response = { facts: { ...facts, pools: [], servers: [] }, atMs: askedAtMs, bytes }
-      this.#known.set(name, { ...known, response: mayKeep(bytes, others) ? response : undefined })
+      this.#cache.set(name, {
+        ...known,
+        response: canCacheResponse(bytes, others) ? response : undefined,
+      })
     }
     const names = asked.map(({ name }) => name)
     const { failures } = await peers.askEach(
@@ -212,15 +232,16 @@ export class OtherAgents {
     return asked.filter(({ name }) => failures.has(name))
   }
 
-  #isUnwell(member: SerfMember): boolean {
-    const { services = [], alerts = [] } = this.#known.get(member.name)?.response?.facts ?? {}
-    const isBad = (service: HostServiceFacts) => !isWell(service) && service.state !== 'exited'
-    return alerts.some(isFault) || services.some(isBad) || unreadyPool({ member }) !== undefined
+  #isUnhealthy(member: SerfMember): boolean {
+    const { services = [], alerts = [] } = this.#cache.get(member.name)?.response?.facts ?? {}
+    const isBad = (service: HostServiceFacts) =>
+      !isServiceHealthy(service) && service.state !== 'exited'
+    return alerts.some(isFault) || services.some(isBad) || findUnreadyPool({ member }) !== undefined
   }
 
   /** Returns false for a member that has been queried before but has no cached response. */
-  #mayAnswer({ name }: SerfMember): boolean {
-    const known = this.#known.get(name)
+  #isLikelyToRespond({ name }: SerfMember): boolean {
+    const known = this.#cache.get(name)
     return known === undefined || known.response !== undefined
   }
 
@@ -236,7 +257,10 @@ export class OtherAgents {
  * either serves no pool or doesn't run Muster.
  */
 export function runsServices(member: SerfMember): boolean {
-  return member.status === 'alive' && (poolsIn(member).length > 0 || localReplicasIn(member).size > 0)
+  return (
+    member.status === 'alive' &&
+    (listAnnouncedPools(member).length > 0 || getLocalReplicas(member).size > 0)
+  )
 }
 
 /**
@@ -246,8 +270,8 @@ export function runsServices(member: SerfMember): boolean {
  * Also removes a ready service if the member's record says that the service isn't ready, because the
  * record is newer than the response.
  */
-function asOfNow(facts: HostFacts, ageMs: number, member: SerfMember): HostFacts {
-  const unready = unreadyPoolsIn(member)
+function updateCachedFacts(facts: HostFacts, ageMs: number, member: SerfMember): HostFacts {
+  const unready = listUnreadyPools(member)
   const services = facts.services
     .filter(({ state, pool = '' }) => state !== 'ready' || !unready.includes(pool))
     .map(service =>

@@ -4,12 +4,12 @@ import { alertText } from '../../../base/tools/index.ts'
 import { type Replicas, replicasSentence } from '../../../replicas/autoscaler/index.ts'
 import { makeAlert } from '../alerts/alert.ts'
 import { replicaAlerts } from '../alerts/alerts.ts'
-import { isBlocked, isSetByHand } from '../alerts/replicas.ts'
-import { hostNote } from '../alerts/rules/replicas.ts'
+import { isScaleUpBlocked, isScaledManually } from '../alerts/replicas.ts'
+import { describeUnschedulableHost } from '../alerts/rules/replicas.ts'
 import { collectFacts } from './collect.ts'
 import type { Sources } from './sources.ts'
 
-export function scaleReport(replicas: Replicas): ScaleReport {
+export function toScaleReport(replicas: Replicas): ScaleReport {
   const { name, pool, min, max, desired, serving, starting, demand } = replicas
   const alive = replicas.hosts.map(host => ({
     name: host.name,
@@ -18,8 +18,8 @@ export function scaleReport(replicas: Replicas): ScaleReport {
     isLost: false,
     // A service with a fixed port makes every host that runs a replica `full`, so only mention that
     // when scaling is blocked.
-    note: hostNote(
-      host.unschedulable === 'full' && !isBlocked(replicas)
+    note: describeUnschedulableHost(
+      host.unschedulable === 'full' && !isScaleUpBlocked(replicas)
         ? { ...host, unschedulable: undefined }
         : host,
     ),
@@ -40,19 +40,19 @@ export function scaleReport(replicas: Replicas): ScaleReport {
     serving,
     starting,
     need: demand && Math.round(demand.need * 100) / 100,
-    isSetByHand: isSetByHand(replicas),
+    isSetByHand: isScaledManually(replicas),
     sentence: replicasSentence(replicas),
     hosts: [...alive, ...lost],
   }
 }
 
 /** Builds the response to `GET /v1/scale`. */
-export async function scaleList(sources: Sources, shown: readonly Replicas[]): Promise<ScaleList> {
+export async function buildScaleList(sources: Sources, shown: readonly Replicas[]): Promise<ScaleList> {
   const facts = await collectFacts(sources, undefined, { isQuick: true })
   const scale = shown.map(replicas => ({
-    ...scaleReport(replicas),
+    ...toScaleReport(replicas),
     why: replicas.why,
-    isBlocked: isBlocked(replicas),
+    isBlocked: isScaleUpBlocked(replicas),
     alerts: [
       ...replicaAlerts(facts, replicas),
       // Add the separate alerts that a pool's scale command raises.

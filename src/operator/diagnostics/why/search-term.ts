@@ -7,7 +7,7 @@ import {
   toNamedServer,
 } from '../../../balancer/pool/index.ts'
 import type { SerfMember } from '../../../gossip/serf/index.ts'
-import { poolsIn, readEndpoints, localReplicasIn } from '../../../cluster/tags/index.ts'
+import { listAnnouncedPools, readEndpoints, getLocalReplicas } from '../../../cluster/tags/index.ts'
 
 /**
  * Returns true if the search term refers to the server or its pool. An undefined term matches all
@@ -26,7 +26,7 @@ export function matchesMember(searchTerm: string, member: SerfMember, defaultPoo
   if ([name, ip, formatAddress(member)].includes(searchTerm)) return true
   // A member without a ready service has no endpoints, but it still announces its pool.
   const pool = searchTerm.replace(`/${name}`, '') // the term is `POOL` or `POOL/MEMBER`
-  if (poolsIn(member).includes(pool) || localReplicasIn(member).has(searchTerm)) return true
+  if (listAnnouncedPools(member).includes(pool) || getLocalReplicas(member).has(searchTerm)) return true
   const { endpoints } = readEndpoints(member, defaultPool)
   return endpoints.some(endpoint => matchesServer(searchTerm, { name, ip, ...endpoint }))
 }
@@ -35,7 +35,7 @@ export function matchesMember(searchTerm: string, member: SerfMember, defaultPoo
  * Finds the server that a search term refers to, and returns the name under which the event log lists
  * that server.
  */
-export function nameInEventLog(
+export function resolveEventLogName(
   searchTerm: string,
   servers: readonly { readonly pool: string; readonly name: string; readonly address: string }[],
 ): string {

@@ -3,7 +3,7 @@ import { VirtualClock } from '../../../../test/simulator/virtual-clock.ts'
 import type { SinkStatus } from '../../../host/logs/index.ts'
 import type { SerfMember } from '../../../gossip/serf/index.ts'
 import { toSentence } from '../alerts/to-sentence.ts'
-import { SinkWatch } from './sinks.ts'
+import { SinkMonitor } from './sinks.ts'
 
 const WELL: SinkStatus = {
   sink: 'otlp',
@@ -15,14 +15,14 @@ const WELL: SinkStatus = {
 }
 
 /**
- * Creates the `SinkWatch` of the load balancer `lb`, whose log sinks are `own`. The host `web-2`
+ * Creates the `SinkMonitor` of the load balancer `lb`, whose log sinks are `own`. The host `web-2`
  * reported the sinks in `other`.
  */
 function watchOf(own: SinkStatus[], other: readonly SinkStatus[] = []) {
   const clock = new VirtualClock()
   const serf = { local: () => ({ name: 'lb' }) as SerfMember }
   const others = { lastResponses: () => new Map([['web-2', { sinks: other } as never]]) }
-  const watch = new SinkWatch({ serf, others, clock, own: () => own })
+  const watch = new SinkMonitor({ serf, others, clock, own: () => own })
   return { watch, clock, codes: () => watch.alerts().map(({ code }) => code) }
 }
 

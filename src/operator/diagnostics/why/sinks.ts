@@ -28,8 +28,8 @@ interface Deps {
 }
 
 /** The status of a log sink as it is sent to other agents, without the sink's target. */
-type ToldStatus = HostFacts['sinks'][number]
-type HostSink = ToldStatus & { readonly host: string; readonly target?: string }
+type SharedSinkStatus = HostFacts['sinks'][number]
+type HostSink = SharedSinkStatus & { readonly host: string; readonly target?: string }
 
 /**
  * How long a log sink must have been failing before an alert is raised. This is longer than a restart
@@ -48,7 +48,7 @@ const BEHIND_MS_MIN = 60_000
  */
 const LOSS_ALERT_MS = 3_600_000
 
-export class SinkWatch {
+export class SinkMonitor {
   readonly #deps: Deps
   /**
    * Tracks when each of this host's log sinks last lost lines. `sum` adds up the sink's lost bytes and
@@ -62,16 +62,16 @@ export class SinkWatch {
   }
 
   /** Returns the status of this host's sinks, in the form that is sent to other agents. */
-  told(): ToldStatus[] {
-    return this.#own().map(sink => ({ ...sink, target: undefined }))
+  sharedStatuses(): SharedSinkStatus[] {
+    return this.#readLocalSinks().map(sink => ({ ...sink, target: undefined }))
   }
 
   /** Returns a report for each sink on each host. The sinks of this host come first. */
   reports(): SinkReport[] {
-    return this.#all().map(sink => ({
+    return this.#listAllSinks().map(sink => ({
       ...sink,
-      needsLook: alertsOf([sink]).length > 0,
-      note: noteOf(sink),
+      needsLook: buildSinkAlerts([sink]).length > 0,
+      note: describeSinkStatus(sink),
     }))
   }
 
@@ -80,12 +80,12 @@ export class SinkWatch {
    * alert.
    */
   alerts(): SinkAlert[] {
-    return [...groupBy(this.#all(), ({ sink }) => sink).values()].flatMap(alertsOf)
+    return [...groupBy(this.#listAllSinks(), ({ sink }) => sink).values()].flatMap(buildSinkAlerts)
   }
 
-  #all(): HostSink[] {
+  #listAllSinks(): HostSink[] {
     const { serf, others } = this.#deps
-    const sinks = this.#own()
+    const sinks = this.#readLocalSinks()
     if (sinks.length === 0) return []
     const host = serf.local().name
     return [
@@ -97,7 +97,7 @@ export class SinkWatch {
     ]
   }
 
-  #own(): (SinkStatus & ToldStatus)[] {
+  #readLocalSinks(): (SinkStatus & SharedSinkStatus)[] {
     const nowMs = Math.round(this.#deps.clock.nowMs())
     return this.#deps.own().map(status => {
       const { sink, lostBytes, gapsWithoutSize = 0 } = status
@@ -115,9 +115,9 @@ export class SinkWatch {
  * host.
  * @param hosts the status of the same sink on several hosts
  */
-function alertsOf(hosts: readonly HostSink[]): SinkAlert[] {
+function buildSinkAlerts(hosts: readonly HostSink[]): SinkAlert[] {
   const alerts: SinkAlert[] = []
-  const add = (has: (sink: HostSink) => boolean, make: (found: Found) => SinkAlert) => {
+  const add = (has: (sink: HostSink) => boolean, make: (found: AffectedSinks) => SinkAlert) => {
     const all = hosts.filter(has)
     const [first] = all
     if (first !== undefined)
@@ -149,13 +149,13 @@ function alertsOf(hosts: readonly HostSink[]): SinkAlert[] {
   return alerts
 }
 
-interface Found {
+interface AffectedSinks {
   readonly first: HostSink
   readonly all: readonly HostSink[]
   readonly about: Pick<SinkAlert, 'sink' | 'hosts'>
 }
 
-function isFailing({ failure, shippedRecords }: ToldStatus): boolean {
+function isFailing({ failure, shippedRecords }: SharedSinkStatus): boolean {
   const msMin = shippedRecords === 0 ? FIRST_FAILING_MS_MIN : FAILING_MS_MIN
   return failure !== undefined && failure.forMs >= msMin
 }
@@ -164,14 +164,14 @@ function isFailing({ failure, shippedRecords }: ToldStatus): boolean {
  * Describes the state of a log sink, for example `5 s behind (12 KiB); has been failing for 5 s: no
  * response`.
  */
-function noteOf({
+function describeSinkStatus({
   behindBytes,
   behindMs,
   lostBytes,
   lostAgoMs,
   rejected,
   failure,
-}: ToldStatus): string {
+}: SharedSinkStatus): string {
   const isCurrent = behindBytes === 0 || (behindMs < 1_000 && failure === undefined)
   return [
     isCurrent ? 'up to date' : `${formatAge(behindMs)} behind (${formatBytes(behindBytes)})`,

@@ -21,22 +21,22 @@ export function findSites(
   const [, name = '', path] = SITE.exec(searchTerm) ?? []
   const host = name.toLowerCase()
   const routes = balancer === undefined ? [] : findRoutes(balancer.settings(), host, path)
-  const isOfHost = (route: string) => {
+  const coversSite = (route: string) => {
     const [, pattern = '', ownPath = ''] = /^([^/]*)(.*)$/.exec(route) ?? []
     return coversHost(pattern, host) && (path === undefined || coversPath(ownPath, `${path}$`))
   }
   // A container in a pool only matches if the requests are really routed to that pool, because a more
   // specific route may take them instead.
   const matches = (labeled: LabeledServerStatus) =>
-    namesOf(labeled).includes(searchTerm) ||
+    listContainerNames(labeled).includes(searchTerm) ||
     (balancer !== undefined && labeled.pool !== undefined
       ? routes.some(({ pool }) => pool === labeled.pool)
-      : labeled.routes.some(isOfHost))
+      : labeled.routes.some(coversSite))
   return { containers: containers().filter(matches), routes }
 }
 
 /** Lists the names that a user can search for to find a container. */
-export function namesOf({
+export function listContainerNames({
   container: { name, host, project, service },
   pool,
 }: LabeledServerStatus): string[] {
@@ -63,8 +63,8 @@ export function findRoutes(
   const found = Object.values(frontends).flatMap(({ routes, pool, tls }) => {
     const isNamed = (names: readonly string[]) => names.some(name => coversHost(name, host))
     if (!isNamed([...routes.flatMap(route => route.host), ...(tls?.hosts ?? [])])) return []
-    const ofHost = routes.filter(route => route.host.length === 0 || isNamed(route.host))
-    const all = [...ofHost, ...(pool === null ? [] : [{ path: null, pool }])]
+    const hostRoutes = routes.filter(route => route.host.length === 0 || isNamed(route.host))
+    const all = [...hostRoutes, ...(pool === null ? [] : [{ path: null, pool }])]
     const last = all.findIndex(
       route => !route.path || (path !== undefined && coversPath(route.path, `${path}$`)),
     )

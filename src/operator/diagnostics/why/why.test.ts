@@ -5,9 +5,9 @@ import type { SerfMember } from '../../../gossip/serf/index.ts'
 import { findLoggedError } from '../../../host/supervisor/failure.ts'
 import type { ServiceStatus } from '../../../host/supervisor/index.ts'
 import { VirtualClock } from '../../../../test/support/index.ts'
-import { evidenceOf } from './evidence.ts'
+import { buildEvidence } from './evidence.ts'
 import { OtherAgents } from './other-agents.ts'
-import { quickReport, whyReport } from './why.ts'
+import { buildQuickReport, buildWhyReport } from './why.ts'
 import type { Sources } from './sources.ts'
 import { SERVER, withFacts, withRandomSentences } from '../../../../test/support/sample-facts.ts'
 
@@ -130,17 +130,20 @@ test("failing requests are attributed to their service, and the alert quotes the
     spec: { env: {}, port: 3000, ready: { http: '/up' } },
     findLoggedError: () => findLoggedError(lines),
   } as unknown as ServiceStatus
-  const own = await whyReport({ ...sources(), services: () => [app], raised: () => [failing] }, 'app')
+  const own = await buildWhyReport(
+    { ...sources(), services: () => [app], raised: () => [failing] },
+    'app',
+  )
   expect(own.alerts).toMatchObject([
     { code: 'requests-fail', description: expect.stringContaining('ECONNREFUSED 10.0.0.31:5432') },
   ])
   // A standby load balancer sees no requests itself.
-  const standby = await whyReport({ ...sources(), reported: () => own.alerts }, 'app')
+  const standby = await buildWhyReport({ ...sources(), reported: () => own.alerts }, 'app')
   expect(standby.alerts).toMatchObject([{ code: 'requests-fail' }])
 })
 
 test('muster why finds a service that runs on the load balancer itself, and says that it is in rotation', async () => {
-  expect(await whyReport(sources(), 'app')).toMatchObject({
+  expect(await buildWhyReport(sources(), 'app')).toMatchObject({
     alerts: [],
     states: [expect.stringContaining('is in rotation')],
   })
@@ -152,9 +155,10 @@ test('muster why, doctor and status show the same alerts for an unknown pool and
     member('web-2', '10.0.0.2', { 'pool.web': '' }),
   ]
   const codes = ['no-route', 'not-ready']
-  const inStatus = async () => (await quickReport(sources(...cluster))).alerts.map(({ code }) => code)
+  const inStatus = async () =>
+    (await buildQuickReport(sources(...cluster))).alerts.map(({ code }) => code)
   const inWhy = async () =>
-    (await whyReport(sources(...cluster), undefined)).alerts.map(({ code }) => code)
+    (await buildWhyReport(sources(...cluster), undefined)).alerts.map(({ code }) => code)
   expect([await inStatus(), await inWhy()]).toEqual([codes, codes])
   expect(await withRandomSentences(async () => [await inStatus(), await inWhy()])).toEqual([
     codes,
@@ -171,12 +175,12 @@ test.each([
     raised = [] // as `Configuring` does when the files match the active configuration
     return undefined
   }
-  const { alerts } = await quickReport({ ...host, raised: () => raised, fileProblem })
+  const { alerts } = await buildQuickReport({ ...host, raised: () => raised, fileProblem })
   expect(alerts.map(({ code }) => code)).not.toContain('config-invalid')
 })
 
 test('muster status lists a member whose service is not ready as a server that is down', async () => {
-  const { missing } = await quickReport(sources(member('web-2', '10.0.0.2', { 'pool.web': '' })))
+  const { missing } = await buildQuickReport(sources(member('web-2', '10.0.0.2', { 'pool.web': '' })))
   const server = { name: 'web-2', address: '-', state: 'down', reason: 'its service is not ready' }
   expect(missing).toEqual([{ pool: 'web', server }])
 })
@@ -189,13 +193,13 @@ test("the evidence shows a server's response on one line", () => {
     body: 'health\r\nbad\n',
     tookMs: 1,
   }
-  const evidence = evidenceOf(withFacts({ servers: [{ ...SERVER, probe }] }), false)
+  const evidence = buildEvidence(withFacts({ servers: [{ ...SERVER, probe }] }), false)
   expect(evidence.find(({ from }) => from === 'readiness')?.facts['body']).toBe('health bad')
 })
 
 test('the evidence omits per-server details for a healthy host, but shows a single server once per load balancer', () => {
   const pages = (other: Partial<typeof SERVER>, isWell: boolean) =>
-    evidenceOf(withFacts({ servers: [SERVER, { ...SERVER, ...other }] }), isWell).filter(
+    buildEvidence(withFacts({ servers: [SERVER, { ...SERVER, ...other }] }), isWell).filter(
       ({ from }) => from === 'haproxy',
     )
   expect(pages({ address: '10.0.0.7:3001' }, true)).toHaveLength(0)

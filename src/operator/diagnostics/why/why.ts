@@ -12,7 +12,7 @@ import {
 } from '../../../cluster/api/index.ts'
 import {
   formatAddress,
-  hintFor,
+  formatSpellingHint,
   isFault,
   parseHostPort,
   quote,
@@ -21,26 +21,26 @@ import {
 } from '../../../base/tools/index.ts'
 import { isCertificateFault } from '../../../balancer/acme/sentences.ts'
 import { type ActiveAlert, makeAlert, toPublic } from '../alerts/alert.ts'
-import { alertsOf, missingServers } from '../alerts/alerts.ts'
+import { findAlerts, findMissingServers } from '../alerts/alerts.ts'
 import {
   type Case,
-  changesIn,
-  lastProofOfExistence,
-  lastRemoval,
+  listServerChanges,
+  findLastProofOfExistence,
+  findLastRemoval,
   makeCases,
-  poolsOf,
+  listCasePools,
 } from '../alerts/cases.ts'
 import type { Facts } from '../alerts/facts.ts'
-import { ago } from '../alerts/rules/parts.ts'
-import { type Answer, answerFrom } from '../alerts/states.ts'
+import { formatTimeAgo } from '../alerts/rules/parts.ts'
+import { type WhyResult, buildWhyResult } from '../alerts/states.ts'
 import { toSentence } from '../alerts/to-sentence.ts'
 import type { AllMetrics } from '../traffic/cluster-metrics.ts'
 import { collectFacts } from './collect.ts'
-import { evidenceOf } from './evidence.ts'
-import { scaleReport } from './scale.ts'
-import { namesOf } from './site-search.ts'
+import { buildEvidence } from './evidence.ts'
+import { toScaleReport } from './scale.ts'
+import { listContainerNames } from './site-search.ts'
 import type { Sources } from './sources.ts'
-import { nameInEventLog } from './search-term.ts'
+import { resolveEventLogName } from './search-term.ts'
 
 const RECORDS_MAX = 12
 const CHANGES_PER_RECORD_MAX = 4
@@ -53,19 +53,19 @@ const ALERTS_MAX = 50
  * @throws NotFoundError if the search term matches nothing in the cluster, in HAProxy, on this host or
  *   in the event log
  */
-export async function whyReport(
+export async function buildWhyReport(
   sources: Sources,
   searchTerm: string | undefined,
   askForMetrics?: () => Promise<AllMetrics>,
 ): Promise<WhyReport> {
   const [facts, metrics] = await Promise.all([collectFacts(sources, searchTerm), askForMetrics?.()])
-  const { alerts, related, ...answer } = withCertificate(answerFrom(facts), facts, sources)
-  const states = [...answer.states, ...scheduleStates(facts, sources)]
+  const { alerts, related, ...answer } = withCertificate(buildWhyResult(facts), facts, sources)
+  const states = [...answer.states, ...describeScheduledJobs(facts, sources)]
   const isGone = alerts.length + states.length === 0
-  if (isGone && lastProofOfExistence(facts) === undefined)
+  if (isGone && findLastProofOfExistence(facts) === undefined)
     throw new NotFoundError(notFoundMessage(sources, searchTerm ?? ''))
   const listed = (all: readonly ActiveAlert[]) =>
-    all.slice(0, ALERTS_MAX).map(alert => alertReport(alert, sources))
+    all.slice(0, ALERTS_MAX).map(alert => toAlertReport(alert, sources))
   return {
     what: searchTerm,
     node: facts.node,
@@ -73,8 +73,8 @@ export async function whyReport(
     states: isGone ? [goneText(facts)] : states.slice(0, ALERTS_MAX),
     related: listed(related),
     isGone: isGone || undefined,
-    failures: metrics && (await import('./failing-requests.ts')).failingRequests(metrics, facts),
-    evidence: evidenceOf(facts, !isGone && !alerts.some(isFault)),
+    failures: metrics && (await import('./failing-requests.ts')).selectFailingRequests(metrics, facts),
+    evidence: buildEvidence(facts, !isGone && !alerts.some(isFault)),
     records: facts.records.slice(-RECORDS_MAX).map(record => shortenRecord(record, facts)),
     silent: facts.silent,
     needsKey: facts.needsKey || undefined,
@@ -86,24 +86,24 @@ export async function whyReport(
  * @returns the `alerts`, the replica counts in `scale`, and in `missing` the servers that should be in
  *   a pool but aren't
  */
-export async function quickReport(sources: Sources) {
+export async function buildQuickReport(sources: Sources) {
   const [scaled] = await Promise.all([
     sources.overview.ask(),
     sources.balancer && sources.others.askUnready(),
   ])
   const facts = { ...(await collectFacts(sources, undefined, { isQuick: true })), scaled }
-  const alerts = alertsOf(facts)
-  const missing = missingServers(makeCases(facts)).flatMap(about =>
-    poolsOf(about).map(pool => ({ pool, server: missingServerReport(about) })),
+  const alerts = findAlerts(facts)
+  const missing = findMissingServers(makeCases(facts)).flatMap(about =>
+    listCasePools(about).map(pool => ({ pool, server: toMissingServerReport(about) })),
   )
   return {
-    alerts: alerts.map(alert => alertReport(alert, sources)),
+    alerts: alerts.map(alert => toAlertReport(alert, sources)),
     missing,
-    scale: scaled.map(scaleReport),
+    scale: scaled.map(toScaleReport),
   }
 }
 
-function scheduleStates({ searchTerm, nowMs }: Facts, { schedules }: Sources): string[] {
+function describeScheduledJobs({ searchTerm, nowMs }: Facts, { schedules }: Sources): string[] {
   return schedules()
     .filter(({ service }) => service === searchTerm)
     .map(
@@ -117,10 +117,10 @@ function scheduleStates({ searchTerm, nowMs }: Facts, { schedules }: Sources): s
  * certificate can have the same name, in which case the result covers both.
  */
 function withCertificate(
-  { alerts, states, related }: Answer,
+  { alerts, states, related }: WhyResult,
   facts: Facts,
   { certificates }: Sources,
-): Answer {
+): WhyResult {
   const { searchTerm = '' } = facts
   const named = certificates().filter(({ name }) =>
     [searchTerm, searchTerm.toLowerCase()].includes(name),
@@ -134,7 +134,7 @@ function withCertificate(
   }
 }
 
-function missingServerReport({ name, member, service, labeled }: Case): ServerReport {
+function toMissingServerReport({ name, member, service, labeled }: Case): ServerReport {
   if (labeled?.reason !== undefined)
     return {
       name,
@@ -153,7 +153,7 @@ function missingServerReport({ name, member, service, labeled }: Case): ServerRe
   }
 }
 
-function alertReport(alert: ActiveAlert, { sinceOf }: Sources): Alert {
+function toAlertReport(alert: ActiveAlert, { sinceOf }: Sources): Alert {
   const sinceMs = sinceOf(alert.id)
   const isPending = sinceMs === undefined && alert.forMs !== undefined
   return { ...toPublic(alert), sinceMs, isPending: isPending || undefined }
@@ -161,8 +161,8 @@ function alertReport(alert: ActiveAlert, { sinceOf }: Sources): Alert {
 
 /** Returns the message for a search term that appears in the event log but no longer exists. */
 function goneText(facts: Facts): string {
-  const about = { facts, name: nameInEventLog(facts.searchTerm ?? '', facts.servers) }
-  return say`${about.name} is no longer ${lastRemoval(about)?.why === 'unlisted' ? 'listed' : 'in the cluster'}; its last record is from ${ago(about, lastProofOfExistence(facts)?.at)}; to see it: ${shell`muster history ${about.name}`}`
+  const about = { facts, name: resolveEventLogName(facts.searchTerm ?? '', facts.servers) }
+  return say`${about.name} is no longer ${findLastRemoval(about)?.why === 'unlisted' ? 'listed' : 'in the cluster'}; its last record is from ${formatTimeAgo(about, findLastProofOfExistence(facts)?.at)}; to see it: ${shell`muster history ${about.name}`}`
 }
 
 function notFoundMessage(
@@ -176,7 +176,7 @@ function notFoundMessage(
   )
   if (servers.length > 0)
     return `${quote(searchTerm)} runs on other hosts; run this command again with ${servers.slice(0, HINTS_MAX).join(' or ')}`
-  const untold = raised()
+  const discoveryAlert = raised()
     .filter(
       alert =>
         alert.code === 'cannot-ask' ||
@@ -185,8 +185,8 @@ function notFoundMessage(
         alert.code === 'labels-unused',
     )
     .find(alert => alert.code !== 'cannot-ask' || alert.purpose === 'record')
-  if (untold !== undefined)
-    return `${quote(searchTerm)} was not found, but it could be a new container: ${toSentence(untold)}`
+  if (discoveryAlert !== undefined)
+    return `${quote(searchTerm)} was not found, but it could be a new container: ${toSentence(discoveryAlert)}`
   const pools = balancer?.status().pools ?? []
   const all = [
     ...serf.members(),
@@ -198,11 +198,12 @@ function notFoundMessage(
   ]
   const names = [
     ...all.map(({ name }) => name),
-    ...containers().flatMap(namesOf),
+    ...containers().flatMap(listContainerNames),
     ...(balancer?.titles().values() ?? []),
   ]
   const hint =
-    hintFor(searchTerm, names) || '; to see all names, run "muster status" or "muster members"'
+    formatSpellingHint(searchTerm, names) ||
+    '; to see all names, run "muster status" or "muster members"'
   return `nothing is called ${quote(searchTerm)}: no member, server, pool, service, container, site or address has this name, and it does not appear in the event log${hint}`
 }
 
@@ -213,8 +214,8 @@ function notFoundMessage(
 function shortenRecord(record: HistoryRecord, { searchTerm, servers }: Facts): HistoryRecord {
   if (record.kind !== 'receipt') return record
   const { commands: _, ...rest } = record // `muster history` shows the commands
-  const changes = changesIn(record)
-  const name = searchTerm === undefined ? undefined : nameInEventLog(searchTerm, servers)
+  const changes = listServerChanges(record)
+  const name = searchTerm === undefined ? undefined : resolveEventLogName(searchTerm, servers)
   const matching = changes.filter(
     change =>
       name === undefined || [change['server'], change['address'], change['pool']].includes(name),

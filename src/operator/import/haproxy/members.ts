@@ -22,11 +22,11 @@ import { type Inheritance, SERVER_KEYWORDS } from './server-keywords.ts'
 export interface Pool {
   readonly name: string
   readonly settings: ImportedSettings
-  readonly loops: readonly Loop[]
+  readonly loops: readonly MemberLoop[]
 }
 
 /** The template loop that writes a `server` line for each member into one backend. */
-export interface Loop {
+export interface MemberLoop {
   readonly below: CfgLine
   /** The existing `server` line from which the members' `server` lines copy their options. */
   readonly model: CfgLine
@@ -67,16 +67,16 @@ interface Backend {
  * Builds the pools from the backends of a `haproxy.cfg`.
  * @param escape escapes text from the file, so that Handlebars prints it literally
  */
-export function poolsOf(sections: readonly CfgSection[], escape: (text: string) => string): Pool[] {
-  const backends = sections.flatMap(section => backendOf(section) ?? [])
+export function buildPools(sections: readonly CfgSection[], escape: (text: string) => string): Pool[] {
+  const backends = sections.flatMap(section => parseBackend(section) ?? [])
   const addresses = ({ section }: Backend) => section.servers.map(addressOf).sort().join(' ')
   const names = new Set<string>()
   return [...groupBy(backends, addresses).values()].flatMap(group => {
     const [first] = group
     if (first === undefined) return []
-    const name = poolName(first.section.name, names)
-    const loops = group.map(backend => loopOf(backend, group, name, escape))
-    return [{ name, settings: settingsOf(first), loops }]
+    const name = reservePoolName(first.section.name, names)
+    const loops = group.map(backend => buildMemberLoop(backend, group, name, escape))
+    return [{ name, settings: buildPoolSettings(first), loops }]
   })
 }
 
@@ -84,25 +84,28 @@ export function poolsOf(sections: readonly CfgSection[], escape: (text: string) 
  * Parses a section as a backend that members can join.
  * @returns undefined if the section is disabled, or has no server with a network address
  */
-function backendOf(section: CfgSection): Backend | undefined {
-  const servers = section.servers.map(line => serverOf(line, section)).filter(isOnNetwork)
+function parseBackend(section: CfgSection): Backend | undefined {
+  const servers = section.servers.map(line => parseServer(line, section)).filter(hasNetworkAddress)
   const model = servers.find(isActive) ?? servers.find(server => !isBackup(server)) ?? servers[0]
-  const isOff = lastOf(section, ['disabled', 'enabled']) === 'disabled'
+  const isOff = findLastKeyword(section, ['disabled', 'enabled']) === 'disabled'
   return model === undefined || isOff ? undefined : { section, servers, model }
 }
 
-function lastOf(section: CfgSection | undefined, keywords: readonly string[]): string | undefined {
+function findLastKeyword(
+  section: CfgSection | undefined,
+  keywords: readonly string[],
+): string | undefined {
   if (section === undefined) return undefined
   const own = section.lines.findLast(({ words: [keyword = ''] }) => keywords.includes(keyword))
-  return own?.words[0] ?? lastOf(section.base, keywords)
+  return own?.words[0] ?? findLastKeyword(section.base, keywords)
 }
 
-function serverOf(line: CfgLine, section: CfgSection): Server {
+function parseServer(line: CfgLine, section: CfgSection): Server {
   const address = addressOf(line).replace(/^(?:ipv[46]|tcp[46]?)@/, '')
   const [, host = address, port] = /^(.*):([^:\]]*)$/.exec(address) ?? []
   const mayBringPort = /^_|\$/.test(address) // the name of an SRV record, or a variable
-  const own = optionsOf(line, line.words[0] === 'server' ? 3 : 4)
-  const all = [...defaultsAt(section, line.number), ...own]
+  const own = parseOptions(line, line.words[0] === 'server' ? 3 : 4)
+  const all = [...listDefaultOptions(section, line.number), ...own]
   return {
     line,
     host: host.replace(/^\[(.*)\]$/, '$1'),
@@ -116,7 +119,7 @@ function addressOf({ words }: CfgLine): string {
   return (words[0] === 'server' ? words[2] : words[3]) ?? ''
 }
 
-function optionsOf({ words, spans }: CfgLine, start: number): Option[] {
+function parseOptions({ words, spans }: CfgLine, start: number): Option[] {
   const options: Option[] = []
   for (let at = start; at < words.length; ) {
     const keyword = (words[at] ?? '').replace(/\(.*/, '')
@@ -137,40 +140,49 @@ function optionsOf({ words, spans }: CfgLine, start: number): Option[] {
  * Returns the options of all `default-server` lines above line `number`, including those that the
  * section inherits.
  */
-function defaultsAt(section: CfgSection | undefined, number: number): Option[] {
+function listDefaultOptions(section: CfgSection | undefined, lineNumber: number): Option[] {
   if (section === undefined) return []
-  const lines = section.lines.filter(line => line.words[0] === 'default-server' && line.number < number)
-  return [...defaultsAt(section.base, number), ...lines.flatMap(line => optionsOf(line, 1))]
+  const lines = section.lines.filter(
+    line => line.words[0] === 'default-server' && line.number < lineNumber,
+  )
+  return [
+    ...listDefaultOptions(section.base, lineNumber),
+    ...lines.flatMap(line => parseOptions(line, 1)),
+  ]
 }
 
 /** True if `options` contain the keyword `on`, and no later keyword `off` cancels it. */
-function isOn(options: readonly Option[], on: string, off = `no-${on}`): boolean {
+function isOptionEnabled(options: readonly Option[], on: string, off = `no-${on}`): boolean {
   return options.findLast(({ keyword }) => keyword === on || keyword === off)?.keyword === on
 }
 
-function valueOf(options: readonly Option[], keyword: string): string | undefined {
+function findOptionValue(options: readonly Option[], keyword: string): string | undefined {
   return options.findLast(option => option.keyword === keyword)?.value
 }
 
 function isBackup({ all }: Server): boolean {
-  return isOn(all, 'backup')
+  return isOptionEnabled(all, 'backup')
 }
 
 function isActive(server: Server): boolean {
   const { all } = server
-  return !isBackup(server) && !isOn(all, 'disabled', 'enabled') && valueOf(all, 'weight') !== '0'
+  return (
+    !isBackup(server) &&
+    !isOptionEnabled(all, 'disabled', 'enabled') &&
+    findOptionValue(all, 'weight') !== '0'
+  )
 }
 
 /**
  * Returns true if the server has a specific network address. Returns false for a socket, and for a
  * wildcard address, which makes HAProxy forward to the client's original destination.
  */
-function isOnNetwork({ host }: Server): boolean {
+function hasNetworkAddress({ host }: Server): boolean {
   return !/^(?:\w+@|\/|(?:\*|0\.0\.0\.0|::|)$)/.test(host)
 }
 
 /** Derives a valid, unique pool name from the name of a backend, and adds it to `taken`. */
-function poolName(backend: string, taken: Set<string>): string {
+function reservePoolName(backend: string, taken: Set<string>): string {
   const valid = backend.replace(/[^A-Za-z0-9_-]+/g, '-').replace(/^[-_]+/, '') || 'pool'
   let name = valid.slice(0, 48)
   for (let number = 2; taken.has(name); number++) name = `${valid.slice(0, 40)}-${number}`
@@ -178,10 +190,12 @@ function poolName(backend: string, taken: Set<string>): string {
   return name
 }
 
-function settingsOf(backend: Backend): ImportedSettings {
+function buildPoolSettings(backend: Backend): ImportedSettings {
   const { section, model } = backend
-  const port = [model.port, valueOf(model.all, 'port')].find(text => /^[1-9]\d*$/.test(text ?? ''))
-  const path = checkPathOf(backend)
+  const port = [model.port, findOptionValue(model.all, 'port')].find(text =>
+    /^[1-9]\d*$/.test(text ?? ''),
+  )
+  const path = findHealthCheckPath(backend)
   return {
     ...(port === undefined || Number(port) > 65_535 ? {} : { port: Number(port) }),
     ...(isHttp(section) ? {} : { mode: 'tcp' }),
@@ -193,50 +207,50 @@ function settingsOf(backend: Backend): ImportedSettings {
  * Matches the server options that make HAProxy's health check anything other than plain HTTP to the
  * server's regular port.
  */
-const OTHER_CHECK = /^(?:port|addr|ssl|proto|socks4|source|namespace|check-.*|send-proxy.*)$/
+const CUSTOM_CHECK_OPTION = /^(?:port|addr|ssl|proto|socks4|source|namespace|check-.*|send-proxy.*)$/
 
 /**
  * Returns the path of the backend's HTTP health check, or undefined if the agent couldn't send the same
  * request as HAProxy.
  */
-function checkPathOf({ section, model }: Backend): string | undefined {
+function findHealthCheckPath({ section, model }: Backend): string | undefined {
   const words = findSetting(section, 'option', 'httpchk')?.words.slice(2) ?? []
   const path = words.at(-1) ?? ''
   const isPlain = words.length === 1 || (words.length === 2 && /^(GET|HEAD)$/.test(words[0] ?? ''))
-  const isOther = model.all.some(({ keyword }) => OTHER_CHECK.test(keyword))
+  const isOther = model.all.some(({ keyword }) => CUSTOM_CHECK_OPTION.test(keyword))
   const isSame = isPlain && !isOther && findSetting(section, 'http-check') === undefined
   return isSame && /^\/[\w./?=&%-]*$/.test(path) ? path : undefined
 }
 
-function loopOf(
+function buildMemberLoop(
   backend: Backend,
   group: readonly Backend[],
   pool: string,
   escape: (text: string) => string,
-): Loop {
+): MemberLoop {
   const { section, model } = backend
   const below = section.end?.line ?? model.line
-  const defaults = defaultsAt(section, below.number)
+  const defaults = listDefaultOptions(section, below.number)
   const inherited = model.own.flatMap(option => {
     if (option.inheritance === 'none') return []
     return (
-      (option.inheritance === 'own' ? ownOption(option, model, group) : undefined) ??
+      (option.inheritance === 'own' ? toPerMemberOption(option, model, group) : undefined) ??
       escape(option.text)
     )
   })
   const all = [...defaults, ...model.own]
   const hasNoPort = /^(?:[+-]\d+|0|)$/.test(model.port ?? '-')
   // A tracking server has no state of its own.
-  const isTracking = valueOf(all, 'track') !== undefined && !inherited.includes('check')
+  const isTracking = findOptionValue(all, 'track') !== undefined && !inherited.includes('check')
   const getsCheck = !all.some(({ keyword }) => /^(?:check|no-check|track)$/.test(keyword))
-  const needsPort = hasNoPort && !isTracking && valueOf(all, 'port') === undefined
+  const needsPort = hasNoPort && !isTracking && findOptionValue(all, 'port') === undefined
   const options = [
     getsCheck && 'check',
     needsPort && 'port {{port}}',
     ...inherited,
-    areMembersBackups(backend) ? 'backup' : isOn(defaults, 'backup') && 'no-backup',
-    isOn(defaults, 'disabled', 'enabled') && 'enabled',
-    valueOf(all, 'weight') === undefined && 'weight {{weight}}',
+    shouldJoinAsBackup(backend) ? 'backup' : isOptionEnabled(defaults, 'backup') && 'no-backup',
+    isOptionEnabled(defaults, 'disabled', 'enabled') && 'enabled',
+    findOptionValue(all, 'weight') === undefined && 'weight {{weight}}',
   ].filter(option => option !== false)
   // The colon is needed even without a port, or HAProxy would mistake the end of an IPv6 address for
   // the port.
@@ -247,12 +261,12 @@ function loopOf(
     model: model.line,
     text: isTracking ? text : `${text}{{disabledOption}}`,
     remarks: [
-      ...remarksOnMembers(backend, below, getsCheck),
-      ...backend.servers.flatMap(remarksOnServer),
+      ...listMemberRemarks(backend, below, getsCheck),
+      ...backend.servers.flatMap(listServerRemarks),
       ...(backend === group[0]
         ? []
         : [
-            note(
+            createInfoRemark(
               section.head,
               `This backend shares the pool ${pool}, because it has the same servers. Members of that pool get traffic from both backends.`,
             ),
@@ -265,7 +279,7 @@ function loopOf(
  * Returns the template text for an option whose value is different for each server, such as `cookie`.
  * @returns undefined if members can use the value from the `model` server unchanged
  */
-function ownOption(
+function toPerMemberOption(
   { keyword, value = '' }: Option,
   model: Server,
   group: readonly Backend[],
@@ -288,26 +302,28 @@ function ownOption(
  * `backup` servers and at most one active server. Such a backend is often a database, which must not
  * get a second writer.
  */
-function areMembersBackups({ servers }: Backend): boolean {
+function shouldJoinAsBackup({ servers }: Backend): boolean {
   const active = servers.filter(isActive)
   const isOne = active.length <= 1 && active.every(({ line }) => line.words[0] === 'server')
   return isOne && servers.some(isBackup)
 }
 
-function note(line: CfgLine, advice: string): Remark {
+function createInfoRemark(line: CfgLine, advice: string): Remark {
   return { line, effect: 'none', advice }
 }
 
 /** Returns a remark for each way in which members will differ from the backend's existing servers. */
-function remarksOnMembers(backend: Backend, below: CfgLine, getsCheck: boolean): Remark[] {
+function listMemberRemarks(backend: Backend, below: CfgLine, getsCheck: boolean): Remark[] {
   const { section, servers, model } = backend
-  const has = (keyword: string) => valueOf(model.own, keyword) !== undefined
-  const differing = differingKeywords(servers.filter(server => server === model || isActive(server)))
+  const has = (keyword: string) => findOptionValue(model.own, keyword) !== undefined
+  const differing = listDifferingKeywords(
+    servers.filter(server => server === model || isActive(server)),
+  )
   const named = ['sni', 'check-sni', 'verifyhost'].filter(
-    keyword => isIP(model.host) === 0 && valueOf(model.own, keyword)?.includes(model.host),
+    keyword => isIP(model.host) === 0 && findOptionValue(model.own, keyword)?.includes(model.host),
   )
   const advices = [
-    areMembersBackups(backend) &&
+    shouldJoinAsBackup(backend) &&
       'Members join as backup servers, because this backend currently lists at most one active server. To balance requests across the members too, remove "backup" from their line in the template.',
     getsCheck &&
       'This server has no "check" option, but Muster adds one for members so that a dead member gets no requests.',
@@ -315,11 +331,11 @@ function remarksOnMembers(backend: Backend, below: CfgLine, getsCheck: boolean):
       `The servers of this backend have different options (${differing.join(', ')}). Members inherit the options of this server.`,
     named.length > 0 &&
       `Members inherit options that contain this server's host name (${named.join(', ')}), so their certificates must match that name.`,
-    valueOf(model.all, 'weight') === '0' &&
+    findOptionValue(model.all, 'weight') === '0' &&
       'Members inherit "weight 0" from this server, so they get no requests. Change the line for members in the template.',
     has('redir') && 'Members do not inherit "redir", so they serve the requests themselves.',
     has('addr') &&
-      valueOf(model.own, 'addr') !== model.host &&
+      findOptionValue(model.own, 'addr') !== model.host &&
       'Members are checked at their own address, not at the one in "addr".',
   ]
   const lateDefaults = section.lines.filter(
@@ -327,9 +343,9 @@ function remarksOnMembers(backend: Backend, below: CfgLine, getsCheck: boolean):
       words[0] === 'default-server' && number > model.line.number && number < below.number,
   )
   return [
-    ...advices.flatMap(advice => (advice === false ? [] : note(model.line, advice))),
+    ...advices.flatMap(advice => (advice === false ? [] : createInfoRemark(model.line, advice))),
     ...lateDefaults.map(line =>
-      note(
+      createInfoRemark(
         line,
         'These options also apply to members, because the line for members comes last in the backend.',
       ),
@@ -337,7 +353,7 @@ function remarksOnMembers(backend: Backend, below: CfgLine, getsCheck: boolean):
   ]
 }
 
-function differingKeywords(servers: readonly Server[]): string[] {
+function listDifferingKeywords(servers: readonly Server[]): string[] {
   const options = servers.flatMap(({ own }) => own.filter(({ inheritance }) => inheritance === 'same'))
   const keywords = [...new Set(options.map(({ keyword }) => keyword))]
   const textOf = ({ own }: Server, keyword: string) =>
@@ -345,18 +361,20 @@ function differingKeywords(servers: readonly Server[]): string[] {
   return keywords.filter(keyword => new Set(servers.map(server => textOf(server, keyword))).size > 1)
 }
 
-const UNKNOWN_OPTION =
+const UNKNOWN_OPTION_ADVICE =
   'Muster does not recognize an option of this server, so it cannot tell whether members need it. Check the line for members in the template.'
-const HOST_NAME =
+const HOST_NAME_ADVICE =
   "This server's address is a host name. If you install an agent on that host, set node.name to this server's name, or the host will be listed twice."
 
-function remarksOnServer({ line, host, own }: Server): Remark[] {
+function listServerRemarks({ line, host, own }: Server): Remark[] {
   const unknown = own.find(({ inheritance }) => inheritance === undefined)?.keyword
   const name = /^[a-z]+(?:-[a-z0-9]+)*$/.test(unknown ?? '') ? ` The option is "${unknown}".` : ''
   return [
     ...(unknown === undefined
       ? []
-      : [{ line, effect: 'behaviour', advice: UNKNOWN_OPTION + name } as const]),
-    ...(isIP(host) === 0 && line.words[0] === 'server' ? [note(line, HOST_NAME)] : []),
+      : [{ line, effect: 'behaviour', advice: UNKNOWN_OPTION_ADVICE + name } as const]),
+    ...(isIP(host) === 0 && line.words[0] === 'server'
+      ? [createInfoRemark(line, HOST_NAME_ADVICE)]
+      : []),
   ]
 }

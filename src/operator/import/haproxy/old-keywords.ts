@@ -45,7 +45,7 @@ const REPLACED: Readonly<Record<string, string>> = {
 }
 
 /** Returns a remark on how to replace the line if it uses obsolete syntax, and otherwise undefined. */
-export function oldKeyword(line: CfgLine): Remark | undefined {
+export function checkObsoleteKeyword(line: CfgLine): Remark | undefined {
   const { words, spans } = line
   const text = words.join(' ').replace(/^(req|rsp)i(?=[a-z]+ )/, '$1')
   const begins = (keyword: string) => `${text} `.startsWith(`${keyword} `)
@@ -61,8 +61,8 @@ export function oldKeyword(line: CfgLine): Remark | undefined {
     return { line, effect: 'behaviour', advice: ONE_PROCESS, instead }
   if (begins('option http-tunnel')) return { line, effect: 'behaviour', advice: NO_TUNNEL, instead }
   const [, form] = Object.entries(REPLACED).find(([keyword]) => begins(keyword)) ?? []
-  if (form === undefined) return addressInHead(line)
-  const advice = `HAProxy no longer supports this. Use instead: ${filledIn(form, line)}`
+  if (form === undefined) return checkAddressInHeader(line)
+  const advice = `HAProxy no longer supports this. Use instead: ${fillPlaceholders(form, line)}`
   return { line, effect: 'refused', advice, instead }
 }
 
@@ -75,7 +75,7 @@ const NO_TUNNEL =
  * Fills in the placeholders of a replacement rule from `REPLACED`, using the header and condition of
  * the old line. Keeps the placeholders if the line is too complex or may contain a secret.
  */
-function filledIn(form: string, line: CfgLine): string {
+function fillPlaceholders(form: string, line: CfgLine): string {
   const [keyword = '', argument = '', ...condition] = line.words
   if (mayHoldSecret(line)) return form
   if (keyword === 'block') return ['http-request deny', ...line.spans.slice(1)].join(' ')
@@ -93,7 +93,7 @@ function filledIn(form: string, line: CfgLine): string {
  * Returns a remark that moves an address from a section's header line to a `bind` line, or undefined if
  * the line has no such address. Until HAProxy 1.5, `listen web :80` implied a `bind` line.
  */
-function addressInHead(line: CfgLine): Remark | undefined {
+function checkAddressInHeader(line: CfgLine): Remark | undefined {
   const [kind = '', name, address = '', ...rest] = line.spans
   if (!/^(?:listen|frontend)$/.test(kind) || !address.includes(':') || rest.length > 0) return undefined
   const advice =

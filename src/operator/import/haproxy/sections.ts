@@ -1,5 +1,5 @@
 /** Parses a `haproxy.cfg` into lines and sections. */
-import { SECTIONS, spansOf, unquoted } from '../../../balancer/haproxy/index.ts'
+import { SECTIONS, splitRawWords, unquote } from '../../../balancer/haproxy/index.ts'
 import type { ImportEffect } from '../differences.ts'
 
 export interface CfgLine {
@@ -45,18 +45,18 @@ export interface Remark {
   readonly below?: readonly string[]
 }
 
-export function linesOf(text: string): CfgLine[] {
+export function parseCfgLines(text: string): CfgLine[] {
   const lines = text
     .replace(/^\uFEFF/, '')
     .replace(/[\r\n]+$/, '')
     .split(/\r?\n/)
   return lines.map((line, index) => {
-    const spans = spansOf(line)
-    return { number: index + 1, text: line, spans, words: spans.map(unquoted) }
+    const spans = splitRawWords(line)
+    return { number: index + 1, text: line, spans, words: spans.map(unquote) }
   })
 }
 
-export function sectionsOf(lines: readonly CfgLine[]): CfgSection[] {
+export function parseCfgSections(lines: readonly CfgLine[]): CfgSection[] {
   const sections: CfgSection[] = []
   let depth = 0
   for (const line of lines) {
@@ -98,11 +98,13 @@ function addLine(section: CfgSection, line: CfgLine, depth: number): void {
  */
 export function findSetting(
   section: CfgSection | undefined,
-  ...begin: readonly string[]
+  ...firstWords: readonly string[]
 ): CfgLine | undefined {
   if (section === undefined) return undefined
-  const own = section.lines.findLast(({ words }) => begin.every((word, index) => words[index] === word))
-  return own ?? findSetting(section.base, ...begin)
+  const own = section.lines.findLast(({ words }) =>
+    firstWords.every((word, index) => words[index] === word),
+  )
+  return own ?? findSetting(section.base, ...firstWords)
 }
 
 export function isHttp(section: CfgSection): boolean {
@@ -121,15 +123,16 @@ export function asComment(line: CfgLine): string[] {
  * Matches the keywords that are followed by a name or another keyword, so that the second word is safe
  * to print.
  */
-const NAMED = /^(?:server|server-template|option|no|stats|timeout|user|peer|acl|log|bind|mode|nbproc)$/
+const KEYWORD_WITH_NAME =
+  /^(?:server|server-template|option|no|stats|timeout|user|peer|acl|log|bind|mode|nbproc)$/
 
 /**
  * Returns the first words of a line, for use in messages. The rest is omitted because it may contain a
  * password.
  */
-export function labelOf({ words: [keyword = '', ...rest] }: CfgLine): string {
+export function formatLineLabel({ words: [keyword = '', ...rest] }: CfgLine): string {
   if (!/^\.?[a-z][\w.-]*$/.test(keyword)) return '' // for example the second half of a wrapped password
-  const shown = NAMED.test(keyword) || SECTIONS.has(keyword) ? rest.slice(0, 1) : []
+  const shown = KEYWORD_WITH_NAME.test(keyword) || SECTIONS.has(keyword) ? rest.slice(0, 1) : []
   return [keyword, ...shown, ...(rest.length > shown.length ? ['…'] : [])].join(' ')
 }
 

@@ -10,7 +10,7 @@ import { asComment, indentOf, type CfgLine, mayHoldSecret, type Remark } from '.
  * Returns a remark for each line whose meaning depends on how HAProxy is run.
  * @param path the path of the haproxy.cfg
  */
-export function surroundingsOf(lines: readonly CfgLine[], path: string): Remark[] {
+export function listEnvironmentRemarks(lines: readonly CfgLine[], path: string): Remark[] {
   const has = (keyword: string) => lines.some(({ words }) => words[0] === keyword)
   const rules = RULES.filter(({ needs, unless }) => (!needs || has(needs)) && !(unless && has(unless)))
   const remarks = lines.flatMap(line =>
@@ -23,7 +23,11 @@ export function surroundingsOf(lines: readonly CfgLine[], path: string): Remark[
         ...(isLeftOut ? { instead: asComment(line) } : {}),
       })),
   )
-  return [...remarks, ...variables(lines), ...relativeFiles(lines, dirname(resolve(path)))]
+  return [
+    ...remarks,
+    ...listVariableRemarks(lines),
+    ...listRelativePathRemarks(lines, dirname(resolve(path))),
+  ]
 }
 
 interface Rule extends Pick<Remark, 'effect' | 'advice'> {
@@ -99,21 +103,21 @@ const RULES: readonly Rule[] = [
   },
 ]
 
-const VARIABLES = `HAProxy now gets its environment variables from the agent. If HAProxy used to be started with these variables, set them when you run muster import, and pass them ${TO_THE_AGENT}`
+const VARIABLES_ADVICE = `HAProxy now gets its environment variables from the agent. If HAProxy used to be started with these variables, set them when you run muster import, and pass them ${TO_THE_AGENT}`
 
 /** Matches the environment variables that HAProxy sets itself. */
-const OWN_VARIABLE =
+const BUILT_IN_VARIABLE =
   /^HAPROXY_(?:LOCALPEER|CFGFILES|MWORKER|CLI|MASTER_CLI|STARTUP_VERSION|BRANCH|\w+_LOG_FMT)$/
 
 /**
  * Returns remarks about the environment variables that the file uses. Each variable is reported once,
  * at its first use.
  */
-function variables(lines: readonly CfgLine[]): Remark[] {
+function listVariableRemarks(lines: readonly CfgLine[]): Remark[] {
   const known = new Set<string>()
   return lines.flatMap(line => {
     const names = new Set(
-      variablesIn(line).filter(name => !known.has(name) && !OWN_VARIABLE.test(name)),
+      listUsedVariables(line).filter(name => !known.has(name) && !BUILT_IN_VARIABLE.test(name)),
     )
     for (const name of names) known.add(name)
     if (line.words[0] === 'setenv') known.add(line.words[1] ?? '')
@@ -123,7 +127,7 @@ function variables(lines: readonly CfgLine[]): Remark[] {
       /^[A-Z][A-Z\d]*_[A-Z\d_]+$/.test(name) || line.text.includes(`\${${name}`)
     const isSafe = !mayHoldSecret(line) || [...names].every(isPlain)
     const detail = isSafe ? [...names].join(', ') : 'an environment variable'
-    return [{ line, effect: 'behaviour', advice: VARIABLES, detail } as const]
+    return [{ line, effect: 'behaviour', advice: VARIABLES_ADVICE, detail } as const]
   })
 }
 
@@ -135,7 +139,7 @@ const ADDRESS =
  * Returns the names of the environment variables that a line uses. HAProxy expands `$NAME` in addresses,
  * and inside double quotes unless a backslash comes before it.
  */
-function variablesIn({ spans, words }: CfgLine): string[] {
+function listUsedVariables({ spans, words }: CfgLine): string[] {
   const parts = spans.flatMap(span => [...span.matchAll(/\\.|'[^']*'|"((?:\\.|[^"\\])*)"/g)])
   const expanded = parts.flatMap(([, quoted = '']) => [...quoted.matchAll(/\\.|\$\{?([A-Za-z_]\w*)/g)])
   const asked = words.flatMap(word => [...word.matchAll(/(?<![\w.-])(?:env|defined)\((\w+)\)/g)])
@@ -148,7 +152,7 @@ function variablesIn({ spans, words }: CfgLine): string[] {
  * Patterns that capture the paths of files that HAProxy reads. `base` is the global keyword, if any,
  * that sets the base directory for those paths.
  */
-const FILES: readonly { readonly pattern: RegExp; readonly base?: string }[] = [
+const FILE_PATH_PATTERNS: readonly { readonly pattern: RegExp; readonly base?: string }[] = [
   {
     pattern: /(?:^errorfile \d+|^lua-load(?:-per-thread)?|^lua-prepend-path|^ssl-dh-param-file) (\S+)/g,
   },
@@ -164,17 +168,24 @@ const FILES: readonly { readonly pattern: RegExp; readonly base?: string }[] = [
  * file and working directory, so the template points to the original directory with
  * `default-path origin`.
  */
-function relativeFiles(lines: readonly CfgLine[], home: string): Remark[] {
-  const patterns = FILES.filter(({ base }) => !lines.some(({ words }) => base && words[0] === base))
+function listRelativePathRemarks(lines: readonly CfgLine[], configDirectory: string): Remark[] {
+  const patterns = FILE_PATH_PATTERNS.filter(
+    ({ base }) => !lines.some(({ words }) => base && words[0] === base),
+  )
   const remarks: Remark[] = []
-  let folder: string | undefined
+  let directory: string | undefined
   for (const line of lines) {
     const [keyword, kind, origin = ''] = line.words
     if (keyword === 'default-path') {
-      folder = resolve(home, kind === 'parent' ? '..' : kind === 'origin' ? origin : '.')
+      directory = resolve(configDirectory, kind === 'parent' ? '..' : kind === 'origin' ? origin : '.')
       if (kind === 'origin' && /^[/$]/.test(origin)) continue
-      const advice = `The template uses "${originLine(folder)}" instead, because the template is stored in a different directory. Keep ${folder} in place.`
-      remarks.push({ line, effect: 'none', advice, instead: [indentOf(line) + originLine(folder)] })
+      const advice = `The template uses "${formatDefaultPathLine(directory)}" instead, because the template is stored in a different directory. Keep ${directory} in place.`
+      remarks.push({
+        line,
+        effect: 'none',
+        advice,
+        instead: [indentOf(line) + formatDefaultPathLine(directory)],
+      })
     }
     const text = line.words.join(' ')
     const paths = patterns.flatMap(({ pattern }) =>
@@ -182,8 +193,10 @@ function relativeFiles(lines: readonly CfgLine[], home: string): Remark[] {
     )
     const relative = paths.filter(path => !/^(?:[/$@]|virt@|opt@)/.test(path))
     if (relative.length === 0) continue
-    if (folder === undefined) remarks.push(...addFolder(lines, (folder = home)))
-    const files = [...new Set(relative.map(path => resolve(folder ?? home, path)))].join(', ')
+    if (directory === undefined) remarks.push(...addDefaultPath(lines, (directory = configDirectory)))
+    const files = [...new Set(relative.map(path => resolve(directory ?? configDirectory, path)))].join(
+      ', ',
+    )
     remarks.push({
       line,
       effect: 'none',
@@ -193,16 +206,23 @@ function relativeFiles(lines: readonly CfgLine[], home: string): Remark[] {
   return remarks
 }
 
-function addFolder(lines: readonly CfgLine[], folder: string): Remark[] {
+function addDefaultPath(lines: readonly CfgLine[], directory: string): Remark[] {
   const line = lines.find(({ words }) => words.length > 0)
   const advice =
-    `The template begins with "${originLine(folder)}", because relative paths were resolved from the directory in which HAProxy was started. ` +
+    `The template begins with "${formatDefaultPathLine(directory)}", because relative paths were resolved from the directory in which HAProxy was started. ` +
     'If that was a different directory, correct that line.'
   if (line === undefined) return []
   const rest = line.words[0] === 'global' ? [] : [line.text]
-  return [{ line, effect: 'none', advice, instead: ['global', `    ${originLine(folder)}`, ...rest] }]
+  return [
+    {
+      line,
+      effect: 'none',
+      advice,
+      instead: ['global', `    ${formatDefaultPathLine(directory)}`, ...rest],
+    },
+  ]
 }
 
-function originLine(folder: string): string {
-  return `default-path origin ${folder.replaceAll(/[\s#"'\\]/g, '\\$&')}`
+function formatDefaultPathLine(directory: string): string {
+  return `default-path origin ${directory.replaceAll(/[\s#"'\\]/g, '\\$&')}`
 }

@@ -1,28 +1,28 @@
 import { groupBy } from '../../../base/tools/index.ts'
-import { bindStatus, parseStructure } from '../../../balancer/haproxy/index.ts'
+import { classifyBinds, parseStructure } from '../../../balancer/haproxy/index.ts'
 import type { ImportDifference } from '../differences.ts'
 import type { Imported, SourceFile } from '../imported.ts'
-import { type Loop, type Pool, poolsOf } from './members.ts'
-import { oldKeyword } from './old-keywords.ts'
+import { type MemberLoop, type Pool, buildPools } from './members.ts'
+import { checkObsoleteKeyword } from './old-keywords.ts'
 import {
   findSetting,
   indentOf,
   isHttp,
-  labelOf,
+  formatLineLabel,
   type CfgLine,
-  linesOf,
+  parseCfgLines,
   mayHoldSecret,
   type Remark,
   type CfgSection,
-  sectionsOf,
+  parseCfgSections,
 } from './sections.ts'
-import { surroundingsOf } from './surroundings.ts'
+import { listEnvironmentRemarks } from './surroundings.ts'
 
 /**
  * A part of the template: one line, or a loop over the members of a pool. With one member in each pool,
  * each part renders to exactly one line.
  */
-interface Part {
+interface TemplatePart {
   readonly text: string
   readonly origin: CfgLine
 }
@@ -32,33 +32,33 @@ interface Part {
  * to each backend. Any other change requires a `Remark`, which tells the operator about the difference.
  */
 export function importHaproxy({ path, text }: SourceFile): Imported {
-  const lines = linesOf(text)
-  const sections = sectionsOf(lines)
-  const pools = poolsOf(sections, escapeBraces)
+  const lines = parseCfgLines(text)
+  const sections = parseCfgSections(lines)
+  const pools = buildPools(sections, escapeBraces)
   const remarks = [
-    ...surroundingsOf(lines, path),
-    ...lines.flatMap(line => oldKeyword(line) ?? []),
+    ...listEnvironmentRemarks(lines, path),
+    ...lines.flatMap(line => checkObsoleteKeyword(line) ?? []),
     ...sections.flatMap(keepIdleConnections),
     ...pools.flatMap(({ loops }) => loops.flatMap(loop => loop.remarks)),
   ]
-  const parts = partsOf(lines, remarks, pools)
+  const parts = buildTemplateParts(lines, remarks, pools)
   const template = parts.map(part => `${part.text}\n`).join('')
   const toDifference = ({ line, effect, advice, detail }: Remark): ImportDifference => ({
     path,
     line: line.number,
-    text: detail === undefined ? labelOf(line) : `${labelOf(line)} (${detail})`,
+    text: detail === undefined ? formatLineLabel(line) : `${formatLineLabel(line)} (${detail})`,
     advice,
     effect,
   })
   const differences = remarks.sort((a, b) => a.line.number - b.line.number).map(toDifference)
   const pooled = new Map(pools.map(({ name, settings }) => [name, settings]))
-  if (bindStatus(parseStructure(template)) !== 'always') {
+  if (classifyBinds(parseStructure(template)) !== 'always') {
     const line = lines.find(({ words }) => words[0] === 'bind')
     const refusal = {
       path,
       line: line?.number,
-      text: line ? labelOf(line) : '',
-      advice: NO_BIND,
+      text: line ? formatLineLabel(line) : '',
+      advice: NO_BIND_ADVICE,
       effect: 'refused',
     } as const
     return { differences: [...differences, refusal] }
@@ -67,21 +67,21 @@ export function importHaproxy({ path, text }: SourceFile): Imported {
     template,
     pools: pooled,
     differences,
-    explain: (output, name) => refusalsIn(output, name, parts, path),
+    explain: (output, name) => parseHaproxyErrors(output, name, parts, path),
   }
 }
 
-const NO_BIND =
+const NO_BIND_ADVICE =
   'Muster needs a frontend that is not disabled and has a bind line outside any conditional block (.if). If HAProxy reads several files, concatenate them: cat FILE… >all.cfg'
 
-function partsOf(
+function buildTemplateParts(
   lines: readonly CfgLine[],
   remarks: readonly Remark[],
   pools: readonly Pool[],
-): Part[] {
+): TemplatePart[] {
   const byLine = groupBy(remarks, ({ line }) => line)
   const loops = new Map(
-    pools.flatMap(pool => pool.loops.map(loop => [loop.below, loopPart(loop, pool)])),
+    pools.flatMap(pool => pool.loops.map(loop => [loop.below, toLoopPart(loop, pool)])),
   )
   return lines.flatMap(line => {
     // Apply the remarks in order. A remark can only replace the original line if no earlier remark has
@@ -98,7 +98,7 @@ function partsOf(
   })
 }
 
-function loopPart({ text, model }: Loop, { name }: Pool): Part {
+function toLoopPart({ text, model }: MemberLoop, { name }: Pool): TemplatePart {
   const key = /^(\d+|true|false|null|undefined|this|else|as)$/.test(name) ? `[${name}]` : name
   return { text: `{{#each pool.${key}.servers}}\n${text}\n{{/each}}`, origin: model }
 }
@@ -139,19 +139,20 @@ const SUMMARY = /^(?:Error\(s\) found|Fatal errors found|Failed to initialize se
  * below each alert, and that copy is omitted.
  * @param name the name by which `output` refers to the rendered file
  */
-function refusalsIn(
+function parseHaproxyErrors(
   output: string,
   name: string,
-  parts: readonly Part[],
+  parts: readonly TemplatePart[],
   path: string,
 ): ImportDifference[] {
   const messages = [
     ...output.matchAll(/^\[(ALERT|WARNING)\][^:]*:(?: config :)?(?: parsing)? *(.*)$/gm),
   ]
-  const all = (wanted: string) =>
+  const messagesAtLevel = (wanted: string) =>
     messages.flatMap(([, level, text = '']) => (level === wanted && !SUMMARY.test(text) ? text : []))
   // HAProxy 3.2 refuses a `program` section with only a warning.
-  const sentences = all('ALERT').length > 0 ? all('ALERT') : all('WARNING')
+  const sentences =
+    messagesAtLevel('ALERT').length > 0 ? messagesAtLevel('ALERT') : messagesAtLevel('WARNING')
   const place = new RegExp(`${name.replaceAll('.', '\\.')}:(\\d+)`, 'g')
   const originOf = (number: string | undefined) => parts[Number(number) - 1]?.origin
   return (sentences.length > 0 ? sentences : ['no reason was given']).map(sentence => {
@@ -161,7 +162,13 @@ function refusalsIn(
       .replaceAll(place, (_, number: string) => `${path}:${originOf(number)?.number}`)
       .replaceAll(/(?<=\bat line )\d+(?!\d| of file)/g, number => String(originOf(number)?.number))
     const advice = `HAProxy refuses this: ${line === undefined ? reason : withoutSecrets(reason, line)}`
-    return { path, line: line?.number, text: line ? labelOf(line) : '', advice, effect: 'refused' }
+    return {
+      path,
+      line: line?.number,
+      text: line ? formatLineLabel(line) : '',
+      advice,
+      effect: 'refused',
+    }
   })
 }
 
@@ -170,7 +177,7 @@ function refusalsIn(
  * visible, because a missing file is the usual error.
  */
 function withoutSecrets(reason: string, line: CfgLine): string {
-  const label = labelOf(line)
+  const label = formatLineLabel(line)
   if (label !== '' && !mayHoldSecret(line)) return reason
   const secrets = line.words.filter(word => !label.split(' ').includes(word) && !word.startsWith('/'))
   return reason.replaceAll(/'([^']+)'/g, (quote, text: string) =>

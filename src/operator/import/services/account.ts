@@ -14,7 +14,7 @@ export interface FileLine {
  * A rule for keys that the importer recognizes but doesn't convert. It consists of a pattern for the
  * keys, the effect of omitting them, and advice for the operator.
  */
-export type LeftOut = readonly [keys: RegExp, effect: ImportEffect, advice: string]
+export type OmissionRule = readonly [keys: RegExp, effect: ImportEffect, advice: string]
 
 /**
  * Thrown if Muster can't convert a value. The message tells the operator what to do, and never quotes
@@ -22,7 +22,7 @@ export type LeftOut = readonly [keys: RegExp, effect: ImportEffect, advice: stri
  */
 export class Refusal extends Error {}
 
-const UNKNOWN: LeftOut = [
+const UNKNOWN: OmissionRule = [
   /^/,
   'behaviour',
   'Muster does not recognize this line, and leaves it out. Check whether the program needs it',
@@ -32,25 +32,25 @@ const MAY_BE_SECRET = /^(command|environment|password|username)/
 
 /**
  * Tracks which lines of a file the importer has handled, so that no line can be dropped silently. The
- * importer can only get a line through `take`, and `close` reports every line that it never asked for.
+ * importer can only get a line through `consume`, and `reportUnhandled` reports every line that it never asked for.
  */
-export class LineAccount {
+export class LineTracker {
   /** The values of variables that the importer has substituted into commands. */
   readonly secrets: string[] = []
-  readonly #open: Set<FileLine>
+  readonly #unhandled: Set<FileLine>
   readonly #differences: ImportDifference[] = []
 
   constructor(lines: readonly FileLine[]) {
-    this.#open = new Set(lines)
+    this.#unhandled = new Set(lines)
   }
 
   /**
    * Returns the matching lines, and marks them as handled. The caller must either convert these lines
-   * or report them with `name`.
+   * or report them with `report`.
    */
-  take(fits: (line: FileLine) => boolean): FileLine[] {
-    const lines = [...this.#open].filter(fits)
-    for (const line of lines) this.#open.delete(line)
+  consume(matches: (line: FileLine) => boolean): FileLine[] {
+    const lines = [...this.#unhandled].filter(matches)
+    for (const line of lines) this.#unhandled.delete(line)
     return lines
   }
 
@@ -63,7 +63,7 @@ export class LineAccount {
       return line && read(line.value, line)
     } catch (failure) {
       if (!(failure instanceof Refusal) || line === undefined) throw failure
-      this.name(line, 'refused', failure.message)
+      this.report(line, 'refused', failure.message)
       return undefined
     }
   }
@@ -72,22 +72,22 @@ export class LineAccount {
    * Reports a difference to the operator.
    * @param about a line, or the path of a file
    */
-  name(about: FileLine | string, effect: ImportEffect, advice: string, text?: string): void {
+  report(about: FileLine | string, effect: ImportEffect, advice: string, text?: string): void {
     const { path, line } = typeof about === 'string' ? { path: about, line: undefined } : about
-    text ??= typeof about === 'string' ? '' : textOf(about, !MAY_BE_SECRET.test(about.key))
+    text ??= typeof about === 'string' ? '' : formatLine(about, !MAY_BE_SECRET.test(about.key))
     this.#differences.push({ path, line, text, advice, effect })
   }
 
   /**
    * Reports every line that the importer hasn't handled, with the effect and advice of the first
-   * matching `LeftOut` rule.
+   * matching `OmissionRule` rule.
    * @returns all differences, including those that were reported earlier
    */
-  close(tableFor: (line: FileLine) => readonly LeftOut[]): ImportDifference[] {
-    for (const line of this.take(() => true)) {
+  reportUnhandled(tableFor: (line: FileLine) => readonly OmissionRule[]): ImportDifference[] {
+    for (const line of this.consume(() => true)) {
       const row = tableFor(line).find(([keys]) => keys.test(line.key))
       const [, effect, advice] = row ?? UNKNOWN
-      this.name(line, effect, advice, row && line.key !== '' ? undefined : textOf(line, false))
+      this.report(line, effect, advice, row && line.key !== '' ? undefined : formatLine(line, false))
     }
     return this.#differences
   }
@@ -97,15 +97,15 @@ export class LineAccount {
  * Formats a line for a message. Returns an empty string if the key does not look like a key, because a
  * malformed line may be part of a secret.
  */
-function textOf({ key, value }: FileLine, withValue: boolean): string {
+function formatLine({ key, value }: FileLine, withValue: boolean): string {
   if (!/^[A-Za-z][A-Za-z_.-]{0,39}$/.test(key)) return ''
   return `${key}=${withValue || value === '' ? value : '…'}`
 }
 
 /**
- * Creates a `LeftOut` rule.
+ * Creates a `OmissionRule` rule.
  * @param keys regular expressions for the keys, separated by whitespace
  */
-export function row(keys: string, effect: ImportEffect, advice: string): LeftOut {
+export function createOmissionRule(keys: string, effect: ImportEffect, advice: string): OmissionRule {
   return [new RegExp(`^(${keys.trim().split(/\s+/).join('|')})$`), effect, advice]
 }

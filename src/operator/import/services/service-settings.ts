@@ -2,7 +2,7 @@
 import { basename, dirname } from 'node:path'
 import { shellQuote } from '../../../base/tools/index.ts'
 import { SIGNALS } from '../../../host/supervisor/schema.ts'
-import { type LineAccount, type FileLine, Refusal } from './account.ts'
+import { type LineTracker, type FileLine, Refusal } from './account.ts'
 import type { ImportHost } from '../imported.ts'
 
 export type Variables = Readonly<Record<string, string>>
@@ -10,7 +10,7 @@ export type Variables = Readonly<Record<string, string>>
 export const VARIABLE_NAME = /^[A-Za-z_]\w*$/
 
 /** Converts any name to a valid service name. */
-export function serviceName(name: string): string {
+export function toServiceName(name: string): string {
   const valid = name.replace(/[^\w-]+/g, '-').replace(/^[-_]+/, '')
   return valid.slice(0, 48) || 'app'
 }
@@ -20,7 +20,7 @@ export function serviceName(name: string): string {
  * string, but it is a list if a word contains a line break or the program's name contains special
  * characters.
  */
-export function commandOf(words: readonly string[]): string | readonly string[] {
+export function toCommandSetting(words: readonly string[]): string | readonly string[] {
   const isPlainProgram = /^[\w./-]+$/.test(words[0] ?? '')
   return isPlainProgram && !/[\r\n]/.test(words.join('')) ? words.map(shellQuote).join(' ') : words
 }
@@ -34,7 +34,7 @@ const SIGNAL_NAMES =
  * Converts a signal such as `TERM`, `SIGTERM` or `15` to the form `SIGTERM`. Returns undefined for an
  * unknown signal.
  */
-function signalNamed(name: string): string | undefined {
+function parseSignal(name: string): string | undefined {
   const found = SIGNAL_NAMES.find((known, index) =>
     [known, `SIG${known}`, String(index + 1)].includes(name),
   )
@@ -45,8 +45,8 @@ function signalNamed(name: string): string | undefined {
  * Converts a signal's name or number to a service's stop signal.
  * @throws Refusal if Muster can't stop a service with that signal
  */
-export function stopSignalOf(name: string): string {
-  const signal = SIGNALS.find(known => known === signalNamed(name))
+export function parseStopSignal(name: string): string {
+  const signal = SIGNALS.find(known => known === parseSignal(name))
   if (signal === undefined)
     throw new Refusal(`Muster can only stop a service with ${SIGNALS.join(', ')}`)
   return signal
@@ -57,12 +57,21 @@ export function stopSignalOf(name: string): string {
  * user.
  * @throws Refusal if the result isn't a valid user name
  */
-export function userOf(account: LineAccount, line: FileLine, given: string, host: ImportHost): string {
-  const known = host.findAccount(given)?.name
-  const name = known ?? given
+export function resolveUserName(
+  tracker: LineTracker,
+  line: FileLine,
+  nameOrId: string,
+  host: ImportHost,
+): string {
+  const known = host.findAccount(nameOrId)?.name
+  const name = known ?? nameOrId
   if (!/^[A-Za-z_][\w.-]*$/.test(name)) throw new Refusal('Muster needs a user name here')
   if (known === undefined)
-    account.name(line, 'none', 'This host has no such user. Create the user before the service starts')
+    tracker.report(
+      line,
+      'none',
+      'This host has no such user. Create the user before the service starts',
+    )
   return name
 }
 
@@ -71,13 +80,17 @@ export function userOf(account: LineAccount, line: FileLine, given: string, host
  * that another user can change.
  * @returns undefined if only root can change the file
  */
-export function userForFile(account: LineAccount, path: string, host: ImportHost): string | undefined {
-  const writers = host.writersOf(path)
+export function chooseUserForFile(
+  tracker: LineTracker,
+  path: string,
+  host: ImportHost,
+): string | undefined {
+  const writers = host.listWriters(path)
   if (writers.length === 0) return undefined
   const user = writers.find(writer => writer !== undefined) ?? 'nobody'
   const isOnlyWriter = writers.every(writer => writer === user)
   const why = isOnlyWriter ? 'that user can' : 'users other than root can'
-  account.name(
+  tracker.report(
     path,
     'behaviour',
     `Services without a user run as ${user}, not as root, because ${why} change this file. To use a different user, change \`user\``,
@@ -90,17 +103,17 @@ export function userForFile(account: LineAccount, path: string, host: ImportHost
  * privileges of `user`.
  * @param user the user as whom Muster runs or reads the files. Defaults to root.
  */
-export function checkWriters(
-  account: LineAccount,
+export function reportUnsafeFiles(
+  tracker: LineTracker,
   paths: readonly string[],
   host: ImportHost,
   user = 'root',
 ): void {
   for (const path of new Set(paths)) {
-    const writers = host.writersOf(path).filter(writer => writer !== user)
+    const writers = host.listWriters(path).filter(writer => writer !== user)
     if (writers.length === 0) continue
     const who = writers.find(writer => writer !== undefined) ?? 'users other than root'
-    account.name(
+    tracker.report(
       path,
       'behaviour',
       `Muster would run a command or read a file as ${user}, but ${who} can change this file. Review the file, and import a copy that only root can change`,
@@ -112,7 +125,7 @@ export function checkWriters(
  * Rejects an environment variable that wouldn't work as intended.
  * @throws Refusal if the value of `PATH` refers to `$PATH`, which isn't expanded
  */
-export function checkVariable(name: string, value: string): void {
+export function assertSupportedVariable(name: string, value: string): void {
   if (name === 'PATH' && /\$\{?PATH\b/.test(value))
     throw new Refusal(
       '$PATH is not expanded here, either by supervisord or by Muster. List all directories explicitly',
@@ -124,7 +137,7 @@ export function checkVariable(name: string, value: string): void {
  * sorted order.
  * @throws Refusal if the pattern has a wildcard in a directory name, or contains `[`
  */
-export function filesLike(pattern: string, host: ImportHost): string[] {
+export function expandWildcards(pattern: string, host: ImportHost): string[] {
   if (/[*?]/.test(dirname(pattern)) || pattern.includes('['))
     throw new Refusal(
       'Muster only supports * and ? in the last part of a path. List the files individually',
@@ -158,15 +171,17 @@ const SHORT_OPTION =
  * Finds the port that a program listens on in the program's command line. `ip` is set if the program
  * listens on only one address.
  */
-function listenerIn(command: string): { readonly port: number; readonly ip?: string } | undefined {
+function findListenAddress(
+  command: string,
+): { readonly port: number; readonly ip?: string } | undefined {
   const [, host = '', digits] =
     LISTEN_OPTION.exec(command) ?? ANY_ADDRESS.exec(command) ?? SHORT_OPTION.exec(command) ?? []
-  const port = portIn(digits)
+  const port = parsePortNumber(digits)
   const ip = host === 'localhost' ? '127.0.0.1' : host
   return port === undefined ? undefined : { port, ...(/^(?!0\.)\d+(\.\d+){3}$/.test(ip) && { ip }) }
 }
 
-function portIn(text: string | undefined): number | undefined {
+function parsePortNumber(text: string | undefined): number | undefined {
   const port = /^[1-9]\d*$/.test(text ?? '') ? Number(text) : 0
   return port > 0 && port < 65_536 ? port : undefined
 }
@@ -176,15 +191,15 @@ function portIn(text: string | undefined): number | undefined {
  * operator.
  */
 export function guessPort(
-  account: LineAccount,
+  tracker: LineTracker,
   line: FileLine,
   words: readonly string[],
   variables: Variables,
 ) {
-  const port = portIn(variables['PORT'])
-  const found = listenerIn(words.join(' ')) ?? (port === undefined ? undefined : { port })
+  const port = parsePortNumber(variables['PORT'])
+  const found = findListenAddress(words.join(' ')) ?? (port === undefined ? undefined : { port })
   if (found !== undefined)
-    account.name(
+    tracker.report(
       line,
       'none',
       `Muster assumes that the program listens on port ${found.port}. It sets PORT, and stops the service if that port does not open. If the guess is wrong, change \`port\``,

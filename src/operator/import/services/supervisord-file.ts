@@ -4,13 +4,13 @@
  */
 import { type FileLine, Refusal } from './account.ts'
 import type { SourceFile } from '../imported.ts'
-import { checkVariable, VARIABLE_NAME, type Variables } from './service-settings.ts'
+import { assertSupportedVariable, VARIABLE_NAME, type Variables } from './service-settings.ts'
 
 /**
  * Parses an INI file into its entries, with keys in lower case. A line that is indented more than the
  * previous key continues that key's value.
  */
-export function iniLinesOf({ path, text }: SourceFile): FileLine[] {
+export function parseIniLines({ path, text }: SourceFile): FileLine[] {
   const lines: FileLine[] = []
   let [section, keyIndent] = ['', Number.POSITIVE_INFINITY]
   for (const [index, raw] of text.split(/\r\n?|\n/).entries()) {
@@ -36,7 +36,7 @@ export function iniLinesOf({ path, text }: SourceFile): FileLine[] {
  * @throws Refusal if the text has a stray `%` or unknown placeholders. The message lists all unknown
  *   placeholders.
  */
-export function withExpansions(
+export function expandPlaceholders(
   text: string,
   values: Readonly<Record<string, string | number>>,
 ): string {
@@ -63,7 +63,7 @@ const WORD = /(?:\\[^]|"(?:\\[^]|[^"\\])*"|'[^']*'|[^ \t\r\n"'\\])+/g
  * meaning.
  * @throws Refusal if the command is empty or has an unclosed quote
  */
-export function wordsOfCommand(command: string): string[] {
+export function splitCommand(command: string): string[] {
   const words = command.match(WORD) ?? []
   if (command.replace(WORD, '').trim() !== '' || words.length === 0)
     throw new Refusal(
@@ -82,12 +82,12 @@ export function wordsOfCommand(command: string): string[] {
  * Parses environment variables in the form `A=1,B="some text"`. Backslashes have no special meaning.
  * @throws Refusal if the list is malformed or has an unsupported value
  */
-export function variablesIn(text: string): Variables {
+export function parseVariables(text: string): Variables {
   const variables = new Map<string, string>()
   const pair = /\s*(\w+)\s*=\s*("[^"]*"|'[^']*'|[\w/.+():-][\w/.+():'"-]*)\s*(?:,|$)/gy
   const rest = text.replace(pair, (found, name: string, value: string) => {
     variables.set(name, value.replace(/^["']+|["']+$/g, ''))
-    checkVariable(name, value)
+    assertSupportedVariable(name, value)
     return VARIABLE_NAME.test(name) ? '' : found
   })
   if (rest.trim() !== '')
@@ -99,7 +99,7 @@ export function variablesIn(text: string): Variables {
  * Parses a boolean value such as `true`, `no`, `on` or `0`.
  * @throws Refusal for any other value
  */
-export function isOn(value: string): boolean {
+export function parseBoolean(value: string): boolean {
   if (/^(yes|true|on|1)$/i.test(value)) return true
   if (/^(no|false|off|0)$/i.test(value)) return false
   throw new Refusal('Use true or false')
@@ -109,7 +109,7 @@ export function isOn(value: string): boolean {
  * Parses a whole number from `min` to `max`, inclusive.
  * @throws Refusal for any other value
  */
-export function numberIn(value: string, min: number, max: number): number {
+export function parseWholeNumber(value: string, min: number, max: number): number {
   const number = /^\s*\d+\s*$/.test(value) ? Number(value) : Number.NaN
   if (number >= min && number <= max) return number
   throw new Refusal(`Use a whole number from ${min} to ${max}`)

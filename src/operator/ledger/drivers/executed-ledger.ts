@@ -63,7 +63,7 @@ const SAFE_METHODS: ReadonlySet<string> = new Set(['GET', 'HEAD', 'OPTIONS', 'TR
  * @throws the system error if the file can't be opened
  */
 export function openLedger(options: LedgerOptions = {}): ExecutedLedger {
-  const { idOf = defaultId, answers = true } = options
+  const { idOf = readDefaultId, answers = true } = options
   const store = options.file === undefined ? memoryStore() : fileStore(options.file)
   let size = store.initialSize
   const isFull = () => size > BYTES_MAX
@@ -77,7 +77,7 @@ export function openLedger(options: LedgerOptions = {}): ExecutedLedger {
     text: store.text,
     close: store.close,
     middleware(request, response, next) {
-      if (answers && request.method === 'GET' && pathOf(request) === LEDGER_PATH) {
+      if (answers && request.method === 'GET' && extractPath(request) === LEDGER_PATH) {
         response
           .setHeader('content-type', 'text/plain; charset=utf-8')
           .setHeader('cache-control', 'no-store')
@@ -124,14 +124,14 @@ function memoryStore(): Store {
   }
 }
 
-function defaultId(request: IncomingMessage): string | undefined {
+function readDefaultId(request: IncomingMessage): string | undefined {
   const header = request.headers['x-ledger-id']
   if (typeof header === 'string') return header
-  return new URLSearchParams(queryOf(request.url ?? '/')).get('id') ?? undefined
+  return new URLSearchParams(extractQuery(request.url ?? '/')).get('id') ?? undefined
 }
 
 /** Returns the query of a request target. `new URL()` would throw for `*` and `//`. */
-function queryOf(target: string): string {
+function extractQuery(target: string): string {
   const [beforeHash] = target.split('#', 1) as [string]
   const start = beforeHash.indexOf('?')
   return start < 0 ? '' : beforeHash.slice(start + 1)
@@ -141,6 +141,6 @@ function queryOf(target: string): string {
  * Returns the path of a request. Prefers `originalUrl`, because Express strips the mount path from
  * `url`.
  */
-function pathOf(request: IncomingMessage & { originalUrl?: string }): string {
+function extractPath(request: IncomingMessage & { originalUrl?: string }): string {
   return (request.originalUrl ?? request.url ?? '/').split('?')[0] as string
 }

@@ -14,32 +14,37 @@ import type { EventLog } from '../../../base/event-log/index.ts'
 import { type ApplicationReport, NotFoundError } from '../../../cluster/api/index.ts'
 import type { LeaseReport } from '../responses.ts'
 import type { SharedState, Table } from '../../../cluster/state/index.ts'
-import { applicationOf, completeNumberIn } from '../../../cluster/tags/index.ts'
+import { getApplicationPrefix, getCompletedDeployNumber } from '../../../cluster/tags/index.ts'
 import type { Serf } from '../../../gossip/serf/index.ts'
 import type { NodeTags } from '../../../host/announce/index.ts'
 import type { Supervisor } from '../../../host/supervisor/index.ts'
 import { Application, type DeployId, type LeaseRequest } from '../application.ts'
-import { type Topology, topologyOf } from '../topology.ts'
+import { type Topology, computeTopology } from '../topology.ts'
 import {
-  applicationsIn,
+  listApplications,
   hasFence,
-  noteWorkers,
+  setWorkersMarker,
   readRelease,
   readReleaseIfAny,
-  savedOrNothing,
+  readSavedOrEmpty,
 } from './files.ts'
 import { killLeftovers } from './leftovers.ts'
-import { domainsOf, type ReleaseSet, releasesOf, servicesOf } from '../release-set.ts'
+import {
+  listDomainChanges,
+  type ReleaseSet,
+  resolveReleases,
+  listServiceChanges,
+} from '../release-set.ts'
 import {
   APPLICATION_NAME,
   type Deploy,
   EMPTY_RELEASE,
   Id,
-  pathsOf,
+  applicationPaths,
   type Release,
   releaseNameOf,
   SavedApplication,
-  userOf,
+  applicationUserName,
 } from '../schema.ts'
 import type { ApplicationAlert } from '../sentences.ts'
 import { MovedVolumes } from './moved-volumes.ts'
@@ -81,8 +86,8 @@ export class CompleteReleases {
    * Returns the number of the last completed deploy of the application that a service or pool belongs
    * to, or 0 if there is none.
    */
-  numberOf(service: string): number {
-    return this.get(applicationOf(service))?.number ?? 0
+  getDeployNumber(service: string): number {
+    return this.get(getApplicationPrefix(service))?.number ?? 0
   }
 
   /**
@@ -104,8 +109,8 @@ export class CompleteReleases {
  * them.
  */
 export function announceFirstDeploys(stateDir: string, tags: ApplicationsDeps['tags']): void {
-  for (const name of applicationsIn(stateDir))
-    tags.setDeploy(name, savedOrNothing(stateDir, name).complete[0]?.number)
+  for (const name of listApplications(stateDir))
+    tags.setDeploy(name, readSavedOrEmpty(stateDir, name).complete[0]?.number)
 }
 
 /**
@@ -128,31 +133,31 @@ export class Applications {
     this.#inCluster = new CompleteReleases(deps)
     this.#moved = new MovedVolumes(deps)
     this.#changes = new Listeners('applications', deps.log)
-    for (const name of applicationsIn(deps.stateDir)) this.#get(name)
+    for (const name of listApplications(deps.stateDir)) this.#getOrOpen(name)
   }
 
   /**
    * Starts the control loop that keeps every application on the right release. The loop runs until
    * `signal` aborts.
    */
-  follow(apply: Apply, signal: AbortSignal, scope: Scope): void {
+  startControlLoop(apply: Apply, signal: AbortSignal, scope: Scope): void {
     this.#apply = apply
-    const passes = async () => {
+    const runPasses = async () => {
       // Errors can be ignored here, because each application reports its error as an alert.
       if (!signal.aborted) await Promise.allSettled([...this.#all.values()].map(each => each.pass()))
       if (!signal.aborted) for (const name of this.#switched) this.#killLeftovers(name)
       for (const {
         name,
-        complete: [own],
+        complete: [localDeploy],
         inCluster,
       } of signal.aborted ? [] : this.reports())
-        if (own && own.number === inCluster?.number)
-          await this.#moved.announce(name, own.number).catch(() => undefined)
+        if (localDeploy && localDeploy.number === inCluster?.number)
+          await this.#moved.announce(name, localDeploy.number).catch(() => undefined)
     }
-    scope.defer(this.#inCluster.onChange(() => void passes()))
+    scope.defer(this.#inCluster.onChange(() => void runPasses()))
     const { clock } = this.#deps
     scope.run(async ended => {
-      await poll(passes, { pauseMs: PASS_MS, clock, signal: AbortSignal.any([signal, ended]) })
+      await poll(runPasses, { pauseMs: PASS_MS, clock, signal: AbortSignal.any([signal, ended]) })
     })
   }
 
@@ -161,11 +166,11 @@ export class Applications {
    * cluster the next time the agent starts.
    */
   forgetWorkers(): void {
-    for (const name of this.#all.keys()) noteWorkers(this.#deps.runDir, name, false)
+    for (const name of this.#all.keys()) setWorkersMarker(this.#deps.runDir, name, false)
   }
 
   /**
-   * Calls the listener when `versionOf` may have changed.
+   * Calls the listener when `getDeployState` may have changed.
    * @returns a function that removes the listener
    */
   onChange(listener: () => void): () => void {
@@ -177,15 +182,15 @@ export class Applications {
    * Returns the deploy state that replica placement needs. `took` is the number of the deploy that this
    * host runs, and `deploy` is the number of the cluster's last completed deploy.
    */
-  versionOf(name: string) {
-    const { announced: took, hasLease } = this.#get(name)
+  getDeployState(name: string) {
+    const { announced: took, hasLease } = this.#getOrOpen(name)
     const deploy = this.#inCluster.get(name)?.number ?? 0
     return { took, deploy, isOutdated: took < deploy, isDeploying: hasLease }
   }
 
   /** Returns true while this host is testing the service for a deploy that is in progress. */
-  isTried(service: string): boolean {
-    return this.#all.get(applicationOf(service))?.tries.includes(service) === true
+  isTesting(service: string): boolean {
+    return this.#all.get(getApplicationPrefix(service))?.tries.includes(service) === true
   }
 
   /**
@@ -193,7 +198,7 @@ export class Applications {
    * any change to the service is a rollback.
    */
   isRollingBack(service: string): boolean {
-    return this.#all.get(applicationOf(service))?.isTryingNewRelease === false
+    return this.#all.get(getApplicationPrefix(service))?.isTryingNewRelease === false
   }
 
   /**
@@ -209,7 +214,7 @@ export class Applications {
   }
 
   reportOf(name: string): ApplicationReport {
-    return this.#get(name).report()
+    return this.#getOrOpen(name).report()
   }
 
   alerts(): ApplicationAlert[] {
@@ -234,7 +239,7 @@ export class Applications {
     name: string,
     { release, keepsDatabases }: Pick<Deploy, 'release' | 'keepsDatabases'>,
   ): ReleaseSet {
-    const { databases } = this.#get(name).saved
+    const { databases } = this.#getOrOpen(name).saved
     return { complete: release, ...(keepsDatabases && { databases }), hasWorkers: true }
   }
 
@@ -243,7 +248,7 @@ export class Applications {
    * @throws any error from `Application.offer`
    */
   offer(name: string, deploy: Omit<Deploy, 'atMs'>): Promise<void> {
-    return this.#get(name).offer({ ...deploy, atMs: this.#deps.clock.wallMs() })
+    return this.#getOrOpen(name).offer({ ...deploy, atMs: this.#deps.clock.wallMs() })
   }
 
   /**
@@ -251,7 +256,7 @@ export class Applications {
    * @throws any error from `Application.reload`
    */
   reload(name: string): Promise<void> {
-    return this.#get(name).reload()
+    return this.#getOrOpen(name).reload()
   }
 
   /**
@@ -286,7 +291,7 @@ export class Applications {
         if (deploy === undefined) return []
         if (!this.#topologies.has(deploy)) {
           const release = readReleaseIfAny(this.#deps.stateDir, name, deploy.release)
-          this.#topologies.set(deploy, release && topologyOf(name, release))
+          this.#topologies.set(deploy, release && computeTopology(name, release))
         }
         return this.#topologies.get(deploy) ?? []
       },
@@ -301,7 +306,7 @@ export class Applications {
    * Returns the offered deploy that has this number.
    * @throws NotFoundError if there is no such offer
    */
-  offerOf(name: string, number: number): Deploy {
+  requireOffer(name: string, number: number): Deploy {
     const offer = this.findOffer(name, number)
     if (offer === undefined)
       throw new NotFoundError(`deploy ${number} has not been prepared on this host`)
@@ -312,14 +317,14 @@ export class Applications {
    * Handles a lease request from a deploy job. When a lease is opened, the response also describes the
    * release's services and domains.
    * @throws NotFoundError if the application was never deployed on this host
-   * @throws any error from `Application.follow`
+   * @throws any error from `Application.startControlLoop`
    */
-  async lease(request: LeaseRequest): Promise<LeaseReport> {
+  async handleLeaseRequest(request: LeaseRequest): Promise<LeaseReport> {
     const { application: name, stage, release } = request
-    // Not `#get`, because other members must not be able to create applications.
+    // Not `#getOrOpen`, because other members must not be able to create applications.
     const application = this.#all.get(name)
     if (application === undefined) throw new NotFoundError(`${name} was never deployed here`)
-    const isWorking = !(await application.follow(request))
+    const isWorking = !(await application.handleLeaseRequest(request))
     this.#changes.notify()
     if (stage !== 'open') return { isWorking, services: [] }
     const { saved } = application
@@ -329,12 +334,17 @@ export class Applications {
       tries: [],
       keepsDatabases: this.findOffer(name, request.number)?.keepsDatabases,
     }
-    const { old, next } = releasesOf({ ...saved, complete: saved.complete[0]?.release, tried }, id =>
-      this.#read(name, id),
+    const { old, next } = resolveReleases(
+      { ...saved, complete: saved.complete[0]?.release, tried },
+      id => this.#read(name, id),
     )
     const replicasOf = (service: string) =>
       this.#deps.supervisor.replicasOf(service).filter(({ isSurplus }) => !isSurplus).length
-    return { isWorking, services: servicesOf(next, old, replicasOf), domains: domainsOf(next, old) }
+    return {
+      isWorking,
+      services: listServiceChanges(next, old, replicasOf),
+      domains: listDomainChanges(next, old),
+    }
   }
 
   /**
@@ -343,13 +353,18 @@ export class Applications {
    */
   #killLeftovers(name: string): void {
     const { supervisor, log } = this.#deps
-    const own = supervisor.services().filter(service => applicationOf(service.name) === name)
-    const hasCommand = supervisor.runningCommands().some(service => applicationOf(service) === name)
-    if (this.#get(name).hasLease || hasCommand || own.some(({ difference }) => difference)) return
+    const services = supervisor
+      .services()
+      .filter(service => getApplicationPrefix(service.name) === name)
+    const hasCommand = supervisor
+      .runningCommands()
+      .some(service => getApplicationPrefix(service) === name)
+    if (this.#getOrOpen(name).hasLease || hasCommand || services.some(({ difference }) => difference))
+      return
     this.#switched.delete(name)
     try {
-      const layers = own.flatMap(({ spec }) => spec.writableLayer ?? [])
-      killLeftovers(userOf(name), layers)
+      const layers = services.flatMap(({ spec }) => spec.writableLayer ?? [])
+      killLeftovers(applicationUserName(name), layers)
     } catch (failure) {
       const fields = { application: name, reason: messageOf(failure) }
       log.warn(fields, 'cannot stop the processes that a previous release left behind')
@@ -360,7 +375,7 @@ export class Applications {
     return readRelease(this.#deps.stateDir, name, id)
   }
 
-  #get(name: string): Application {
+  #getOrOpen(name: string): Application {
     if (!APPLICATION_NAME.test(name)) throw new NotFoundError('that is not a valid application name')
     const application = this.#all.get(name) ?? this.#open(name)
     this.#all.set(name, application)
@@ -369,14 +384,14 @@ export class Applications {
 
   #open(name: string): Application {
     const { clock, stateDir, runDir, releaseSets, serf, state, tags, supervisor, eventLog } = this.#deps
-    const file = new StateFile(pathsOf(stateDir, name).state, SavedApplication)
+    const file = new StateFile(applicationPaths(stateDir, name).state, SavedApplication)
     const others = () =>
       serf.members().flatMap(member => {
         const { name: node, status } = member
-        const number = completeNumberIn(member, name)
+        const number = getCompletedDeployNumber(member, name)
         return number === undefined || node === serf.local().name ? [] : { number, status }
       })
-    return new Application(name, savedOrNothing(stateDir, name), releaseSets[name], {
+    return new Application(name, readSavedOrEmpty(stateDir, name), releaseSets[name], {
       clock,
       completeInCluster: () => this.#inCluster.get(name),
       setCompleteInCluster: deploy => this.#inCluster.set(name, deploy),
@@ -390,12 +405,17 @@ export class Applications {
           ),
       isFenced: saved =>
         hasFence(stateDir, name, saved.complete[0]) ||
-        this.#moved.hasLeft(name, serf.local().ip, saved, this.#inCluster.get(name)?.number ?? 0),
+        this.#moved.hasVolumeMovedAway(
+          name,
+          serf.local().ip,
+          saved,
+          this.#inCluster.get(name)?.number ?? 0,
+        ),
       save: saved => file.write(saved),
       apply: async (releaseSet, user) => {
         await this.#apply(name, releaseSet, user)
         this.#switched.add(name)
-        noteWorkers(runDir, name, releaseSet?.hasWorkers === true)
+        setWorkersMarker(runDir, name, releaseSet?.hasWorkers === true)
       },
       announce: (complete, tried) => {
         tags.setDeploy(name, complete, tried)

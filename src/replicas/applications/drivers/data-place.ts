@@ -2,12 +2,12 @@
 import { join } from 'node:path'
 import { type InspectedContainer, listContainers } from '../../../base/docker/index.ts'
 import { groupBy } from '../../../base/tools/index.ts'
-import { applicationOf, shortNameOf } from '../../../cluster/tags/tags.ts'
+import { getApplicationPrefix, toShortName } from '../../../cluster/tags/tags.ts'
 import { hasRun, LABELS } from '../../../host/supervisor/index.ts'
 import { type Container, Volumes } from '../../../host/volumes/index.ts'
-import { pathsOf, userOf } from '../schema.ts'
-import { serverOn } from '../volumes.ts'
-import { readRunning } from './files.ts'
+import { applicationPaths, applicationUserName } from '../schema.ts'
+import { findDatabaseServer } from '../volumes.ts'
+import { readRunningRelease } from './files.ts'
 
 /** Identifies one application on this host, and gives access to its volumes. */
 export interface DataPlace {
@@ -16,13 +16,18 @@ export interface DataPlace {
   readonly volumes: Volumes
 }
 
-export function dataPlaceOf(
+export function createDataPlace(
   stateDir: string,
   application: string,
   dockerSocket = '/var/run/docker.sock',
 ): DataPlace {
-  const { folder: directory } = pathsOf(stateDir, application)
-  const volumes = new Volumes({ application, directory, user: userOf(application), dockerSocket })
+  const { folder: directory } = applicationPaths(stateDir, application)
+  const volumes = new Volumes({
+    application,
+    directory,
+    user: applicationUserName(application),
+    dockerSocket,
+  })
   return { stateDir, application, volumes }
 }
 
@@ -30,17 +35,19 @@ export function dataPlaceOf(
  * Maps each replica name, such as `web.2`, to the replica's containers, most recently started first.
  * @throws if the request to Docker fails
  */
-export async function containersOf({ stateDir, application, volumes }: DataPlace) {
+export async function listReplicaContainers({ stateDir, application, volumes }: DataPlace) {
   const all = await listContainers(volumes.docker, {
     label: [`${LABELS.agent}=${join(stateDir, 'services')}`],
     name: [`${application}_`],
   })
   const keyOf = ({ Config }: InspectedContainer) => Config.Labels?.[LABELS.service] ?? ''
-  const own = all.filter(
+  const applicationContainers = all.filter(
     each =>
-      hasRun(each) && applicationOf(keyOf(each)) === application && !keyOf(each).endsWith('.predeploy'),
+      hasRun(each) &&
+      getApplicationPrefix(keyOf(each)) === application &&
+      !keyOf(each).endsWith('.predeploy'),
   )
-  return groupBy(own, each => shortNameOf(keyOf(each)).replace(/\.(b|run)$/, ''))
+  return groupBy(applicationContainers, each => toShortName(keyOf(each)).replace(/\.(b|run)$/, ''))
 }
 
 /**
@@ -52,8 +59,8 @@ export async function findRunningServer(
   place: DataPlace,
   volume: string,
 ): Promise<Container | undefined> {
-  const server = serverOn(volume, readRunning(place.stateDir, place.application))
+  const server = findDatabaseServer(volume, readRunningRelease(place.stateDir, place.application))
   if (server === undefined) return undefined
-  const [container] = (await containersOf(place)).get(shortNameOf(server.name)) ?? []
+  const [container] = (await listReplicaContainers(place)).get(toShortName(server.name)) ?? []
   return container?.State.Running ? { socket: place.volumes.dockerSocket, id: container.Id } : undefined
 }

@@ -5,12 +5,18 @@
 import { JobQueue } from '../../../base/tools/index.ts'
 import { NotFoundError } from '../../../cluster/api/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
-import { completeNumberIn } from '../../../cluster/tags/index.ts'
+import { getCompletedDeployNumber } from '../../../cluster/tags/index.ts'
 import type { Serf } from '../../../gossip/serf/index.ts'
-import { measure } from '../../../host/volumes/index.ts'
+import { measureDirectoryUsage } from '../../../host/volumes/index.ts'
 import type { StoredVolume, VolumeList } from '../responses.ts'
-import { dataPlaceOf } from './data-place.ts'
-import { applicationsIn, readReleaseIfAny, readRunning, readVolumes, savedOrNothing } from './files.ts'
+import { createDataPlace } from './data-place.ts'
+import {
+  listApplications,
+  readReleaseIfAny,
+  readRunningRelease,
+  readVolumes,
+  readSavedOrEmpty,
+} from './files.ts'
 import { findStoredVolumes } from './stored-volumes.ts'
 
 interface DataReportsDeps {
@@ -25,9 +31,9 @@ interface DataReportsDeps {
  * How long a host may spend measuring the size of its volumes. A volume that has too many files to
  * measure in this time is reported without a size.
  */
-const COUNT_MS = { quick: 1_000, patient: 6_000 }
+const MEASURE_TIMEOUT_MS = { quick: 1_000, patient: 6_000 }
 const RESPONSE_MS = 2_000
-const COUNTS_AT_ONCE = 4
+const MEASURE_CONCURRENCY = 4
 
 export class DataReports {
   readonly #deps: DataReportsDeps
@@ -43,9 +49,9 @@ export class DataReports {
    * @throws NotFoundError if the application was never deployed on this host
    */
   async volumes(application: string, isQuick = false): Promise<VolumeList> {
-    const { stateDir, serf, peers } = this.#placeOf(application)
+    const { stateDir, serf, peers } = this.#requireDataPlace(application)
     const table = readVolumes(stateDir, application)
-    const placed = savedOrNothing(stateDir, application)
+    const placed = readSavedOrEmpty(stateDir, application)
       .complete.flatMap(({ release }) =>
         Object.entries(readReleaseIfAny(stateDir, application, release)?.hosts ?? {}),
       )
@@ -59,23 +65,23 @@ export class DataReports {
         member =>
           member.name === serf.local().name ||
           labelOf(member.ip) ||
-          completeNumberIn(member, application),
+          getCompletedDeployNumber(member, application),
       )
       .map(({ name, ip, status }) => ({ name, ip, status, host: labelOf(ip) ?? name }))
     const { responses } = await peers.askEach(
       members.flatMap(({ name, status }) => (status === 'alive' ? name : [])),
       'GET /internal/own-volumes',
       { application, isQuick },
-      { timeoutMs: countMsOf(isQuick) + RESPONSE_MS },
+      { timeoutMs: chooseMeasureTimeoutMs(isQuick) + RESPONSE_MS },
     )
-    const found = members.flatMap(
+    const reportedVolumes = members.flatMap(
       ({ name, host }) => responses.get(name)?.volumes.map(volume => ({ ...volume, host })) ?? [],
     )
-    const runs = readRunning(stateDir, application)?.origin !== undefined
+    const isRunning = readRunningRelease(stateDir, application)?.origin !== undefined
     const remembered = table.volumes
       .filter(({ ip }) => !members.some(member => member.ip === ip && responses.has(member.name)))
       .map(({ name, host, ip, generation, deploy, users }) => {
-        const usedBy = runs && deploy === table.deploy ? users.map(({ service }) => service) : []
+        const usedBy = isRunning && deploy === table.deploy ? users.map(({ service }) => service) : []
         return {
           name,
           host: labelOf(ip) ?? host,
@@ -86,7 +92,7 @@ export class DataReports {
       })
     const silent = [...members.filter(({ name }) => !responses.has(name)), ...remembered]
     return {
-      volumes: [...found, ...remembered].sort((a, b) => a.host.localeCompare(b.host)),
+      volumes: [...reportedVolumes, ...remembered].sort((a, b) => a.host.localeCompare(b.host)),
       silentHosts: [...new Set(silent.map(({ host }) => host))],
     }
   }
@@ -95,17 +101,22 @@ export class DataReports {
    * Lists the application's volumes on this host, with their sizes.
    * @throws NotFoundError if the application was never deployed on this host
    */
-  ownVolumes(application: string, isQuick = false): Promise<StoredVolume[]> {
-    const place = this.#placeOf(application)
-    return this.#shared(`${application} ${isQuick}`, async () => {
-      const [signal, queue] = [AbortSignal.timeout(countMsOf(isQuick)), new JobQueue(COUNTS_AT_ONCE)]
+  listLocalVolumes(application: string, isQuick = false): Promise<StoredVolume[]> {
+    const place = this.#requireDataPlace(application)
+    return this.#shareSearch(`${application} ${isQuick}`, async () => {
+      const [signal, queue] = [
+        AbortSignal.timeout(chooseMeasureTimeoutMs(isQuick)),
+        new JobQueue(MEASURE_CONCURRENCY),
+      ]
       const stored = await findStoredVolumes(place, place.serf.local().ip, signal)
       const describe = async ({
         directory,
         ...volume
       }: (typeof stored)[number]): Promise<StoredVolume> => {
         const bytes =
-          directory && !signal.aborted ? await measure(directory, 'bytes', signal) : Infinity
+          directory && !signal.aborted
+            ? await measureDirectoryUsage(directory, 'bytes', signal)
+            : Infinity
         const isStopped = volume.state === 'used' && place.isFenced(application)
         return {
           ...volume,
@@ -121,7 +132,7 @@ export class DataReports {
    * Runs `search`, or joins the search that is already running for `key`, so that a member can't start
    * many searches at once.
    */
-  #shared<T>(key: string, search: () => Promise<T>): Promise<T> {
+  #shareSearch<T>(key: string, search: () => Promise<T>): Promise<T> {
     if (!this.#searches.has(key))
       this.#searches.set(
         key,
@@ -130,13 +141,16 @@ export class DataReports {
     return this.#searches.get(key) as Promise<T>
   }
 
-  #placeOf(application: string) {
-    if (!applicationsIn(this.#deps.stateDir).includes(application))
+  #requireDataPlace(application: string) {
+    if (!listApplications(this.#deps.stateDir).includes(application))
       throw new NotFoundError('that application was never deployed here')
-    return { ...this.#deps, ...dataPlaceOf(this.#deps.stateDir, application, this.#deps.dockerSocket) }
+    return {
+      ...this.#deps,
+      ...createDataPlace(this.#deps.stateDir, application, this.#deps.dockerSocket),
+    }
   }
 }
 
-function countMsOf(isQuick: boolean): number {
-  return isQuick ? COUNT_MS.quick : COUNT_MS.patient
+function chooseMeasureTimeoutMs(isQuick: boolean): number {
+  return isQuick ? MEASURE_TIMEOUT_MS.quick : MEASURE_TIMEOUT_MS.patient
 }

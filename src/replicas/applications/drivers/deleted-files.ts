@@ -4,7 +4,7 @@
  */
 import { execFile } from 'node:child_process'
 import { statfs } from 'node:fs/promises'
-import { groupBy, sumOf, systemProgram } from '../../../base/tools/index.ts'
+import { groupBy, sumOf, findSystemProgram } from '../../../base/tools/index.ts'
 
 const SEARCH_MS_MAX = 30_000
 const OUTPUT_BYTES_MAX = 16 * 2 ** 20
@@ -43,11 +43,11 @@ export async function measureDeletedFiles(
 function findDeletedFiles(pids: readonly number[], signal: AbortSignal): Promise<DeletedFile[]> {
   const directories = pids.flatMap(pid => [`/proc/${pid}/fd`, `/proc/${pid}/map_files`])
   const tests = ['-maxdepth', '1', '-type', 'f', '-links', '0']
-  const find = [systemProgram('find'), '-L', ...directories, ...tests, '-printf', '%D %i %b %p\\n']
+  const find = [findSystemProgram('find'), '-L', ...directories, ...tests, '-printf', '%D %i %b %p\\n']
   const options = { timeout: SEARCH_MS_MAX, maxBuffer: OUTPUT_BYTES_MAX, signal }
   return new Promise(resolve => {
     // `find` fails if a process exits during the search, but the rest of its output is still valid.
-    execFile(systemProgram('nice'), find, options, (_error, output) =>
+    execFile(findSystemProgram('nice'), find, options, (_error, output) =>
       resolve(output.split('\n').slice(0, -1).map(parseLine)),
     )
   })

@@ -5,7 +5,7 @@ import { expect, onTestFinished, test } from 'vitest'
 import { folderWith } from '../../../../test/support/folder-with.ts'
 import { DockerClient } from '../../../base/docker/index.ts'
 import { systemClock } from '../../../base/tools/index.ts'
-import { pathsOf } from '../schema.ts'
+import { applicationPaths } from '../schema.ts'
 import { DiskWatch } from './disk-watch.ts'
 
 const MIB = 2 ** 20
@@ -21,13 +21,14 @@ test.for([
   async ([, enterDirectory]) => {
     const stateDir = mountDisk('16m')
     const otherDisk = mountDisk('8m')
-    for (const name of ['blog', 'shop']) mkdirSync(pathsOf(stateDir, name).folder, { recursive: true })
+    for (const name of ['blog', 'shop'])
+      mkdirSync(applicationPaths(stateDir, name).folder, { recursive: true })
     const services = [
       { spec: { application: 'blog' }, pid: await holdDeletedFile(stateDir, 15, enterDirectory) },
       { spec: { application: 'shop' }, pid: await holdDeletedFile(otherDisk, 4) },
     ]
     const disk = new DiskWatch(stateDir, new DockerClient('/nonexistent'), systemClock, () => services)
-    await disk.look(new AbortController().signal)
+    await disk.update(new AbortController().signal)
     expect(disk.alerts()).toMatchObject([
       { code: 'disk-low', users: [{ name: 'deleted files that blog holds open', amount: 15 * MIB }] },
     ])

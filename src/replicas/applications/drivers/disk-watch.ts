@@ -2,31 +2,46 @@
 import { statfsSync, statSync } from 'node:fs'
 import * as z from 'zod'
 import type { DockerClient } from '../../../base/docker/index.ts'
-import { type Clock, diskUsageOf, familyOf, groupBy, sumOf } from '../../../base/tools/index.ts'
-import { applicationOf } from '../../../cluster/tags/index.ts'
-import { findScopes, pidsOf } from '../../../host/supervisor/index.ts'
+import {
+  type Clock,
+  measureDiskUsage,
+  listProcessTree,
+  groupBy,
+  sumOf,
+} from '../../../base/tools/index.ts'
+import { getApplicationPrefix } from '../../../cluster/tags/index.ts'
+import { findScopes, readScopePids } from '../../../host/supervisor/index.ts'
 import type { DiskUser, ServiceAlert } from '../../../host/supervisor/sentences.ts'
-import { AppDirectory, measure } from '../../../host/volumes/index.ts'
+import { AppDirectory, measureDirectoryUsage } from '../../../host/volumes/index.ts'
 import { measureDeletedFiles } from './deleted-files.ts'
-import { applicationsIn } from './files.ts'
-import { pathsOf } from '../schema.ts'
+import { listApplications } from './files.ts'
+import { applicationPaths } from '../schema.ts'
 
 /**
  * The alert is raised when the used fraction of the disk reaches `begins`, and clears when it drops
  * below `ends`. A disk with at least `freeBytes` free never counts as low on space, because that much
  * lasts a long time.
  */
-const LOW = { begins: 0.9, ends: 0.88, freeBytes: 20 * 2 ** 30 }
+const LOW_SPACE = { begins: 0.9, ends: 0.88, freeBytes: 20 * 2 ** 30 }
 /**
  * Measuring disk usage is slow, so it is only repeated after `ms`, or when the used fraction of the
  * disk has changed by more than `share`.
  */
 const RECOUNT = { ms: 1_800_000, share: 0.02 }
 const USERS_MAX = 3
-const OTHER_FOLDERS = ['/var/log', '/var/cache', '/var/tmp', '/tmp', '/home', '/root', '/srv', '/opt']
-const DOCKER_FOLDER = '/var/lib/docker'
+const OTHER_DIRECTORIES = [
+  '/var/log',
+  '/var/cache',
+  '/var/tmp',
+  '/tmp',
+  '/home',
+  '/root',
+  '/srv',
+  '/opt',
+]
+const DOCKER_DIRECTORY = '/var/lib/docker'
 
-const EngineUsage = z.object({
+const DockerDiskUsage = z.object({
   LayersSize: z.number().default(0),
   Containers: z
     .array(z.object({ Names: z.array(z.string()), SizeRw: z.number().default(0) }))
@@ -43,65 +58,72 @@ interface RunningService {
 
 export class DiskWatch {
   readonly #stateDir: string
-  readonly #engine: DockerClient
+  readonly #docker: DockerClient
   readonly #clock: Clock
   readonly #services: () => readonly RunningService[]
   /** The result of the last measurement. Undefined while the disk has enough free space. */
-  #counted: { users: DiskUser[]; unit: Unit; share: number; atMs: number } | undefined
+  #lastMeasurement: { users: DiskUser[]; unit: Unit; share: number; atMs: number } | undefined
 
   constructor(
     stateDir: string,
-    engine: DockerClient,
+    docker: DockerClient,
     clock: Clock,
     services: () => readonly RunningService[],
   ) {
     this.#stateDir = stateDir
-    this.#engine = engine
+    this.#docker = docker
     this.#clock = clock
     this.#services = services
   }
 
   alerts(): ServiceAlert[] {
-    const { isFull, share } = usageOf(this.#stateDir)
-    const { users = [], unit = 'bytes' } = this.#counted ?? {}
+    const { isFull, share } = readDiskUsage(this.#stateDir)
+    const { users = [], unit = 'bytes' } = this.#lastMeasurement ?? {}
     const fields = { path: this.#stateDir, users, unit, percent: Math.floor(100 * share) }
     if (isFull) return [{ code: 'disk-full', ...fields }]
-    return this.#counted && share >= LOW.ends ? [{ code: 'disk-low', ...fields }] : []
+    return this.#lastMeasurement && share >= LOW_SPACE.ends ? [{ code: 'disk-low', ...fields }] : []
   }
 
   /**
    * Measures what is using the disk if it is nearly full, unless the last measurement is still current.
    */
-  async look(signal: AbortSignal): Promise<void> {
-    const { share, unit, used } = usageOf(this.#stateDir)
-    const [last, atMs] = [this.#counted, this.#clock.nowMs()]
-    if (share < (last ? LOW.ends : LOW.begins)) this.#counted = undefined
+  async update(signal: AbortSignal): Promise<void> {
+    const { share, unit, used } = readDiskUsage(this.#stateDir)
+    const [last, atMs] = [this.#lastMeasurement, this.#clock.nowMs()]
+    if (share < (last ? LOW_SPACE.ends : LOW_SPACE.begins)) this.#lastMeasurement = undefined
     else if (!last || atMs > last.atMs + RECOUNT.ms || Math.abs(share - last.share) > RECOUNT.share)
-      this.#counted = { users: largestOf(await this.#count(unit, signal), used), unit, share, atMs }
+      this.#lastMeasurement = {
+        users: selectLargestUsers(await this.#measureUsers(unit, signal), used),
+        unit,
+        share,
+        atMs,
+      }
   }
 
-  async #count(unit: Unit, signal: AbortSignal): Promise<DiskUser[]> {
+  async #measureUsers(unit: Unit, signal: AbortSignal): Promise<DiskUser[]> {
     const deviceOf = (path: string) => statSync(path, { throwIfNoEntry: false })?.dev
-    const isHere = (path: string) => deviceOf(path) === deviceOf(this.#stateDir)
-    const applications = applicationsIn(this.#stateDir)
-    const others = [`${this.#stateDir}/services`, ...OTHER_FOLDERS]
+    const isOnSameDisk = (path: string) => deviceOf(path) === deviceOf(this.#stateDir)
+    const applications = listApplications(this.#stateDir)
+    const others = [`${this.#stateDir}/services`, ...OTHER_DIRECTORIES]
     const users =
-      unit === 'bytes' && isHere(DOCKER_FOLDER) ? await this.#askEngine(applications, signal) : []
+      unit === 'bytes' && isOnSameDisk(DOCKER_DIRECTORY)
+        ? await this.#readDockerUsage(applications, signal)
+        : []
     for (const name of applications) {
-      const { folder } = pathsOf(this.#stateDir, name)
-      if (isHere(folder))
+      const { folder } = applicationPaths(this.#stateDir, name)
+      if (isOnSameDisk(folder))
         users.push({
           name,
-          amount: await measure(new AppDirectory(folder), unit, signal),
+          amount: await measureDirectoryUsage(new AppDirectory(folder), unit, signal),
         })
       users.push({
         name: `deleted files that ${name} holds open`,
-        amount: await measureDeletedFiles(this.#pidsOf(name), this.#stateDir, unit, signal),
+        amount: await measureDeletedFiles(this.#listPids(name), this.#stateDir, unit, signal),
       })
     }
     for (const path of others)
-      if (isHere(path) && !this.#stateDir.startsWith(`${path}/`))
-        users.push({ name: path, amount: await diskUsageOf(path, unit, signal) })
+      if (isOnSameDisk(path) && !this.#stateDir.startsWith(`${path}/`))
+        users.push({ name: path, amount: await measureDiskUsage(path, unit, signal) })
     return users
   }
 
@@ -109,23 +131,23 @@ export class DiskWatch {
    * Lists the application's processes, from both its services and its systemd scopes. The scopes also
    * cover builds and daemons, but they only exist with systemd and don't include every container.
    */
-  #pidsOf(application: string): number[] {
+  #listPids(application: string): number[] {
     const ofServices = this.#services().flatMap(({ spec, pid }) =>
-      spec.application === application && pid !== undefined ? familyOf(pid) : [],
+      spec.application === application && pid !== undefined ? listProcessTree(pid) : [],
     )
-    return [...new Set([...ofServices, ...findScopes({ application }).flatMap(pidsOf)])]
+    return [...new Set([...ofServices, ...findScopes({ application }).flatMap(readScopePids)])]
   }
 
   /**
    * Asks Docker how much disk space its images, containers and volumes use. If Docker doesn't respond,
    * that space is reported under "other files".
    */
-  async #askEngine(applications: readonly string[], signal: AbortSignal): Promise<DiskUser[]> {
-    const usage = await this.#engine
-      .ask('GET', '/system/df', EngineUsage, { signal })
+  async #readDockerUsage(applications: readonly string[], signal: AbortSignal): Promise<DiskUser[]> {
+    const usage = await this.#docker
+      .requestJson('GET', '/system/df', DockerDiskUsage, { signal })
       .catch(() => undefined)
     const usageBy = (name: string, amount = 0) => ({
-      name: applications.find(each => each === applicationOf(name)) ?? DOCKER_FOLDER,
+      name: applications.find(each => each === getApplicationPrefix(name)) ?? DOCKER_DIRECTORY,
       amount,
     })
     return [
@@ -142,11 +164,11 @@ export class DiskWatch {
  * Returns the usage of the disk in bytes or inodes, whichever is scarcer. As in `df`, space that is
  * reserved for root doesn't count as free.
  */
-function usageOf(path: string): { unit: Unit; used: number; share: number; isFull: boolean } {
+function readDiskUsage(path: string): { unit: Unit; used: number; share: number; isFull: boolean } {
   try {
     const { blocks, bfree, bavail, bsize, files, ffree } = statfsSync(path)
     const [used, free] = [(blocks - bfree) * bsize, bavail * bsize]
-    const share = free < LOW.freeBytes && used > 0 ? used / (used + free) : 0
+    const share = free < LOW_SPACE.freeBytes && used > 0 ? used / (used + free) : 0
     const isFull = free < 2 ** 20 && bavail < blocks / 100
     return files > 0 && 1 - ffree / files > share
       ? { unit: 'inodes', used: files - ffree, share: 1 - ffree / files, isFull: isFull || ffree === 0 }
@@ -157,7 +179,7 @@ function usageOf(path: string): { unit: Unit; used: number; share: number; isFul
   }
 }
 
-function largestOf(parts: readonly DiskUser[], used: number): DiskUser[] {
+function selectLargestUsers(parts: readonly DiskUser[], used: number): DiskUser[] {
   return [...groupBy(parts, ({ name }) => name)]
     .map(([name, own]) => ({ name, amount: sumOf(own, 'amount') }))
     .concat({ name: 'other files', amount: used - sumOf(parts, 'amount') })

@@ -4,34 +4,34 @@
  */
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { hasCode, messageOf } from '../../../base/tools/index.ts'
-import { type ReleaseSet, releasesOf } from '../release-set.ts'
-import { NO_VOLUMES, withDeploy } from '../volumes.ts'
+import { type ReleaseSet, resolveReleases } from '../release-set.ts'
+import { NO_VOLUMES, addDeployToVolumeTable } from '../volumes.ts'
 import {
   APPLICATION_NAME,
-  applicationsFolderOf,
-  pathsOf,
+  applicationsDirectory,
+  applicationPaths,
   PublicIps,
-  publicIpsFileOf,
+  publicIpsPath,
   Release,
   SavedApplication,
   VolumeTable,
-  workersFileOf,
+  workersMarkerPath,
 } from '../schema.ts'
 
-const NOTHING_SAVED: SavedApplication = { complete: [], offers: [] }
+const EMPTY_STATE: SavedApplication = { complete: [], offers: [] }
 
 /** Returns the names of the applications that have a directory on this host. */
-export function applicationsIn(stateDir: string): string[] {
-  const folder = applicationsFolderOf(stateDir)
-  return existsSync(folder) ? readdirSync(folder).filter(name => APPLICATION_NAME.test(name)) : []
+export function listApplications(stateDir: string): string[] {
+  const directory = applicationsDirectory(stateDir)
+  return existsSync(directory) ? readdirSync(directory).filter(name => APPLICATION_NAME.test(name)) : []
 }
 
 /**
  * Reads an application's saved state. Returns an empty state if the file doesn't exist.
  * @throws if the file is unreadable or damaged. The message names the file.
  */
-export function readSaved(stateDir: string, application: string): SavedApplication {
-  return readJson(pathsOf(stateDir, application).state, SavedApplication) ?? NOTHING_SAVED
+export function readSavedApplication(stateDir: string, application: string): SavedApplication {
+  return readJson(applicationPaths(stateDir, application).state, SavedApplication) ?? EMPTY_STATE
 }
 
 /**
@@ -39,7 +39,7 @@ export function readSaved(stateDir: string, application: string): SavedApplicati
  * @throws if the file is missing, unreadable or damaged. The message names the file.
  */
 export function readRelease(stateDir: string, application: string, id: string): Release {
-  const path = pathsOf(stateDir, application).release(id)
+  const path = applicationPaths(stateDir, application).release(id)
   const release = readJson(path, Release)
   if (release === undefined) throw new Error(`${path} is missing`)
   return release
@@ -49,11 +49,11 @@ export function readRelease(stateDir: string, application: string, id: string): 
  * Reads an application's saved state, or returns an empty state if the file is damaged. The application
  * then waits for its next deploy, and loading the configuration produces a warning.
  */
-export function savedOrNothing(stateDir: string, name: string): SavedApplication {
+export function readSavedOrEmpty(stateDir: string, name: string): SavedApplication {
   try {
-    return readSaved(stateDir, name)
+    return readSavedApplication(stateDir, name)
   } catch {
-    return NOTHING_SAVED
+    return EMPTY_STATE
   }
 }
 
@@ -77,12 +77,12 @@ export function readReleaseIfAny(
  * Returns the release of the last completed deploy, combined with the databases that are currently
  * running. Returns undefined if no deploy has completed, or if a file is damaged.
  */
-export function readRunning(stateDir: string, application: string): Release | undefined {
+export function readRunningRelease(stateDir: string, application: string): Release | undefined {
   try {
-    const saved = readSaved(stateDir, application)
+    const saved = readSavedApplication(stateDir, application)
     const complete = saved.complete[0]?.release
     return complete
-      ? releasesOf({ ...saved, complete }, id => readRelease(stateDir, application, id)).old
+      ? resolveReleases({ ...saved, complete }, id => readRelease(stateDir, application, id)).old
       : undefined
   } catch {
     return undefined
@@ -94,7 +94,7 @@ export function readRunning(stateDir: string, application: string): Release | un
  * undefined.
  */
 export function readCompleteReleases(stateDir: string, application: string): (Release | undefined)[] {
-  return savedOrNothing(stateDir, application).complete.map(({ release }) =>
+  return readSavedOrEmpty(stateDir, application).complete.map(({ release }) =>
     readReleaseIfAny(stateDir, application, release),
   )
 }
@@ -106,14 +106,14 @@ export function readCompleteReleases(stateDir: string, application: string): (Re
 export function readVolumes(stateDir: string, application: string): VolumeTable {
   let saved: VolumeTable | undefined
   try {
-    saved = readJson(pathsOf(stateDir, application).volumes, VolumeTable)
+    saved = readJson(applicationPaths(stateDir, application).volumes, VolumeTable)
   } catch {
     // the next deploy rewrites the file
   }
-  return savedOrNothing(stateDir, application).complete.reduceRight(
+  return readSavedOrEmpty(stateDir, application).complete.reduceRight(
     (table, { number, release }) =>
       number > table.deploy
-        ? withDeploy(table, number, readReleaseIfAny(stateDir, application, release))
+        ? addDeployToVolumeTable(table, number, readReleaseIfAny(stateDir, application, release))
         : table,
     saved ?? NO_VOLUMES,
   )
@@ -121,15 +121,15 @@ export function readVolumes(stateDir: string, application: string): VolumeTable 
 
 /**
  * Reads the release set that the agent starts with. Returns undefined if no deploy has completed.
- * @throws any error from `readSaved`
+ * @throws any error from `readSavedApplication`
  */
-export function savedReleaseSetOf(
+export function readSavedReleaseSet(
   stateDir: string,
   runDir: string,
   application: string,
 ): ReleaseSet | undefined {
-  const { complete, databases } = readSaved(stateDir, application)
-  const hasWorkers = existsSync(workersFileOf(runDir, application))
+  const { complete, databases } = readSavedApplication(stateDir, application)
+  const hasWorkers = existsSync(workersMarkerPath(runDir, application))
   return (
     complete[0] && {
       complete: complete[0].release,
@@ -147,7 +147,7 @@ export function hasFence(
   application: string,
   deploy: { number: number } | undefined,
 ): boolean {
-  const { fence } = pathsOf(stateDir, application)
+  const { fence } = applicationPaths(stateDir, application)
   return existsSync(fence) && Number(readFileSync(fence, 'utf8')) === deploy?.number
 }
 
@@ -156,8 +156,8 @@ export function hasFence(
  * agent restarts.
  * @throws the system error if the file can't be changed
  */
-export function noteWorkers(runDir: string, application: string, mayRun: boolean): void {
-  const path = workersFileOf(runDir, application)
+export function setWorkersMarker(runDir: string, application: string, mayRun: boolean): void {
+  const path = workersMarkerPath(runDir, application)
   if (mayRun) writeFileSync(path, '')
   else rmSync(path, { force: true })
 }
@@ -182,7 +182,7 @@ function readJson<T>(path: string, schema: { parse(json: unknown): T }): T | und
  */
 export function readPublicIps(stateDir: string): PublicIps | undefined {
   try {
-    return PublicIps.parse(JSON.parse(readFileSync(publicIpsFileOf(stateDir), 'utf8')))
+    return PublicIps.parse(JSON.parse(readFileSync(publicIpsPath(stateDir), 'utf8')))
   } catch {
     return undefined
   }

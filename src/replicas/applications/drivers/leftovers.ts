@@ -3,7 +3,7 @@
  * works on hosts without systemd slices.
  */
 import { readFileSync, statSync } from 'node:fs'
-import { findAccount, processIds, readProc } from '../../../base/tools/index.ts'
+import { findAccount, processIds, tryProcAccess } from '../../../base/tools/index.ts'
 import { LAYER_GIDS } from '../../../host/supervisor/index.ts'
 
 const DEPTH_MAX = 100
@@ -16,7 +16,7 @@ interface Credentials {
 
 /** Returns the primary group IDs of all running processes. */
 export function gidsInUse(): Set<number> {
-  return new Set([...allProcesses().values()].map(({ gid }) => gid))
+  return new Set([...readAllProcesses().values()].map(({ gid }) => gid))
 }
 
 /**
@@ -29,13 +29,14 @@ export function killLeftovers(userName: string, layers: readonly string[]): void
   const user = findAccount(userName)?.uid
   if (user === undefined) return
   const kept = layers.map(layer => statSync(layer).gid)
-  const all = allProcesses()
+  const all = readAllProcesses()
   const isWaitedFor = ({ parent }: Credentials, depth = 0): boolean => {
     const above = parent > 1 && depth < DEPTH_MAX ? all.get(parent) : undefined
     return above !== undefined && (above.uid === 0 || isWaitedFor(above, depth + 1))
   }
-  for (const [pid, found] of all)
-    if (isInLayer(found, user) && !kept.includes(found.gid) && !isWaitedFor(found)) kill(pid)
+  for (const [pid, credentials] of all)
+    if (isInLayer(credentials, user) && !kept.includes(credentials.gid) && !isWaitedFor(credentials))
+      kill(pid)
 }
 
 /**
@@ -43,10 +44,10 @@ export function killLeftovers(userName: string, layers: readonly string[]): void
  * missed.
  * @returns false if there were no processes to kill
  */
-export function killInLayers(user: number): boolean {
-  const own = [...allProcesses()].filter(([, found]) => isInLayer(found, user))
-  for (const [pid] of own) kill(pid)
-  return own.length > 0
+export function killInLayers(uid: number): boolean {
+  const layerProcesses = [...readAllProcesses()].filter(([, found]) => isInLayer(found, uid))
+  for (const [pid] of layerProcesses) kill(pid)
+  return layerProcesses.length > 0
 }
 
 /**
@@ -58,13 +59,13 @@ function isInLayer({ uid, gid }: Credentials, user: number): boolean {
 }
 
 function kill(pid: number): void {
-  readProc(false, () => process.kill(pid, 'SIGKILL'))
+  tryProcAccess(false, () => process.kill(pid, 'SIGKILL'))
 }
 
-function allProcesses(): Map<number, Credentials> {
+function readAllProcesses(): Map<number, Credentials> {
   const all = new Map<number, Credentials>()
   for (const pid of processIds()) {
-    const status = readProc('', () => readFileSync(`/proc/${pid}/status`, 'utf8'))
+    const status = tryProcAccess('', () => readFileSync(`/proc/${pid}/status`, 'utf8'))
     const field = (name: string) => Number(new RegExp(`^${name}:\\s+(\\d+)`, 'm').exec(status)?.[1])
     // A process whose main thread has exited looks like a zombie, even though its other threads are
     // still running.

@@ -26,7 +26,7 @@ export class MovedVolumes {
    * The entries that this host has computed, by application. They are cached because computing an entry
    * reads several files, and the entries are compared with the shared state every second.
    */
-  readonly #own = new Map<string, z.output<typeof Moved>>()
+  readonly #localEntries = new Map<string, z.output<typeof Moved>>()
 
   constructor(deps: { readonly state: SharedState; readonly stateDir: string }) {
     this.#table = deps.state.table('moved', Moved)
@@ -39,11 +39,12 @@ export class MovedVolumes {
    * @throws any error from `Table.set`
    */
   async announce(application: string, deploy: number): Promise<void> {
-    const known = this.#own.get(application)
-    const own = known?.deploy === deploy ? known : { deploy, only: this.#readPlaces(application) }
-    this.#own.set(application, own)
-    if (own.only.length > 0 && !isDeepStrictEqual(own, this.#table.get(application)?.value))
-      await this.#table.set(application, own)
+    const cached = this.#localEntries.get(application)
+    const entry =
+      cached?.deploy === deploy ? cached : { deploy, only: this.#readVolumeLocations(application) }
+    this.#localEntries.set(application, entry)
+    if (entry.only.length > 0 && !isDeepStrictEqual(entry, this.#table.get(application)?.value))
+      await this.#table.set(application, entry)
   }
 
   /**
@@ -52,7 +53,7 @@ export class MovedVolumes {
    * @param inCluster the number of the cluster's last deploy. An entry with a higher number is ignored,
    *   so the next deploy also invalidates a forged entry.
    */
-  hasLeft(
+  hasVolumeMovedAway(
     application: string,
     ip: string,
     { complete, offers }: SavedApplication,
@@ -67,10 +68,10 @@ export class MovedVolumes {
       return false
     const table = readVolumes(this.#stateDir, application)
     return table.volumes.some(
-      own =>
-        own.deploy === table.deploy &&
-        own.ip === ip &&
-        only.some(other => other.name === own.name && other.ip !== ip),
+      localVolume =>
+        localVolume.deploy === table.deploy &&
+        localVolume.ip === ip &&
+        only.some(other => other.name === localVolume.name && other.ip !== ip),
     )
   }
 
@@ -78,7 +79,7 @@ export class MovedVolumes {
    * Lists up to `VOLUMES_MAX` volumes that are in use on exactly one host. Higher generations come
    * first, so that volumes that have moved take priority.
    */
-  #readPlaces(application: string) {
+  #readVolumeLocations(application: string) {
     const { volumes, deploy } = readVolumes(this.#stateDir, application)
     const used = volumes.filter(volume => volume.deploy === deploy)
     return used

@@ -5,11 +5,11 @@
 import { type Clock, JobQueue, sleep } from '../../../base/tools/index.ts'
 import { NotFoundError } from '../../../cluster/api/index.ts'
 import { readSliceUsage } from '../../../host/supervisor/index.ts'
-import { AppDirectory, DATA_DIR, measure } from '../../../host/volumes/index.ts'
+import { AppDirectory, DATA_DIR, measureDirectoryUsage } from '../../../host/volumes/index.ts'
 import type { OwnUsage } from '../responses.ts'
-import { pathsOf } from '../schema.ts'
-import { dataPlaceOf } from './data-place.ts'
-import { applicationsIn } from './files.ts'
+import { applicationPaths } from '../schema.ts'
+import { createDataPlace } from './data-place.ts'
+import { listApplications } from './files.ts'
 import { findStoredVolumes } from './stored-volumes.ts'
 
 interface UsageDeps {
@@ -35,12 +35,12 @@ const CPU_SPAN_MS = { min: 300, max: 30_000 }
  * Measuring disk usage is slow, so it runs in the background, with `pause` between measurements and a
  * timeout of `max`.
  */
-const COUNT_MS = { pause: 300_000, max: 60_000 }
+const DISK_MEASUREMENT_MS = { pause: 300_000, max: 60_000 }
 
 export class UsageMeter {
   readonly #deps: UsageDeps
   readonly #measured = new Map<string, Measured>()
-  readonly #counts = new JobQueue()
+  readonly #diskQueue = new JobQueue()
 
   constructor(deps: UsageDeps) {
     this.#deps = deps
@@ -53,11 +53,11 @@ export class UsageMeter {
    */
   async read(application: string): Promise<OwnUsage> {
     const { stateDir, clock } = this.#deps
-    if (!applicationsIn(stateDir).includes(application))
+    if (!listApplications(stateDir).includes(application))
       throw new NotFoundError('that application was never deployed here')
     const measured = this.#measured.get(application) ?? { countAtMs: 0 }
     this.#measured.set(application, measured)
-    if (clock.nowMs() >= measured.countAtMs) void this.#count(application, measured)
+    if (clock.nowMs() >= measured.countAtMs) void this.#measureDisk(application, measured)
     const sample = () => {
       const [{ cpuMs, memoryBytes }, atMs, last] = [
         readSliceUsage(application, this.#deps.memoryBytesOf),
@@ -75,24 +75,24 @@ export class UsageMeter {
     return { ...sample(), ...measured.disk }
   }
 
-  async #count(application: string, measured: Measured): Promise<void> {
+  async #measureDisk(application: string, measured: Measured): Promise<void> {
     const { stateDir, ip, clock, dockerSocket } = this.#deps
-    const place = dataPlaceOf(stateDir, application, dockerSocket)
-    const home = new AppDirectory(pathsOf(stateDir, application).folder)
+    const place = createDataPlace(stateDir, application, dockerSocket)
+    const home = new AppDirectory(applicationPaths(stateDir, application).folder)
     const count = async () => {
-      const signal = AbortSignal.timeout(COUNT_MS.max)
+      const signal = AbortSignal.timeout(DISK_MEASUREMENT_MS.max)
       const volumes: { name: string; bytes: number }[] = []
-      let diskBytes = await measure(home, 'bytes', signal)
+      let diskBytes = await measureDirectoryUsage(home, 'bytes', signal)
       for (const { name, directory } of await findStoredVolumes(place, ip, signal)) {
         if (directory === undefined) continue
-        const bytes = await measure(directory, 'bytes', signal)
+        const bytes = await measureDirectoryUsage(directory, 'bytes', signal)
         volumes.push({ name, bytes })
         if (name !== DATA_DIR) diskBytes += bytes
       }
       return signal.aborted || !Number.isFinite(diskBytes) ? {} : { diskBytes, volumes }
     }
     measured.countAtMs = Infinity
-    measured.disk = await this.#counts.run(count).catch(() => ({}))
-    measured.countAtMs = clock.nowMs() + COUNT_MS.pause
+    measured.disk = await this.#diskQueue.run(count).catch(() => ({}))
+    measured.countAtMs = clock.nowMs() + DISK_MEASUREMENT_MS.pause
   }
 }

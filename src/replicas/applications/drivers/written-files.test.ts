@@ -5,7 +5,7 @@
 import { expect, test } from 'vitest'
 import { folderWith } from '../../../../test/support/folder-with.ts'
 import { shellIn } from '../../../../test/support/volume-host.ts'
-import { dataOfLayer } from './written-files.ts'
+import { findLayerData } from './written-files.ts'
 
 /**
  * Sets up a layer with `script`, and returns the kind and path of the data found in it.
@@ -15,7 +15,7 @@ import { dataOfLayer } from './written-files.ts'
 async function search(script: string): Promise<string[]> {
   const layer = `${folderWith({ 'trees/app.0/files/app.js': '', 'layers/a.1/files/.log': '' })}/layers/a.1`
   shellIn(layer)(`ln -s ../../trees/app.0/files lower; ${script}`)
-  return (await dataOfLayer(layer, undefined)).map(({ kind, path }) => `${kind} ${path}`)
+  return (await findLayerData(layer, undefined)).map(({ kind, path }) => `${kind} ${path}`)
 }
 
 test('a SQLite database counts as data whatever its name is (V18)', async () => {

@@ -10,7 +10,7 @@ import {
 } from 'node:fs'
 import { resolve } from 'node:path'
 import { messageOf } from '../../../base/tools/index.ts'
-import { shortNameOf } from '../../../cluster/tags/tags.ts'
+import { toShortName } from '../../../cluster/tags/tags.ts'
 import { findContainerData, isAside } from '../../../host/supervisor/index.ts'
 import {
   AppDirectory,
@@ -24,15 +24,15 @@ import {
   type WrittenGroup,
   type WrittenPath,
 } from '../../../host/volumes/index.ts'
-import { isProcessTree, pathsOf, type Release, type WrittenFiles } from '../schema.ts'
+import { isProcessTree, applicationPaths, type Release, type WrittenFiles } from '../schema.ts'
 import {
-  type NamedByService,
-  namedPathsIn,
+  type DeclaredPathsByService,
+  listDeclaredPathsInRelease,
   NO_PATHS,
   PROCESSES,
   serviceOfReplica,
 } from '../written-files.ts'
-import { containersOf, type DataPlace } from './data-place.ts'
+import { listReplicaContainers, type DataPlace } from './data-place.ts'
 import { readCompleteReleases } from './files.ts'
 
 /**
@@ -48,7 +48,7 @@ const PATHS_MAX = 1_000
  * can't be kept as a whole. `index.php` and `index.html` don't count, because they often only exist to
  * hide a directory listing.
  */
-const CODE =
+const SOURCE_CODE_FILE =
   /(?<!(^|\/)index)\.(php|html?)$|\.([cm]?[jt]sx?|py|rb|go|rs|java|jar|exs?|sh|sql|prisma|s?css)$/
 
 /**
@@ -60,9 +60,9 @@ const CODE =
  */
 export async function findWrittenFiles(
   place: DataPlace,
-  named: NamedByService = {},
+  named: DeclaredPathsByService = {},
 ): Promise<WrittenFiles[]> {
-  const look = (replica: string, paths: Promise<readonly WrittenPath[]>): Promise<WrittenFiles> =>
+  const summarize = (replica: string, paths: Promise<readonly WrittenPath[]>): Promise<WrittenFiles> =>
     paths.then(
       all => ({
         replica,
@@ -73,32 +73,34 @@ export async function findWrittenFiles(
       }),
       failure => ({ replica, paths: [], problem: messageOf(failure) }),
     )
-  const [release, layer] = [lastReleaseOf(place), lastLayerOf(place)]
-  const looks = layer ? [look(PROCESSES, dataOfLayer(layer, release, named[PROCESSES]))] : []
+  const [release, layer] = [findLastRelease(place), findLastLayer(place)]
+  const searches = layer ? [summarize(PROCESSES, findLayerData(layer, release, named[PROCESSES]))] : []
   const images = Object.entries(release?.settings.services ?? {}).filter(([, { image }]) => image)
   const mayBePurged = release === undefined && Object.keys(named).some(name => name !== PROCESSES)
   try {
-    for (const [replica, [last]] of images.length > 0 || mayBePurged ? await containersOf(place) : [])
+    for (const [replica, [last]] of images.length > 0 || mayBePurged
+      ? await listReplicaContainers(place)
+      : [])
       if (last && !isAside(last))
-        looks.push(
-          look(
+        searches.push(
+          summarize(
             replica,
             findContainerData(place.volumes.docker, last, named[serviceOfReplica(replica)] ?? NO_PATHS),
           ),
         )
   } catch (failure) {
-    looks.push(...images.map(([name]) => look(shortNameOf(name), Promise.reject(failure))))
+    searches.push(...images.map(([name]) => summarize(toShortName(name), Promise.reject(failure))))
   }
-  return (await Promise.all(looks)).filter(({ paths, problem }) => paths.length > 0 || problem)
+  return (await Promise.all(searches)).filter(({ paths, problem }) => paths.length > 0 || problem)
 }
 
 /**
  * Returns the directory of the writable layer in which the application's processes last ran. Returns
  * undefined if there is no such layer, or if its files have been set aside.
  */
-export function lastLayerOf(place: DataPlace): string | undefined {
-  const paths = pathsOf(place.stateDir, place.application)
-  const id = lastReleaseOf(place)?.writableLayer
+export function findLastLayer(place: DataPlace): string | undefined {
+  const paths = applicationPaths(place.stateDir, place.application)
+  const id = findLastRelease(place)?.writableLayer
   if (id === undefined || !existsSync(paths.layer(id))) return undefined
   if (readCompleteReleases(place.stateDir, place.application)[0]?.origin)
     return realpathSync(paths.layer(id))
@@ -115,7 +117,7 @@ export function lastLayerOf(place: DataPlace): string | undefined {
  * Returns the directories of a writable layer that processes write to. Each key is the prefix with
  * which paths in that directory are shown to the user.
  */
-export function layerDirectoriesOf(layer: string) {
+export function listLayerDirectories(layer: string) {
   return {
     '': new AppDirectory(`${layer}/files`),
     '~/': new AppDirectory(`${layer}/current/home`),
@@ -128,7 +130,10 @@ export function withLayerPaths(
   release: Release | undefined,
   { kept, ephemeral } = NO_PATHS,
 ): NamedPaths {
-  return { kept, ephemeral: [...ephemeral, ...(namedPathsIn(release)[PROCESSES]?.ephemeral ?? [])] }
+  return {
+    kept,
+    ephemeral: [...ephemeral, ...(listDeclaredPathsInRelease(release)[PROCESSES]?.ephemeral ?? [])],
+  }
 }
 
 /**
@@ -137,18 +142,18 @@ export function withLayerPaths(
  * @throws if the files can't be listed, if there are too many paths, or if a path can't be expressed in
  *   `muster.yaml`
  */
-export async function dataOfLayer(
+export async function findLayerData(
   layer: string,
   release: Release | undefined,
-  given = NO_PATHS,
+  declaredPaths = NO_PATHS,
 ): Promise<WrittenGroup[]> {
-  const named = withLayerPaths(release, given)
-  const directories = layerDirectoriesOf(layer)
-  const isReleased = releasedFilesOf(layer)
-  const chooseDirectory = folderChooserFor(`${layer}/lower`)
+  const named = withLayerPaths(release, declaredPaths)
+  const directories = listLayerDirectories(layer)
+  const isReleased = createReleaseFileMatcher(layer)
+  const chooseDirectory = createDirectoryChooser(`${layer}/lower`)
   // A directory can contain millions of files, so only remember its most important file and its total
   // size.
-  const folders = new Map<string, { best: { example: string; bytes: number }; bytes: number }>()
+  const dataDirectories = new Map<string, { best: { example: string; bytes: number }; bytes: number }>()
   const singleFiles = new Map<string, number>()
   const scratch: Pick<FileEntry, 'prefix' | 'path'>[] = []
   let scratchLength = 0
@@ -156,11 +161,12 @@ export async function dataOfLayer(
     if (entry.type !== 'f') continue
     const { prefix, path, bytes } = entry
     const [group] = groupData([path], new Set(), named, chooseDirectory)
-    const known = group && folders.get(group.path)
+    const dataDirectory = group && dataDirectories.get(group.path)
     const file = { example: path, bytes }
-    if (known !== undefined) {
-      known.bytes += bytes
-      if (compareImportance(file, known.best) < 0 && !isReleased(entry)) known.best = file
+    if (dataDirectory !== undefined) {
+      dataDirectory.bytes += bytes
+      if (compareImportance(file, dataDirectory.best) < 0 && !isReleased(entry))
+        dataDirectory.best = file
       continue
     }
     if (classifyPath(path, named) === 'ephemeral' || isReleased(entry)) continue
@@ -172,9 +178,9 @@ export async function dataOfLayer(
     }
     if ((prefix === '' && /^~(\/|$)/.test(path)) || group.path.includes('\uFFFD'))
       throw new Error(`the path ${JSON.stringify(path)} cannot be expressed in muster.yaml`)
-    if (group.kind === 'folder') folders.set(group.path, { best: file, bytes })
+    if (group.kind === 'folder') dataDirectories.set(group.path, { best: file, bytes })
     else singleFiles.set(path, bytes)
-    if (folders.size + singleFiles.size === PATHS_MAX)
+    if (dataDirectories.size + singleFiles.size === PATHS_MAX)
       throw new Error(
         `it wrote to too many directories to list (for example ${JSON.stringify(path)}). Add their parent directory to "data" or "ephemeral"`,
       )
@@ -186,16 +192,19 @@ export async function dataOfLayer(
     )
     for (const path of await findSqliteFiles(directory, paths)) databases.add(prefix + path)
   }
-  const files = [...singleFiles.keys(), ...[...folders.values()].map(({ best }) => best.example)]
+  const files = [
+    ...singleFiles.keys(),
+    ...[...dataDirectories.values()].map(({ best }) => best.example),
+  ]
   const all = databases.size > 0 ? [...files, ...scratch.map(({ path }) => path)] : files
   return groupData(all, databases, named, chooseDirectory).map(group => ({
     ...group,
-    bytes: folders.get(group.path)?.bytes ?? singleFiles.get(group.example),
+    bytes: dataDirectories.get(group.path)?.bytes ?? singleFiles.get(group.example),
   }))
 }
 
 /** Returns the most recent release that had services and whose deploy completed. */
-export function lastReleaseOf(place: DataPlace): Release | undefined {
+export function findLastRelease(place: DataPlace): Release | undefined {
   return readCompleteReleases(place.stateDir, place.application).find(release => release?.origin)
 }
 
@@ -204,14 +213,14 @@ export function lastReleaseOf(place: DataPlace): Release | undefined {
  * running application. A layer also contains release files that were only opened for writing, and the
  * assets of other releases. Without an overlay file system, it contains all of the release's files.
  */
-export function releasedFilesOf(layer: string): (entry: FileEntry) => boolean {
-  const folder = resolve(layer, '../../trees')
-  const trees = readdirSync(folder).filter(isProcessTree)
+export function createReleaseFileMatcher(layer: string): (entry: FileEntry) => boolean {
+  const treesDirectory = resolve(layer, '../../trees')
+  const trees = readdirSync(treesDirectory).filter(isProcessTree)
   const assets = new Set(
     existsSync(`${layer}/assets`) ? readFileSync(`${layer}/assets`, 'utf8').split('\0') : [],
   )
   const isIn = (tree: string, { path, bytes, modifiedMs }: FileEntry) => {
-    const stats = statInTree(`${folder}/${tree}/files`, path)
+    const stats = statInTree(`${treesDirectory}/${tree}/files`, path)
     return stats?.size === bytes && Math.floor(stats.mtimeMs / 1_000) === Math.floor(modifiedMs / 1_000)
   }
   return entry =>
@@ -223,26 +232,31 @@ export function releasedFilesOf(layer: string): (entry: FileEntry) => boolean {
  * picks the outermost directory that is empty in the release, or else the file's own directory if that
  * contains no code.
  */
-function folderChooserFor(tree: string) {
-  const known = new Map<string, 'empty' | 'files' | 'code'>()
-  const contentOf = (folder: string): 'empty' | 'files' | 'code' => {
-    if (!statInTree(tree, folder)?.isDirectory()) return 'empty'
-    const all = known.has(folder)
-      ? [known.get(folder)]
-      : readdirSync(`${tree}/${folder}`, { withFileTypes: true }).map(entry => {
-          if (entry.isDirectory()) return contentOf(`${folder}/${entry.name}`)
-          return entry.name.startsWith('.') ? 'empty' : CODE.test(entry.name) ? 'code' : 'files'
+function createDirectoryChooser(tree: string) {
+  const contentCache = new Map<string, 'empty' | 'files' | 'code'>()
+  const classifyContent = (directory: string): 'empty' | 'files' | 'code' => {
+    if (!statInTree(tree, directory)?.isDirectory()) return 'empty'
+    const all = contentCache.has(directory)
+      ? [contentCache.get(directory)]
+      : readdirSync(`${tree}/${directory}`, { withFileTypes: true }).map(entry => {
+          if (entry.isDirectory()) return classifyContent(`${directory}/${entry.name}`)
+          return entry.name.startsWith('.')
+            ? 'empty'
+            : SOURCE_CODE_FILE.test(entry.name)
+              ? 'code'
+              : 'files'
         })
     const content = all.includes('code') ? 'code' : all.includes('files') ? 'files' : 'empty'
-    known.set(folder, content)
+    contentCache.set(directory, content)
     return content
   }
-  return (folders: readonly string[]) =>
-    folders.find(
-      folder =>
-        folder !== '~' &&
-        !folder.startsWith('/') &&
-        (contentOf(folder) === 'empty' || (folder === folders.at(-1) && contentOf(folder) === 'files')),
+  return (directories: readonly string[]) =>
+    directories.find(
+      directory =>
+        directory !== '~' &&
+        !directory.startsWith('/') &&
+        (classifyContent(directory) === 'empty' ||
+          (directory === directories.at(-1) && classifyContent(directory) === 'files')),
     )
 }
 

@@ -29,7 +29,7 @@ const CGROUPS = '/sys/fs/cgroup'
  */
 const SOCKET_TABLE_BYTES_MAX = 32_768
 
-export function readTimes(pids: readonly number[]): CpuTimes {
+export function readCpuTimes(pids: readonly number[]): CpuTimes {
   const stats = pids.map(pid => readText(`/proc/${pid}/stat`)).filter(text => text !== '')
   // Fields 14 to 17 hold the CPU times. Count from the last `)`, because the command in field 2 can
   // contain spaces and `)`.
@@ -39,7 +39,9 @@ export function readTimes(pids: readonly number[]): CpuTimes {
       .split(' ')
       .slice(11, 15),
   )
-  const threads = pids.slice(0, THREADS_MAX).flatMap(pid => threadsOf(pid, THREADS_MAX / pids.length))
+  const threads = pids
+    .slice(0, THREADS_MAX)
+    .flatMap(pid => listThreadPaths(pid, THREADS_MAX / pids.length))
   const waitsMs = threads.flatMap(thread => {
     const [, waitNs] = readText(`${thread}/schedstat`).split(' ')
     return waitNs === undefined ? [] : [[thread, Number(waitNs) / 1e6] as const]
@@ -55,11 +57,11 @@ export function readTimes(pids: readonly number[]): CpuTimes {
  * Returns the cgroup of a process, and its CPU limit in cores. Undefined if there is no limit, or if the
  * process is in the agent's own cgroup.
  */
-export function readLimit(
+export function readCpuLimit(
   pid: number,
 ): { readonly cgroup: string; readonly cores: number } | undefined {
-  const cgroup = cpuCgroupOf(pid)
-  if (cgroup === undefined || cgroup === cpuCgroupOf('self')) return undefined
+  const cgroup = readCpuCgroup(pid)
+  if (cgroup === undefined || cgroup === readCpuCgroup('self')) return undefined
   const inVersion1 = () =>
     `${readText(`${cgroup}/cpu.cfs_quota_us`)} ${readText(`${cgroup}/cpu.cfs_period_us`)}`
   const [quota, period] = (readText(`${cgroup}/cpu.max`) || inVersion1()).split(' ')
@@ -81,13 +83,13 @@ export function readBacklog(pid: number, port: number): number {
   )
 }
 
-function threadsOf(pid: number, countMax: number): string[] {
-  const ids = attempt([], () => readdirSync(`/proc/${pid}/task`))
+function listThreadPaths(pid: number, countMax: number): string[] {
+  const ids = readOrFallback([], () => readdirSync(`/proc/${pid}/task`))
   const oldestFirst = ids.sort((a, b) => Number(a) - Number(b))
   return oldestFirst.slice(0, Math.max(1, countMax)).map(id => `/proc/${pid}/task/${id}`)
 }
 
-function cpuCgroupOf(pid: number | 'self'): string | undefined {
+function readCpuCgroup(pid: number | 'self'): string | undefined {
   const text = readText(`/proc/${pid}/cgroup`)
   const inVersion1 = /^\d+:(?:\w+,)*cpu(?:,\w+)*:(.*)$/m.exec(text)?.[1]
   if (inVersion1 !== undefined) return `${CGROUPS}/cpu${inVersion1}`
@@ -100,7 +102,7 @@ function cpuCgroupOf(pid: number | 'self'): string | undefined {
  * host can have 100,000 connections.
  */
 function readListeners(path: string): string {
-  return attempt('', () => {
+  return readOrFallback('', () => {
     const file = openSync(path, 'r')
     try {
       const page = Buffer.alloc(4_096)
@@ -118,14 +120,14 @@ function readListeners(path: string): string {
 }
 
 function readText(path: string): string {
-  return attempt('', () => readFileSync(path, 'utf8'))
+  return readOrFallback('', () => readFileSync(path, 'utf8'))
 }
 
 /**
  * Returns the result of `read`, or `fallback` if it throws. Errors are expected, because a process can
  * exit at any time, and some kernels lack some of the files.
  */
-function attempt<T>(fallback: T, read: () => T): T {
+function readOrFallback<T>(fallback: T, read: () => T): T {
   try {
     return read()
   } catch {

@@ -52,7 +52,7 @@ export class CallSchedule {
     return nowMs - this.#lostAtMs >= PAUSE_MS_MIN && hasPaused(RETRY_MS)
   }
 
-  began(): void {
+  recordCallStart(): void {
     this.#lostAtMs = undefined
   }
 
@@ -60,7 +60,7 @@ export class CallSchedule {
    * Records the result of a call that asked for `desired` replicas. `isDone` is true if the call
    * succeeded.
    */
-  ended(desired: number, isDone: boolean, nowMs: number): void {
+  recordCallEnd(desired: number, isDone: boolean, nowMs: number): void {
     this.#repeats = this.#last?.desired === desired ? this.#repeats + 1 : 0
     this.#last = { desired, isDone, endMs: nowMs }
   }

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { until } from '../../../../test/harness/wait.ts'
-import { identify, isAlive, lockHolders, systemClock } from '../../../base/tools/index.ts'
+import { identifyProcess, isAlive, findLockHolders, systemClock } from '../../../base/tools/index.ts'
 import { commandOrchestrator } from './command.ts'
 
 let directory: string
@@ -28,7 +28,7 @@ const call = (command: string, signal = timeIsUp.signal) =>
 async function hang(signal?: AbortSignal) {
   const ended = call('echo waiting for the cloud; sleep 600 & echo $! >pid; wait', signal).catch(String)
   await until(() => textOf('pid').endsWith('\n'))
-  const child = identify(Number(textOf('pid')))
+  const child = identifyProcess(Number(textOf('pid')))
   return { ended, isOver: () => child !== undefined && !isAlive(child) }
 }
 
@@ -58,7 +58,7 @@ test('a command that hangs is killed with its children', async () => {
 test('a command waits for one that a previous agent started, and kills that one on reaching its own timeout', async () => {
   const earlier = await hang(AbortSignal.timeout(60_000))
   const next = call('echo ran >out').catch(String)
-  await until(() => lockHolders(lock()).length === 2)
+  await until(() => findLockHolders(lock()).length === 2)
   timeIsUp.abort('killed')
   await until(earlier.isOver)
   expect([await next, textOf('out')]).toEqual(['Error: killed', ''])

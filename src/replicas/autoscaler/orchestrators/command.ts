@@ -1,8 +1,8 @@
 import {
   type Clock,
   hasCode,
-  identify,
-  lockHolders,
+  identifyProcess,
+  findLockHolders,
   runHook,
   shellQuote,
   signalGroup,
@@ -31,7 +31,7 @@ export function commandOrchestrator(
       // The caller aborts the signal after `scale.timeout`.
       const problem = await runHook({ command: locked, env, signal, timeoutMs: Infinity }, clock)
       if (problem === undefined) return
-      if (signal.aborted) killHolders(lockPath)
+      if (signal.aborted) killLockHolders(lockPath)
       throw new Error(problem)
     },
   }
@@ -41,9 +41,9 @@ export function commandOrchestrator(
  * Kills the command that a previous agent left running. The lock is held by `flock`, which is the
  * leader of the command's process group.
  */
-function killHolders(lockPath: string): void {
+function killLockHolders(lockPath: string): void {
   try {
-    for (const holder of lockHolders(lockPath).map(identify))
+    for (const holder of findLockHolders(lockPath).map(identifyProcess))
       if (holder !== undefined) signalGroup(holder, 'SIGKILL')
   } catch (failure) {
     if (!hasCode(failure, 'ENOENT')) throw failure

@@ -1,14 +1,14 @@
 import { expect, test } from 'vitest'
-import { FirstNumber } from './first-number.ts'
+import { InitialReplicaCount } from './first-number.ts'
 
 /**
  * Simulates the start of a load balancer, and returns the second at which it finds its initial replica
  * count, followed by that count.
  */
 function start(saved: number | undefined, serversAt: (second: number) => number, agentStartMs = 0) {
-  const first = new FirstNumber(saved, agentStartMs, 0)
+  const first = new InitialReplicaCount(saved, agentStartMs, 0)
   let second = 0
-  for (; !first.isFound(second * 1_000); second++) first.observe(serversAt(second), second * 1_000)
+  for (; !first.isKnown(second * 1_000); second++) first.observe(serversAt(second), second * 1_000)
   return [second, first.number]
 }
 

@@ -1,16 +1,16 @@
 /** The time that a restarted load balancer needs to rejoin the members that it already knows. */
-const QUIET_MS = 3_000
+const REJOIN_MS = 3_000
 /**
  * The time that servers need to discover a new load balancer. Each server tries at least every 30 s.
  */
-const SEARCH_MS = 35_000
+const DISCOVERY_MS = 35_000
 
 /**
  * Determines how many replicas a pool has when its load balancer starts. The orchestrator isn't called
  * until that number is known, because an earlier call would only ask for `min` replicas, and would
  * remove the servers that the load balancer hasn't seen yet. This class is pure.
  */
-export class FirstNumber {
+export class InitialReplicaCount {
   readonly #endMsMax: number
   #number: number
   #endMs: number
@@ -21,8 +21,8 @@ export class FirstNumber {
    */
   constructor(saved: number | undefined, startMs: number, nowMs: number) {
     this.#number = saved ?? 0
-    this.#endMs = Math.max(nowMs + QUIET_MS, saved === undefined ? startMs + SEARCH_MS : 0)
-    this.#endMsMax = nowMs + SEARCH_MS
+    this.#endMs = Math.max(nowMs + REJOIN_MS, saved === undefined ? startMs + DISCOVERY_MS : 0)
+    this.#endMsMax = nowMs + DISCOVERY_MS
   }
 
   /** The highest replica count observed so far. */
@@ -30,7 +30,7 @@ export class FirstNumber {
     return this.#number
   }
 
-  isFound(nowMs: number): boolean {
+  isKnown(nowMs: number): boolean {
     return nowMs >= Math.min(this.#endMs, this.#endMsMax)
   }
 
@@ -38,14 +38,14 @@ export class FirstNumber {
    * Sets the replica count that the orchestrator reported. This shortens the wait, because the load
    * balancer then only needs to discover the other load balancers, and not the servers.
    */
-  take(replicas: number, nowMs: number): void {
+  setFromOrchestrator(replicas: number, nowMs: number): void {
     this.#number = replicas
-    this.#endMs = Math.min(this.#endMs, nowMs + QUIET_MS)
+    this.#endMs = Math.min(this.#endMs, nowMs + REJOIN_MS)
   }
 
   observe(servers: number, nowMs: number): void {
     if (servers <= this.#number) return
     this.#number = servers
-    this.#endMs = Math.max(this.#endMs, nowMs + QUIET_MS)
+    this.#endMs = Math.max(this.#endMs, nowMs + REJOIN_MS)
   }
 }

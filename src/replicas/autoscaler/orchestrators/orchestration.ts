@@ -12,10 +12,10 @@ import {
   TickTimer,
 } from '../../../base/tools/index.ts'
 import {
-  balancerViewIn,
-  callersOf,
+  toBalancerAnnouncement,
+  listOrchestratorCallers,
   type OrchestratorCaller,
-  namedServers,
+  listAnnouncedServers,
 } from '../../../cluster/tags/index.ts'
 import type { NodeTags } from '../../../host/announce/index.ts'
 import type { BalancerStatus, ServerStatus } from '../../../balancer/haproxy/index.ts'
@@ -27,12 +27,12 @@ import type { Overrides } from '../overrides.ts'
 import type { Scaling } from '../scaling.ts'
 import type { ScalingAlert } from '../sentences.ts'
 import { WorkloadOrchestrator } from './workload-orchestrator.ts'
-import { FirstNumber } from './first-number.ts'
+import { InitialReplicaCount } from './first-number.ts'
 import type { Orchestrator } from './orchestrator.ts'
 import { PoolCalls } from './pool-calls.ts'
 
 /** The last desired replica count of each pool. */
-const SavedNumbers = z.record(z.string(), z.int().min(0).max(REPLICAS_MAX))
+const SavedReplicaCounts = z.record(z.string(), z.int().min(0).max(REPLICAS_MAX))
 
 interface OrchestrationDeps {
   readonly clock: Clock
@@ -62,7 +62,7 @@ interface OrchestrationDeps {
 interface Pool {
   readonly name: string
   scale: PoolScale
-  readonly first: FirstNumber
+  readonly first: InitialReplicaCount
   readonly calls: PoolCalls
   /** The connection to Swarm, Nomad or Kubernetes. Undefined if the pool has `scale.command`. */
   orchestrator?: WorkloadOrchestrator | undefined
@@ -80,7 +80,7 @@ const PASS_MS = 500
 export class Orchestration {
   readonly #deps: OrchestrationDeps
   readonly #startMs: number
-  readonly #file: StateFile<z.output<typeof SavedNumbers>>
+  readonly #file: StateFile<z.output<typeof SavedReplicaCounts>>
   readonly #timer: TickTimer
   readonly #pools = new Map<string, Pool>()
   readonly #running = new Map<AbortController, Promise<void>>()
@@ -91,7 +91,7 @@ export class Orchestration {
   private constructor(deps: OrchestrationDeps) {
     this.#deps = deps
     this.#startMs = deps.clock.nowMs()
-    this.#file = new StateFile(deps.path, SavedNumbers)
+    this.#file = new StateFile(deps.path, SavedReplicaCounts)
     this.#timer = new TickTimer(deps.clock, () => this.#pass())
   }
 
@@ -144,11 +144,13 @@ export class Orchestration {
 
   #announce(): void {
     const nowMs = this.#deps.clock.nowMs()
-    const found = [...this.#pools.values()].filter(pool => canCall(pool) && pool.first.isFound(nowMs))
+    const readyPools = [...this.#pools.values()].filter(
+      pool => canCall(pool) && pool.first.isKnown(nowMs),
+    )
     const entryOf = ({ rank, isCalling }: OrchestratorCaller) => ({ rank, isCalling })
     this.#deps.tags.setEntries(
       'calls',
-      new Map(found.map(({ name, calls }) => [name, entryOf(calls.own)])),
+      new Map(readyPools.map(({ name, calls }) => [name, entryOf(calls.announcedState)])),
     )
   }
 
@@ -164,18 +166,18 @@ export class Orchestration {
       const pool: Pool = this.#pools.get(name) ?? {
         name,
         scale,
-        first: new FirstNumber(this.#saved.get(name), this.#startMs, nowMs),
+        first: new InitialReplicaCount(this.#saved.get(name), this.#startMs, nowMs),
         calls: new PoolCalls(name, this.#deps.serf.local().name),
       }
       if (pool.scale.command !== scale.command || pool.scale.timeout !== scale.timeout)
         pool.calls.reset()
       pool.scale = scale
       this.#pools.set(name, pool)
-      this.#followOrchestrator(pool, nowMs)
+      this.#syncWithOrchestrator(pool, nowMs)
     }
   }
 
-  #followOrchestrator(pool: Pool, nowMs: number): void {
+  #syncWithOrchestrator(pool: Pool, nowMs: number): void {
     const { clock, scaling, overrides, workloadOf } = this.#deps
     const { name, scale, first, calls } = pool
     const workload = scale.command === undefined ? workloadOf(name) : undefined
@@ -186,12 +188,12 @@ export class Orchestration {
       calls.reset()
     }
     const { orchestrator, orchestratorReplicas: before } = pool
-    orchestrator?.look()
+    orchestrator?.refreshIfDue()
     if (!calls.isCaller) orchestrator?.yieldTurn()
     if (orchestrator?.state === undefined) return
     const { replicas, autoscaler } = orchestrator.state
     pool.orchestratorReplicas = replicas
-    if (before === undefined) first.take(replicas, nowMs)
+    if (before === undefined) first.setFromOrchestrator(replicas, nowMs)
     // Keep replicas that someone else started for `down_after`, just like replicas that the traffic
     // needed.
     const isForeign = before === undefined || (replicas > before && replicas > calls.desired)
@@ -207,33 +209,45 @@ export class Orchestration {
     const numbers = new Map([...this.#saved].filter(([name]) => this.#pools.has(name)))
     for (const pool of this.#pools.values()) {
       const { name, scale, first, calls, orchestrator } = pool
-      if (!canCall(pool) || (orchestrator !== undefined && !first.isFound(nowMs))) continue
+      if (!canCall(pool) || (orchestrator !== undefined && !first.isKnown(nowMs))) continue
       const all = statuses.find(found => found.name === name)?.servers ?? []
-      if (!first.isFound(nowMs)) {
+      if (!first.isKnown(nowMs)) {
         const living = all.filter(server => isPresent(server) || server.state === 'entering')
         // Also count the announced servers, because on a busy load balancer they reach HAProxy long
         // after they were announced.
-        const announced = namedServers(others).filter(server => server.pool === name)
+        const announced = listAnnouncedServers(others).filter(server => server.pool === name)
         first.observe(Math.max(living.length, announced.length), nowMs)
         // Skip this if the count was set with `muster scale`, because it then says nothing about the
         // traffic.
         if (overrides.get(name) === undefined) scaling.raiseTo(name, first.number)
         continue
       }
-      const own = scaling.demands().find(demand => demand.pool === name)?.wanted ?? first.number
-      const wanted = Math.max(scale.min, own, ...others.map(member => wantedBy(member, name)))
+      const localWanted = scaling.demands().find(demand => demand.pool === name)?.wanted ?? first.number
+      const wanted = Math.max(
+        scale.min,
+        localWanted,
+        ...others.map(member => readWantedReplicas(member, name)),
+      )
       // Never exceed this load balancer's `max`, because any member can send any number, and cloud
       // providers bill per machine.
       const desired = Math.min(overrides.get(name) ?? wanted, scale.max)
       numbers.set(name, desired)
-      const view = { desired, servers: all.filter(isPresent).length, others: callersOf(others, name) }
-      const told = orchestrator?.state && { ...orchestrator.state, isHeld: orchestrator.isHeld }
-      if (calls.decide({ ...view, orchestrator: told }, nowMs)) this.#begin(pool, desired, view.servers)
+      const view = {
+        desired,
+        servers: all.filter(isPresent).length,
+        others: listOrchestratorCallers(others, name),
+      }
+      const orchestratorState = orchestrator?.state && {
+        ...orchestrator.state,
+        isHeld: orchestrator.isHeld,
+      }
+      if (calls.decide({ ...view, orchestrator: orchestratorState }, nowMs))
+        this.#startCall(pool, desired, view.servers)
     }
     this.#save(numbers)
   }
 
-  #begin(pool: Pool, replicas: number, servers: number): void {
+  #startCall(pool: Pool, replicas: number, servers: number): void {
     const abort = new AbortController()
     const ended = this.#call(pool, replicas, servers, abort).finally(() => this.#running.delete(abort))
     this.#running.set(abort, ended)
@@ -250,7 +264,7 @@ export class Orchestration {
     )
     const problem = await target.scaleTo(replicas, abort.signal).then(() => undefined, messageOf)
     limit.cancel()
-    calls.ended(replicas, problem, clock.nowMs())
+    calls.recordCallResult(replicas, problem, clock.nowMs())
     if (
       problem === undefined &&
       orchestrator?.isHeld === true &&
@@ -290,8 +304,8 @@ function canCall({ scale, orchestrator }: Pool): boolean {
   return scale.command !== undefined || orchestrator?.state !== undefined
 }
 
-function wantedBy(member: SerfMember, pool: string): number {
-  return balancerViewIn(member)?.wanted.get(pool) ?? 0
+function readWantedReplicas(member: SerfMember, pool: string): number {
+  return toBalancerAnnouncement(member)?.wanted.get(pool) ?? 0
 }
 
 /**

@@ -22,7 +22,7 @@ function site(names: string[], callSeconds = 0) {
       const calls: string[] = []
       for (const end = state.second + seconds; state.second < end; state.second++) {
         const { desired, servers, second } = state
-        const heard = [...balancers.values()].map(({ own }) => own)
+        const heard = [...balancers.values()].map(({ announcedState: own }) => own)
         for (const [name, balancer] of balancers) {
           const others = heard.filter(other => other.name !== name)
           if (balancer.decide({ desired, servers, others }, second * 1_000)) {
@@ -33,7 +33,11 @@ function site(names: string[], callSeconds = 0) {
           const call = running.get(name)
           if (call === undefined || call.untilSecond > second) continue
           running.delete(name)
-          balancer.ended(call.desired, state.broken.includes(name) ? 'no' : undefined, second * 1_000)
+          balancer.recordCallResult(
+            call.desired,
+            state.broken.includes(name) ? 'no' : undefined,
+            second * 1_000,
+          )
         }
       }
       return calls

@@ -35,7 +35,7 @@ const MISSING_MS_MAX = 300_000
  * How long the alert about a failed call stays active. It needs to expire because a load balancer that
  * no longer makes the calls would never notice that its command works again.
  */
-const OLD_FAILURE_MS = 3_600_000
+const FAILURE_ALERT_MS = 3_600_000
 
 /** Decides whether this load balancer should call a pool's orchestrator now. This class is pure. */
 export class PoolCalls {
@@ -57,7 +57,7 @@ export class PoolCalls {
   }
 
   /** The state that this load balancer announces to the other load balancers that can make calls. */
-  get own(): OrchestratorCaller {
+  get announcedState(): OrchestratorCaller {
     const rank = Math.floor(this.#failures / FAILURES_PER_RANK)
     // Only announce a call in progress if there are other load balancers, to avoid needless gossip.
     return { name: this.#self, rank, isCalling: this.#isCalling && this.#view.others.length > 0 }
@@ -65,7 +65,7 @@ export class PoolCalls {
 
   /** True if it is this load balancer's turn to call the orchestrator. */
   get isCaller(): boolean {
-    return this.#caller().name === this.#self
+    return this.#chooseCaller().name === this.#self
   }
 
   /** The desired number of replicas at the time of the last decision. */
@@ -75,7 +75,7 @@ export class PoolCalls {
 
   /**
    * Decides whether to call the orchestrator with `view.desired` now.
-   * @returns true if the caller must start the call, and then report its result with `ended`
+   * @returns true if the caller must start the call, and then report its result with `recordCallResult`
    */
   decide(view: PoolView, nowMs: number): boolean {
     this.#view = view
@@ -83,7 +83,7 @@ export class PoolCalls {
     const isMissing = view.servers < (view.orchestrator?.replicas ?? view.desired)
     this.#missingSinceMs = isMissing ? (this.#missingSinceMs ?? nowMs) : undefined
     if (this.#isCalling) return false
-    const caller = this.#caller()
+    const caller = this.#chooseCaller()
     if (caller.name !== this.#self || view.others.some(({ isCalling }) => isCalling)) {
       // Cap the failure count while the current caller is healthy, so that old failures don't keep this
       // load balancer from taking over if that caller starts to fail.
@@ -102,7 +102,7 @@ export class PoolCalls {
       this.#schedule.forgetSuccess()
     }
     if (!this.#schedule.isDue(nowMs)) return false
-    this.#schedule.began()
+    this.#schedule.recordCallStart()
     this.#isCalling = true
     return true
   }
@@ -111,9 +111,9 @@ export class PoolCalls {
    * Records the result of a call.
    * @param problem the error message, or undefined if the call succeeded
    */
-  ended(replicas: number, problem: string | undefined, nowMs: number): void {
+  recordCallResult(replicas: number, problem: string | undefined, nowMs: number): void {
     this.#isCalling = false
-    this.#schedule.ended(replicas, problem === undefined, nowMs)
+    this.#schedule.recordCallEnd(replicas, problem === undefined, nowMs)
     this.#failures = problem === undefined ? 0 : this.#failures + 1
     this.#lastFailure = problem === undefined ? undefined : { replicas, problem, atMs: nowMs }
   }
@@ -131,9 +131,9 @@ export class PoolCalls {
 
   alert(nowMs: number): ScalingAlert | undefined {
     const pool = this.#pool
-    const about = { pool, caller: this.#caller().name }
+    const about = { pool, caller: this.#chooseCaller().name }
     const { desired, servers, orchestrator } = this.#view
-    if (this.#lastFailure !== undefined && nowMs - this.#lastFailure.atMs < OLD_FAILURE_MS) {
+    if (this.#lastFailure !== undefined && nowMs - this.#lastFailure.atMs < FAILURE_ALERT_MS) {
       const { replicas, problem } = this.#lastFailure
       if (orchestrator !== undefined) return { code: 'scale-orchestrator-fails', pool, problem }
       return { code: 'scale-command-failed', ...about, replicas, problem }
@@ -154,12 +154,12 @@ export class PoolCalls {
     }
   }
 
-  #caller(): OrchestratorCaller {
+  #chooseCaller(): OrchestratorCaller {
     const isBefore = (a: OrchestratorCaller, b: OrchestratorCaller) =>
       a.rank === b.rank ? a.name < b.name : a.rank < b.rank
     return this.#view.others.reduce(
       (first, other) => (isBefore(other, first) ? other : first),
-      this.own,
+      this.announcedState,
     )
   }
 }

@@ -3,12 +3,12 @@ import type { Workload, WorkloadState } from '../../../balancer/providers/index.
 import type { ScalingAlert } from '../sentences.ts'
 import type { Orchestrator } from './orchestrator.ts'
 
-const LOOK_MS = 2_000
+const READ_INTERVAL_MS = 2_000
 /**
  * The number of consecutive failed reads that are tolerated without an alert. A single read can fail,
  * for example while the orchestrator elects a leader.
  */
-const QUIET_FAILURES = 1
+const TOLERATED_FAILURES = 1
 /**
  * If someone changes the replica count within this time after a call, the change counts as a revert.
  * Argo CD and Flux revert changes this quickly, whereas a later change comes from a deploy or an
@@ -32,7 +32,7 @@ export class WorkloadOrchestrator implements Orchestrator {
   #failures = 0
   #problem = ''
   /** When to read the workload's state next. Infinite while a read is in progress. */
-  #lookAtMs = 0
+  #nextReadAtMs = 0
   /**
    * The number of completed calls. It is used to discard a read that overlapped with a call, because
    * such a read may return the old replica count.
@@ -63,18 +63,18 @@ export class WorkloadOrchestrator implements Orchestrator {
   }
 
   /** Reads the workload's state in the background, if a read is due. */
-  look(): void {
-    if (this.#clock.nowMs() < this.#lookAtMs) return
-    this.#lookAtMs = Number.POSITIVE_INFINITY
-    void this.#look().finally(() => {
-      this.#lookAtMs = this.#clock.nowMs() + LOOK_MS
+  refreshIfDue(): void {
+    if (this.#clock.nowMs() < this.#nextReadAtMs) return
+    this.#nextReadAtMs = Number.POSITIVE_INFINITY
+    void this.#refresh().finally(() => {
+      this.#nextReadAtMs = this.#clock.nowMs() + READ_INTERVAL_MS
     })
   }
 
   async scaleTo(replicas: number, signal: AbortSignal): Promise<void> {
     // Read the state again, because a deployment may have started since the last read.
     const state = await this.workload.observe(signal)
-    this.#take(state)
+    this.#recordState(state)
     if (this.isHeld) return
     if (this.#lastSet !== undefined) this.#reverts = 0 // the previous call wasn't reverted
     if (state.replicas !== replicas) await this.workload.scaleTo(replicas, signal)
@@ -99,7 +99,7 @@ export class WorkloadOrchestrator implements Orchestrator {
    */
   alert(wanted: number): ScalingAlert | undefined {
     const pool = this.#pool
-    if (this.#failures > QUIET_FAILURES)
+    if (this.#failures > TOLERATED_FAILURES)
       return { code: 'scale-orchestrator-fails', pool, problem: this.#problem }
     if (this.#state === undefined || !this.isHeld) return undefined
     const { name: workload, replicas, autoscaler, deployment } = this.#state
@@ -115,18 +115,18 @@ export class WorkloadOrchestrator implements Orchestrator {
     this.#abort.abort()
   }
 
-  async #look(): Promise<void> {
+  async #refresh(): Promise<void> {
     const calls = this.#calls
     try {
       const state = await this.workload.observe(this.#abort.signal)
-      if (calls === this.#calls) this.#take(state)
+      if (calls === this.#calls) this.#recordState(state)
     } catch (failure) {
       this.#problem = messageOf(failure)
-      if (++this.#failures > QUIET_FAILURES) this.#state = undefined
+      if (++this.#failures > TOLERATED_FAILURES) this.#state = undefined
     }
   }
 
-  #take(state: WorkloadState): void {
+  #recordState(state: WorkloadState): void {
     this.#state = state
     this.#failures = 0
     if (this.#lastSet === undefined) return

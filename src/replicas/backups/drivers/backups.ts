@@ -12,7 +12,7 @@ import {
   messageOf,
   poll,
   type Scope,
-  textsOf,
+  renderAlertTexts,
 } from '../../../base/tools/index.ts'
 import {
   type ApplicationReport,
@@ -26,18 +26,18 @@ import type { Serf } from '../../../gossip/serf/index.ts'
 import {
   type Applications,
   type DataPlace,
-  dataPlaceOf,
-  readRunning,
+  createDataPlace,
+  readRunningRelease,
 } from '../../applications/index.ts'
 import type { Release, Volume } from '../../applications/schema.ts'
 import type { Supervisor } from '../../../host/supervisor/index.ts'
-import { idOf, shortIdOf } from '../listing.ts'
+import { originalIdOf, shortIdOf } from '../listing.ts'
 import { DAY_MS, FAILURES_MIN, INTERVAL_MS, isDue, isLate, SKEW_MS_MAX } from '../rules.ts'
 import { type BackupSettings, Snapshot } from '../schema.ts'
 import { BACKUP_ALERTS, type BackupAlert } from '../sentences.ts'
 import { DataWatch } from './data-watch.ts'
-import { readPiece, tokenFor } from './pull.ts'
-import { changedMsOf, Repository } from './repository.ts'
+import { readPiece, derivePullToken } from './pull.ts'
+import { readModifiedMs, Repository } from './repository.ts'
 import { listSnapshots } from './restic.ts'
 import { TaskRun } from './task-run.ts'
 import { type CopyKind, type Task, type TaskDeps, Tasks } from './tasks.ts'
@@ -68,7 +68,7 @@ interface Entry extends Pick<Release, 'hosts' | 'volumes'> {
   readonly wanted: Set<string>
 }
 
-interface Running {
+interface RunningTask {
   readonly entry: Entry
   readonly task: Task
   readonly startMs: number
@@ -80,15 +80,15 @@ interface Running {
  * How long a running task can block the tasks of other applications. The limit is needed because a
  * compromised application could drag its task out for hours.
  */
-const TURN_MS = 300_000
+const BLOCKING_MS_MAX = 300_000
 const PASS_MS = 1_000
 /** The delay before the first scheduled task, because the services need the CPU after a boot. */
-const START_MS = 60_000
+const STARTUP_DELAY_MS = 60_000
 /**
  * A new snapshot is copied onward immediately, but at most once in this interval, so that another
  * member can't trigger copies any faster.
  */
-const PASS_ON_MS = 10_000
+const COPY_INTERVAL_MS_MIN = 10_000
 const LATE_AFTER_START_MS = 600_000
 
 export class Backups {
@@ -105,7 +105,7 @@ export class Backups {
    * lock.
    */
   readonly #locked = new Set<Entry>()
-  readonly #running = new Map<Repository, Running>()
+  readonly #running = new Map<Repository, RunningTask>()
   /**
    * The application whose volumes `DataWatch` is currently inspecting. Only one application is
    * inspected at a time.
@@ -138,8 +138,8 @@ export class Backups {
    * @throws NotFoundError if the application was never deployed on this host
    */
   request(application: string, isPull = false): void {
-    const { tasks, wanted, watch } = this.#entryOf(application)
-    if (!isPull) watch.request()
+    const { tasks, wanted, watch } = this.#requireEntry(application)
+    if (!isPull) watch.requestInspection()
     for (const { kind, name } of tasks)
       if (kind !== 'check' && isPull === (kind === 'pull')) wanted.add(name)
     this.#pass()
@@ -149,16 +149,16 @@ export class Backups {
    * Returns an application's snapshots, backup problems and warnings on this host.
    * @throws NotFoundError if the application was never deployed on this host
    */
-  reportOf(application: string) {
-    const entry = this.#entryOf(application)
+  buildReport(application: string) {
+    const entry = this.#requireEntry(application)
     const { repository, place, watch, wanted } = entry
     const { runs } = repository.catalog
     const { name: node, ip } = this.#deps.serf.local()
     const problems = entry.tasks.flatMap(({ name: task }) =>
       runs[task]?.problem ? { ...runs[task].problem, task } : [],
     )
-    const warnings = [...watch.alerts(), ...this.#suspectOf(entry)].map(alert =>
-      alertText(textsOf(typeOf(alert), { ...alert, node })),
+    const warnings = [...watch.alerts(), ...this.#listTamperingAlerts(entry)].map(alert =>
+      alertText(renderAlertTexts(findAlertType(alert), { ...alert, node })),
     )
     const isWatching = this.#watching === application || this.#isWatchDue(entry)
     const isBusy = wanted.size > 0 || this.#running.has(repository) || isWatching
@@ -178,7 +178,7 @@ export class Backups {
    * @throws ProgramError if restic fails
    */
   async listOffsite(application: string): Promise<Snapshot[]> {
-    const { settings, repository } = this.#entryOf(application)
+    const { settings, repository } = this.#requireEntry(application)
     if (settings?.offsite === undefined) return []
     const listing =
       this.#listings.get(application) ??
@@ -194,11 +194,11 @@ export class Backups {
    * unless the host is alive.
    * @throws NotFoundError if the application was never deployed on this host
    */
-  hostsOf(application: string) {
+  listHosts(application: string) {
     const { name, ip: own } = this.#deps.serf.local()
-    const { hosts = { [name]: own }, volumes = [] } = this.#entryOf(application)
+    const { hosts = { [name]: own }, volumes = [] } = this.#requireEntry(application)
     return {
-      hosts: Object.entries(hosts).map(([label, ip]) => ({ label, node: this.#nodeAt(ip) })),
+      hosts: Object.entries(hosts).map(([label, ip]) => ({ label, node: this.#findLiveNode(ip) })),
       hasVolumes: volumes.length > 0,
     }
   }
@@ -210,8 +210,11 @@ export class Backups {
    * @throws RefusedError if the token doesn't match the backup password
    */
   readPiece({ application, token, ...piece }: RequestOf<'GET /internal/backup-file'>) {
-    const { repository, settings } = this.#entryOf(application)
-    if (!settings || !timingSafeEqual(Buffer.from(token), Buffer.from(tokenFor(settings.password))))
+    const { repository, settings } = this.#requireEntry(application)
+    if (
+      !settings ||
+      !timingSafeEqual(Buffer.from(token), Buffer.from(derivePullToken(settings.password)))
+    )
       throw new RefusedError('the password does not match these backups. Deploy again, without --skip')
     return readPiece(repository, piece)
   }
@@ -224,31 +227,31 @@ export class Backups {
         application,
         name: volume.name,
         host: volume.host,
-        snapshotMs: this.#timeOf(application, volume, 'snapshot'),
-        copyMs: this.#timeOf(application, volume, 'pull'),
-        offsiteMs: this.#timeOf(application, volume, 'upload'),
+        snapshotMs: this.#findLastCopyMs(application, volume, 'snapshot'),
+        copyMs: this.#findLastCopyMs(application, volume, 'pull'),
+        offsiteMs: this.#findLastCopyMs(application, volume, 'upload'),
       })),
     )
   }
 
   alerts(): BackupAlert[] {
     const all = [...this.#entries.values()].flatMap(entry => [
-      ...this.#failuresOf(entry),
-      ...this.#lateOf(entry),
-      ...this.#silentOf(entry),
-      ...this.#suspectOf(entry),
+      ...this.#listFailureAlerts(entry),
+      ...this.#listLateAlerts(entry),
+      ...this.#listSilentHostAlerts(entry),
+      ...this.#listTamperingAlerts(entry),
       ...entry.watch.alerts(),
     ])
     const keyOf = (alert: BackupAlert) =>
-      `${alert.code} ${typeOf(alert).subject?.({ ...alert, node: '' })}`
+      `${alert.code} ${findAlertType(alert).subject?.({ ...alert, node: '' })}`
     return [...groupBy(all, keyOf).values()].flatMap(same => same.slice(0, 1))
   }
 
-  *#failuresOf({ repository, tasks }: Entry): Generator<BackupAlert> {
+  *#listFailureAlerts({ repository, tasks }: Entry): Generator<BackupAlert> {
     const { application, catalog } = repository
     for (const { name: task, kind, volume } of tasks) {
       const { problem, failures = 0 } = catalog.runs[task] ?? {}
-      if (problem === undefined || (kind === 'pull' && !this.#nodeAt(volume?.ip))) continue
+      if (problem === undefined || (kind === 'pull' && !this.#findLiveNode(volume?.ip))) continue
       if (problem.kind === 'no-room') yield { code: 'backup-no-room', application }
       else if (problem.kind === 'damaged')
         yield { code: 'backup-damaged', application, problem: problem.text }
@@ -257,42 +260,47 @@ export class Backups {
     }
   }
 
-  *#lateOf({ repository, tasks, settings, sinceMs }: Entry): Generator<BackupAlert> {
+  *#listLateAlerts({ repository, tasks, settings, sinceMs }: Entry): Generator<BackupAlert> {
     const [{ clock }, { application, catalog }] = [this.#deps, repository]
     if (clock.nowMs() < this.#startedAtMs + LATE_AFTER_START_MS) return
     for (const { kind, name, volume, intervalMs, untilMs } of tasks) {
       if (volume === undefined || kind === 'pull') continue
       const copies = [{ place: kind === 'upload' ? 'backup.repository' : volume.host, atMs: untilMs() }]
       if (kind === 'snapshot' && settings?.copyHost)
-        copies.push({ place: settings.copyHost, atMs: this.#timeOf(application, volume, 'pull') })
+        copies.push({
+          place: settings.copyHost,
+          atMs: this.#findLastCopyMs(application, volume, 'pull'),
+        })
       for (const copy of copies)
         if (isLate(copy.atMs ?? sinceMs, intervalMs, catalog.runs[name], clock.wallMs()))
           yield { code: 'backup-late', application, volume: volume.name, ...copy }
     }
   }
 
-  *#suspectOf({ repository: { application, catalog } }: Entry): Generator<BackupAlert> {
+  *#listTamperingAlerts({ repository: { application, catalog } }: Entry): Generator<BackupAlert> {
     const nowMs = this.#deps.clock.wallMs()
     const future = catalog.snapshots.find(
       ({ atMs, untilMs }) => Math.max(atMs, untilMs) > nowMs + SKEW_MS_MAX,
     )
     if (future !== undefined) {
       const atMs = Math.max(future.atMs, future.untilMs)
-      yield { code: 'backup-in-future', application, id: shortIdOf({ id: idOf(future) }), atMs }
+      yield { code: 'backup-in-future', application, id: shortIdOf({ id: originalIdOf(future) }), atMs }
     }
     if (Math.abs(nowMs - (catalog.offsite?.missingAtMs ?? 0)) < DAY_MS)
       yield { code: 'backup-missing', application }
   }
 
-  *#silentOf({ repository: { application }, tasks }: Entry): Generator<BackupAlert> {
-    const silent = tasks.filter(({ kind, volume }) => kind === 'pull' && !this.#nodeAt(volume?.ip))
-    for (const [host, own] of groupBy(silent, ({ volume }) => volume?.host ?? ''))
+  *#listSilentHostAlerts({ repository: { application }, tasks }: Entry): Generator<BackupAlert> {
+    const silent = tasks.filter(
+      ({ kind, volume }) => kind === 'pull' && !this.#findLiveNode(volume?.ip),
+    )
+    for (const [host, hostTasks] of groupBy(silent, ({ volume }) => volume?.host ?? ''))
       yield {
         code: 'data-host-silent',
         application,
         host,
-        ip: own[0]?.volume?.ip,
-        atMs: Math.min(...own.map(task => task.untilMs() ?? 0)) || undefined,
+        ip: hostTasks[0]?.volume?.ip,
+        atMs: Math.min(...hostTasks.map(task => task.untilMs() ?? 0)) || undefined,
       }
   }
 
@@ -303,18 +311,19 @@ export class Backups {
     // Don't take snapshots during a deploy, because the deploy may run a migration or stop the
     // database.
     const mayRun = (entry: Entry, { kind }: Task) =>
-      !entry.repository.isWaitedFor &&
+      !entry.repository.hasLockWaiter &&
       (kind !== 'snapshot' ||
         (this.#entries.get(entry.repository.application) === entry &&
           !applications.reportOf(entry.repository.application).lease))
     const running = [...this.#running.values()]
     for (const { entry, task, abort } of running) if (!mayRun(entry, task)) abort.abort()
-    if (this.#isStopped || running.some(({ startMs }) => clock.nowMs() < startMs + TURN_MS)) return
+    if (this.#isStopped || running.some(({ startMs }) => clock.nowMs() < startMs + BLOCKING_MS_MAX))
+      return
     const all = [...this.#entries.values()].flatMap(entry => entry.tasks.map(task => ({ entry, task })))
     const lastMsOf = ({ entry, task }: (typeof all)[number]) =>
       entry.repository.catalog.runs[task.name]?.startMs ?? 0
     const due =
-      clock.nowMs() < this.#startedAtMs + START_MS
+      clock.nowMs() < this.#startedAtMs + STARTUP_DELAY_MS
         ? []
         : all.filter(({ entry, task }) => this.#isDue(entry, task))
     const candidates = [
@@ -345,7 +354,7 @@ export class Backups {
     const { application } = entry.place
     this.#watching = application
     void entry.watch
-      .look()
+      .inspect()
       .catch(failure =>
         log.warn({ application, reason: messageOf(failure) }, 'cannot inspect the volumes'),
       )
@@ -368,19 +377,22 @@ export class Backups {
     { kind, name, volume, intervalMs, untilMs }: Task,
   ): boolean {
     const [last, nowMs] = [catalog.runs[name], this.#deps.clock.wallMs()]
-    if (kind === 'pull' && !this.#nodeAt(volume?.ip)) return false
+    if (kind === 'pull' && !this.#findLiveNode(volume?.ip)) return false
     if (volume === undefined || last?.failures) return isDue(last, intervalMs, nowMs)
     const isBehind =
       kind === 'snapshot'
         ? !untilMs()
-        : (untilMs() ?? 0) < (this.#timeOf(application, volume, 'snapshot') ?? 0)
-    return isDue(last, intervalMs, nowMs) || (isBehind && nowMs > (last?.startMs ?? 0) + PASS_ON_MS)
+        : (untilMs() ?? 0) < (this.#findLastCopyMs(application, volume, 'snapshot') ?? 0)
+    return (
+      isDue(last, intervalMs, nowMs) ||
+      (isBehind && nowMs > (last?.startMs ?? 0) + COPY_INTERVAL_MS_MIN)
+    )
   }
 
   async #run(entry: Entry, task: Task, signal: AbortSignal): Promise<void> {
     const { repository, wanted } = entry
     const { application, catalog } = repository
-    using lock = await repository.lock()
+    using lock = await repository.tryLock()
     if (lock === undefined) return void this.#locked.add(entry)
     const wasWanted = wanted.delete(task.name)
     const all = [...this.#entries.values()]
@@ -417,32 +429,32 @@ export class Backups {
 
   #refresh(): void {
     for (const report of this.#deps.applications.reports()) {
-      const known = this.#entries.get(report.name)
-      const repository = known?.repository ?? new Repository(this.#deps.stateDir, report.name)
+      const previous = this.#entries.get(report.name)
+      const repository = previous?.repository ?? new Repository(this.#deps.stateDir, report.name)
       const stamp = [
         report.complete[0]?.number,
         report.isFenced,
-        changedMsOf(repository.paths.settings),
+        readModifiedMs(repository.paths.settings),
       ].join()
-      repository.noticeDeletion()
-      if (known?.stamp !== stamp)
-        this.#entries.set(report.name, { ...this.#read(report, repository, known), stamp })
+      repository.dropDeletedFromCatalog()
+      if (previous?.stamp !== stamp)
+        this.#entries.set(report.name, { ...this.#buildEntry(report, repository, previous), stamp })
     }
   }
 
-  #read(
+  #buildEntry(
     { name, isFenced }: ApplicationReport,
     repository: Repository,
     before: Entry | undefined,
   ): Omit<Entry, 'stamp'> {
     const { stateDir, dockerSocket, serf, clock } = this.#deps
-    const place = dataPlaceOf(stateDir, name, dockerSocket)
-    const [release, settings] = [readRunning(stateDir, name), repository.readSettings()]
+    const place = createDataPlace(stateDir, name, dockerSocket)
+    const [release, settings] = [readRunningRelease(stateDir, name), repository.readSettings()]
     const deps = {
       ...this.#deps,
       place,
       ip: serf.local().ip,
-      nodeAt: (ip?: string) => this.#nodeAt(ip),
+      nodeAt: (ip?: string) => this.#findLiveNode(ip),
     }
     const tasks =
       settings && release?.origin && !isFenced
@@ -476,23 +488,23 @@ export class Backups {
     }
   }
 
-  #entryOf(application: string): Entry {
+  #requireEntry(application: string): Entry {
     this.#refresh()
     const entry = this.#entries.get(application)
     if (entry === undefined) throw new NotFoundError('that application was never deployed here')
     return entry
   }
 
-  #timeOf(application: string, { name, ip }: Volume, kind: CopyKind): number | undefined {
+  #findLastCopyMs(application: string, { name, ip }: Volume, kind: CopyKind): number | undefined {
     const times = this.#times.get(`${application}/${ip}/${kind}`)?.value ?? {}
     return Object.hasOwn(times, name) ? times[name] : undefined
   }
 
-  #nodeAt(ip: string | undefined): string | undefined {
+  #findLiveNode(ip: string | undefined): string | undefined {
     return this.#deps.serf.members().find(member => member.ip === ip && member.status === 'alive')?.name
   }
 }
 
-function typeOf({ code }: BackupAlert) {
+function findAlertType({ code }: BackupAlert) {
   return BACKUP_ALERTS[code] as AlertType<BackupAlert & { readonly node: string }>
 }

@@ -4,28 +4,28 @@
  */
 import { statfsSync } from 'node:fs'
 import { type Clock, shorten, sumOf } from '../../../base/tools/index.ts'
-import { shortNameOf } from '../../../cluster/tags/tags.ts'
+import { toShortName } from '../../../cluster/tags/tags.ts'
 import { DATA_DIR, hasFiles } from '../../../host/volumes/index.ts'
 import {
-  adviceFor,
+  suggestDataSettings,
   type DataPlace,
   findWrittenFiles,
-  namedPathsIn,
+  listDeclaredPathsInRelease,
   readVolumes,
-  servicesOn,
+  listServicesUsingVolume,
 } from '../../applications/index.ts'
 import type { Release, WrittenFiles } from '../../applications/schema.ts'
-import { latestOf } from '../rules.ts'
+import { findLatestBackup } from '../rules.ts'
 import type { BackupAlert } from '../sentences.ts'
 import type { Repository } from './repository.ts'
 
 /** The interval between two inspections of the volumes. */
-const LOOK_MS = 30_000
+const INSPECT_INTERVAL_MS = 30_000
 /**
  * The delay before the first inspection after a deploy. It is also the interval between inspections
  * while a service can't start.
  */
-const URGENT_LOOK_MS = 3_000
+const URGENT_INSPECT_INTERVAL_MS = 3_000
 /**
  * The largest fraction of the time to spend on searching for data outside the volumes. After a slow
  * search, the following inspections skip the search to stay within this limit.
@@ -49,10 +49,10 @@ export class DataWatch {
   readonly #ip: string
   readonly #intervalMs: number
   readonly #clock: Clock
-  #aboutVolumes: BackupAlert[] = []
-  #aboutWrittenFiles: BackupAlert[] = []
+  #volumeAlerts: BackupAlert[] = []
+  #writtenFileAlerts: BackupAlert[] = []
   #isSearchComplete = false
-  #lookAtMs: number
+  #inspectAtMs: number
   #searchAtMs: number
 
   /** @param options.intervalMs the longest pause between two searches for data outside the volumes */
@@ -67,34 +67,36 @@ export class DataWatch {
     this.#ip = options.ip
     this.#intervalMs = options.intervalMs
     this.#clock = options.clock
-    this.#lookAtMs = this.#searchAtMs = options.clock.nowMs() + URGENT_LOOK_MS
+    this.#inspectAtMs = this.#searchAtMs = options.clock.nowMs() + URGENT_INSPECT_INTERVAL_MS
   }
 
   alerts(): BackupAlert[] {
-    return [...this.#aboutVolumes, ...this.#aboutWrittenFiles]
+    return [...this.#volumeAlerts, ...this.#writtenFileAlerts]
   }
 
   /**
    * Returns whether the application has data outside its volumes. The result is only `none` after a
-   * complete search that began after the last call to `request`.
+   * complete search that began after the last call to `requestInspection`.
    */
   dataOutside(): 'none' | 'found' | 'unknown' {
-    if (this.#aboutWrittenFiles.length > 0) return 'found'
+    if (this.#writtenFileAlerts.length > 0) return 'found'
     return this.#isSearchComplete ? 'none' : 'unknown'
   }
 
   /**
-   * Returns true if it is time to call `look` again.
+   * Returns true if it is time to call `inspect` again.
    * @param cannotStart True if a service can't start. The inspection is then due sooner, because a lost
    *   volume may be the cause.
    */
   isDue(nowMs: number, cannotStart = false): boolean {
-    return nowMs >= this.#lookAtMs - (cannotStart ? LOOK_MS - URGENT_LOOK_MS : 0)
+    return (
+      nowMs >= this.#inspectAtMs - (cannotStart ? INSPECT_INTERVAL_MS - URGENT_INSPECT_INTERVAL_MS : 0)
+    )
   }
 
   /** Makes the next inspection due immediately, including the search for data outside the volumes. */
-  request(): void {
-    this.#lookAtMs = this.#searchAtMs = 0
+  requestInspection(): void {
+    this.#inspectAtMs = this.#searchAtMs = 0
     this.#isSearchComplete = false
   }
 
@@ -103,21 +105,26 @@ export class DataWatch {
    * volumes and deletes expired directory snapshots.
    * @throws File system errors.
    */
-  async look(): Promise<void> {
+  async inspect(): Promise<void> {
     const nowMs = this.#clock.nowMs()
-    const searches = nowMs >= this.#searchAtMs
-    this.#lookAtMs = nowMs + LOOK_MS
-    if (searches) this.#searchAtMs = nowMs + LOOK_MS
-    this.#aboutVolumes = [...(await this.#findLostVolumes()), ...this.#checkSnapshotSize()]
-    if (!searches) return
+    const isSearchDue = nowMs >= this.#searchAtMs
+    this.#inspectAtMs = nowMs + INSPECT_INTERVAL_MS
+    if (isSearchDue) this.#searchAtMs = nowMs + INSPECT_INTERVAL_MS
+    this.#volumeAlerts = [...(await this.#findLostVolumes()), ...this.#checkSnapshotSize()]
+    if (!isSearchDue) return
     const release = this.#release
-    const written = release?.origin ? await findWrittenFiles(this.#place, namedPathsIn(release)) : []
-    this.#aboutWrittenFiles = [
-      ...written.flatMap(each => this.#alertFor(each)),
+    const written = release?.origin
+      ? await findWrittenFiles(this.#place, listDeclaredPathsInRelease(release))
+      : []
+    this.#writtenFileAlerts = [
+      ...written.flatMap(each => this.#buildWrittenFileAlerts(each)),
       ...(await this.#findUndeclaredData()),
     ]
-    const pauseMs = Math.min((this.#clock.nowMs() - nowMs) / SEARCH_SHARE, this.#intervalMs - LOOK_MS)
-    // If `request` was called during the search, it set `#searchAtMs` to zero. Don't postpone the
+    const pauseMs = Math.min(
+      (this.#clock.nowMs() - nowMs) / SEARCH_SHARE,
+      this.#intervalMs - INSPECT_INTERVAL_MS,
+    )
+    // If `requestInspection` was called during the search, it set `#searchAtMs` to zero. Don't postpone the
     // search that it asked for.
     if (this.#searchAtMs > 0) {
       this.#searchAtMs = Math.max(this.#searchAtMs, nowMs + pauseMs)
@@ -135,7 +142,7 @@ export class DataWatch {
     const generation = readVolumes(stateDir, application).volumes.find(
       ({ name, ip }) => name === DATA_DIR && ip === this.#ip,
     )?.generation
-    const [service] = servicesOn({ name: DATA_DIR, generation }, this.#release)
+    const [service] = listServicesUsingVolume({ name: DATA_DIR, generation }, this.#release)
     if (service === undefined || generation !== undefined) return []
     const { directory } = await volumes.inspect(DATA_DIR)
     const hasData = directory !== undefined && (await hasFiles(directory))
@@ -145,16 +152,16 @@ export class DataWatch {
   /** Returns an alert for each lost volume on this host, and pins that volume's latest snapshot. */
   async #findLostVolumes(): Promise<BackupAlert[]> {
     const { application, volumes } = this.#place
-    const own = this.#release?.origin
+    const localVolumes = this.#release?.origin
       ? (this.#release.volumes ?? []).filter(({ ip }) => ip === this.#ip)
       : []
     const alerts: BackupAlert[] = []
-    for (const volume of own) {
+    for (const volume of localVolumes) {
       // Ignore errors, because a separate alert reports that Docker doesn't respond.
       const state = await volumes.inspect(volume.name).catch(() => undefined)
       if (!state?.isLost) continue
       alerts.push({ code: 'volume-lost', application, volume: volume.name })
-      const latest = latestOf(this.#repository.catalog.snapshots, volume)
+      const latest = findLatestBackup(this.#repository.catalog.snapshots, volume)
       if (latest !== undefined) await this.#repository.pin(latest.id).catch(() => undefined)
     }
     return alerts
@@ -178,13 +185,13 @@ export class DataWatch {
    * search raises no alert. Instead, `muster backup` fails, and the next deploy stops and explains the
    * problem.
    */
-  #alertFor({ replica, paths }: WrittenFiles): BackupAlert[] {
+  #buildWrittenFileAlerts({ replica, paths }: WrittenFiles): BackupAlert[] {
     const { origin, settings } = this.#release ?? {}
     const services = origin?.services.map(({ written }) => written) ?? []
     const shown = paths.slice(0, PATHS_MAX)
-    const advice = adviceFor(
+    const advice = suggestDataSettings(
       services,
-      Object.keys(settings?.services ?? {}).map(shortNameOf),
+      Object.keys(settings?.services ?? {}).map(toShortName),
       replica,
       shown,
     )

@@ -4,11 +4,11 @@
  */
 import { createHash } from 'node:crypto'
 import { type Clock, type Log, messageOf } from '../../../base/tools/index.ts'
-import { byNewest, idOf } from '../listing.ts'
-import { expiredBy, USUAL } from '../retention.ts'
+import { byNewest, originalIdOf } from '../listing.ts'
+import { findExpiredSnapshots, DEFAULT_RETENTION } from '../retention.ts'
 import type { Location, Snapshot } from '../schema.ts'
 import type { Repository } from './repository.ts'
-import { IN_BACKGROUND, listSnapshots, RESTIC, runOn, withoutStaleLocks } from './restic.ts'
+import { LOW_PRIORITY, listSnapshots, RESTIC, runRestic, retryIfLocked } from './restic.ts'
 
 interface OffsiteDeps {
   readonly clock: Clock
@@ -39,13 +39,16 @@ export class Offsite {
 
   async upload(snapshot: Snapshot, signal: AbortSignal): Promise<void> {
     const stored = await this.#list(signal)
-    if (stored.some(each => idOf(each) === snapshot.id)) return
+    if (stored.some(each => originalIdOf(each) === snapshot.id)) return
     await this.#run(['copy', snapshot.id], signal)
     this.#repository.catalog.offsite?.expected.unshift({ ...snapshot, original: snapshot.id })
   }
 
-  async thinAndCheck(signal: AbortSignal): Promise<void> {
-    const expired = expiredBy(USUAL, await this.#list(signal)).slice(0, FORGET_MAX)
+  async pruneAndCheck(signal: AbortSignal): Promise<void> {
+    const expired = findExpiredSnapshots(DEFAULT_RETENTION, await this.#list(signal)).slice(
+      0,
+      FORGET_MAX,
+    )
     // Only warn if deleting fails, because the bucket may be append-only, which is the safest setup.
     if (expired.length > 0)
       await this.#run(['forget', '--prune', ...expired.map(({ id }) => id)], signal).catch(failure =>
@@ -67,11 +70,13 @@ export class Offsite {
     const stored = this.#repository.withPins(all.filter(({ ip }) => ip === this.#deps.ip))
     const place = createHash('sha256').update(this.#location.repository).digest('hex')
     const before = catalog.offsite?.place === place ? catalog.offsite : undefined
-    const ids = new Set(stored.map(idOf))
+    const ids = new Set(stored.map(originalIdOf))
     const gone = this.#repository.withPins(
-      (before?.expected ?? []).filter(each => !ids.has(idOf(each))),
+      (before?.expected ?? []).filter(each => !ids.has(originalIdOf(each))),
     )
-    const expired = new Set(expiredBy(USUAL, [...stored, ...gone].sort(byNewest)))
+    const expired = new Set(
+      findExpiredSnapshots(DEFAULT_RETENTION, [...stored, ...gone].sort(byNewest)),
+    )
     const isMissing = gone.some(each => !expired.has(each))
     catalog.offsite = {
       place,
@@ -85,8 +90,8 @@ export class Offsite {
     const { repository, password } = this.#repository.location
     const TMPDIR = this.#repository.makeWorkDirectory()
     const env = { RESTIC_FROM_REPOSITORY: repository, RESTIC_FROM_PASSWORD: password, TMPDIR }
-    await withoutStaleLocks(this.#location, signal, () =>
-      runOn(this.#location, [...IN_BACKGROUND, ...RESTIC, ...args], { env, signal }),
+    await retryIfLocked(this.#location, signal, () =>
+      runRestic(this.#location, [...LOW_PRIORITY, ...RESTIC, ...args], { env, signal }),
     )
   }
 }

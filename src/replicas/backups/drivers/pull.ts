@@ -11,8 +11,8 @@ import { open } from 'node:fs/promises'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import type { AddressInfo, Socket } from 'node:net'
 import { PIECE_BYTES } from '../routes.ts'
-import { namesIn, type Repository } from './repository.ts'
-import { IN_BACKGROUND, RESTIC } from './restic.ts'
+import { listDirectory, type Repository } from './repository.ts'
+import { LOW_PRIORITY, RESTIC } from './restic.ts'
 
 interface Piece {
   readonly path: string
@@ -23,19 +23,19 @@ interface Piece {
  * Reads part of a file in the other host's repository. The returned `size` is the size of the whole
  * file, in bytes.
  */
-type Read = (piece: Piece) => Promise<{ size: number; base64: string }>
+type ReadPiece = (piece: Piece) => Promise<{ size: number; base64: string }>
 
 /**
  * The limit on unauthenticated connections. It is larger than the listen backlog, so that restic's
  * request is read before a flood of connections can evict restic's connection.
  */
-const STRANGERS_MAX = 256
+const UNAUTHENTICATED_MAX = 256
 
 /**
  * Derives a token that proves that a host knows the repository's password, without revealing the
  * password.
  */
-export function tokenFor(password: string): string {
+export function derivePullToken(password: string): string {
   return createHmac('sha256', password).update('pull').digest('hex')
 }
 
@@ -47,16 +47,16 @@ export function tokenFor(password: string): string {
 export async function readPiece(
   { paths }: Repository,
   { path, offset, length }: Piece,
-): ReturnType<Read> {
-  const whole = `${paths.repository}/${path.replace(/^data\/(..)/, 'data/$1/$1')}`
+): ReturnType<ReadPiece> {
+  const fullPath = `${paths.repository}/${path.replace(/^data\/(..)/, 'data/$1/$1')}`
   if (path.endsWith('/')) {
-    const names = namesIn(whole).filter(name => name.length === 64)
+    const names = listDirectory(fullPath).filter(name => name.length === 64)
     const list = Buffer.from(
-      JSON.stringify(names.map(name => ({ name, size: statSync(whole + name).size }))),
+      JSON.stringify(names.map(name => ({ name, size: statSync(fullPath + name).size }))),
     )
     return { size: list.length, base64: list.toString('base64', offset, offset + length) }
   }
-  await using file = await open(whole)
+  await using file = await open(fullPath)
   const { buffer, bytesRead } = await file.read(Buffer.alloc(length), 0, length, offset)
   return { size: (await file.stat()).size, base64: buffer.toString('base64', 0, bytesRead) }
 }
@@ -69,14 +69,14 @@ export async function pullSnapshot(
   repository: Repository,
   id: string,
   password: string,
-  read: Read,
+  read: ReadPiece,
   signal: AbortSignal,
 ): Promise<void> {
   const [secret, failed] = [`/${randomUUID()}/`, new AbortController()]
-  const strangers = new Set<Socket>()
+  const unauthenticated = new Set<Socket>()
   const server = createServer((request, response) => {
     if (!request.url?.startsWith(secret)) return void response.destroy()
-    strangers.delete(request.socket)
+    unauthenticated.delete(request.socket)
     respond(request.url.slice(secret.length), request, response, read).catch(failure =>
       failed.abort(failure),
     )
@@ -84,15 +84,18 @@ export async function pullSnapshot(
   // Any local process can connect. When the limit is reached, a new connection therefore evicts the
   // oldest connection that hasn't sent the secret yet.
   server.on('connection', socket => {
-    strangers.add(socket.on('close', () => strangers.delete(socket)))
-    const [oldest = socket] = strangers
-    if (strangers.size > STRANGERS_MAX && strangers.delete(oldest)) oldest.destroy()
+    unauthenticated.add(socket.on('close', () => unauthenticated.delete(socket)))
+    const [oldest = socket] = unauthenticated
+    if (unauthenticated.size > UNAUTHENTICATED_MAX && unauthenticated.delete(oldest)) oldest.destroy()
   })
-  await once(server.listen({ port: 0, host: '127.0.0.1', backlog: STRANGERS_MAX / 4 }), 'listening')
+  await once(
+    server.listen({ port: 0, host: '127.0.0.1', backlog: UNAUTHENTICATED_MAX / 4 }),
+    'listening',
+  )
   using _ = { [Symbol.dispose]: () => server.close().closeAllConnections() }
   const url = `rest:http://127.0.0.1:${(server.address() as AddressInfo).port}${secret}`
   await repository.run(
-    [...IN_BACKGROUND, ...RESTIC, 'copy', '--no-lock', '--option=rest.connections=2', id],
+    [...LOW_PRIORITY, ...RESTIC, 'copy', '--no-lock', '--option=rest.connections=2', id],
     {
       env: { RESTIC_FROM_REPOSITORY: url, RESTIC_FROM_PASSWORD: password },
       signal: AbortSignal.any([signal, failed.signal]),
@@ -104,7 +107,7 @@ async function respond(
   path: string,
   { method, headers }: IncomingMessage,
   response: ServerResponse,
-  read: Read,
+  read: ReadPiece,
 ): Promise<void> {
   const [, first = 0, last = Infinity] = /^bytes=(\d+)-(\d+)?$/.exec(headers.range ?? '') ?? []
   let [offset, end] = [Number(first), Number(last) + 1]

@@ -15,23 +15,23 @@ import {
 import { rm } from 'node:fs/promises'
 import type * as z from 'zod'
 import {
-  diskUsageOf,
+  measureDiskUsage,
   type FileLock,
   lockFile,
   poll,
   type RunOptions,
   writeFileAtomic,
 } from '../../../base/tools/index.ts'
-import { isKeptForGood, type Volumes } from '../../../host/volumes/index.ts'
-import { idOf } from '../listing.ts'
-import { backupPathsOf, BackupSettings, Catalog, type Location, type Snapshot } from '../schema.ts'
-import { IN_BACKGROUND, listSnapshots, RESTIC, runOn } from './restic.ts'
+import { isKeptPermanently, type Volumes } from '../../../host/volumes/index.ts'
+import { originalIdOf } from '../listing.ts'
+import { buildBackupPaths, BackupSettings, Catalog, type Location, type Snapshot } from '../schema.ts'
+import { LOW_PRIORITY, listSnapshots, RESTIC, runRestic } from './restic.ts'
 
-const WAITING_MS = 3_000
+const WAITER_EXPIRY_MS = 3_000
 
 export class Repository {
   readonly application: string
-  readonly paths: ReturnType<typeof backupPathsOf>
+  readonly paths: ReturnType<typeof buildBackupPaths>
   readonly catalog: Catalog
   /**
    * False if the catalog file is missing or damaged and restic hasn't listed the snapshots again yet.
@@ -40,11 +40,11 @@ export class Repository {
 
   constructor(stateDir: string, application: string) {
     this.application = application
-    this.paths = backupPathsOf(stateDir, application)
+    this.paths = buildBackupPaths(stateDir, application)
     const saved = readJson(this.paths.catalog, Catalog)
     this.#isListed = saved !== undefined
     this.catalog = saved ?? { snapshots: [], runs: {}, bytes: 0 }
-    this.noticeDeletion()
+    this.dropDeletedFromCatalog()
   }
 
   /** The repository's password, or undefined if no deploy has written it yet. */
@@ -74,7 +74,7 @@ export class Repository {
    * Tries to lock the repository, and returns undefined if it is already locked. The agent holds the
    * lock during each backup task, and a restore holds it from start to finish.
    */
-  lock(): Promise<FileLock | undefined> {
+  tryLock(): Promise<FileLock | undefined> {
     return lockFile(this.paths.lock)
   }
 
@@ -83,31 +83,31 @@ export class Repository {
    * compromised application could make that task run indefinitely. Returns undefined if `signal`
    * aborts.
    */
-  takeLock(signal: AbortSignal): Promise<FileLock | undefined> {
+  waitForLock(signal: AbortSignal): Promise<FileLock | undefined> {
     const attempt = () => {
       writeFileSync(this.paths.waiting, '')
-      return this.lock()
+      return this.tryLock()
     }
     return poll(attempt, { pauseMs: 300, signal })
   }
 
-  /** True if another process is waiting for the lock in `takeLock`. */
-  get isWaitedFor(): boolean {
-    return Math.abs(Date.now() - changedMsOf(this.paths.waiting)) < WAITING_MS
+  /** True if another process is waiting for the lock in `waitForLock`. */
+  get hasLockWaiter(): boolean {
+    return Math.abs(Date.now() - readModifiedMs(this.paths.waiting)) < WAITER_EXPIRY_MS
   }
 
   /** Removes snapshots from the catalog if the operator has deleted them from the repository. */
-  noticeDeletion(): void {
+  dropDeletedFromCatalog(): void {
     if (this.catalog.snapshots.length === 0) return
     if (!existsSync(this.paths.repository)) Object.assign(this.catalog, { runs: {}, bytes: 0 })
-    const ids = new Set(this.#ids())
+    const ids = new Set(this.#readSnapshotIds())
     this.catalog.snapshots = this.catalog.snapshots.filter(({ id }) => ids.has(id))
   }
 
   /**
    * Pins a snapshot, so that it and its copy in `backup.repository` are kept until the operator deletes
    * them.
-   * @param id The snapshot's original ID, as returned by `idOf`.
+   * @param id The snapshot's original ID, as returned by `originalIdOf`.
    */
   async pin(id: string): Promise<void> {
     if (existsSync(`${this.paths.pinned}/${id}`)) return
@@ -117,8 +117,8 @@ export class Repository {
 
   /** Returns copies of the snapshots with `isPinned` set according to the pins on this host. */
   withPins(snapshots: readonly Snapshot[]): Snapshot[] {
-    const pinned = new Set(namesIn(this.paths.pinned))
-    return snapshots.map(each => ({ ...each, isPinned: pinned.has(idOf(each)) || undefined }))
+    const pinned = new Set(listDirectory(this.paths.pinned))
+    return snapshots.map(each => ({ ...each, isPinned: pinned.has(originalIdOf(each)) || undefined }))
   }
 
   /**
@@ -130,7 +130,7 @@ export class Repository {
     const directories = volumes.snapshots.list().map((directory): Snapshot => {
       const { removal: _, ...each } = directory
       const times = { untilMs: each.atMs, storedMs: each.atMs }
-      return { ...each, ...times, ip, method: 'files', isPinned: isKeptForGood(each) || undefined }
+      return { ...each, ...times, ip, method: 'files', isPinned: isKeptPermanently(each) || undefined }
     })
     return [...this.withPins(this.catalog.snapshots), ...directories]
   }
@@ -138,10 +138,10 @@ export class Repository {
   /**
    * Unpins a snapshot and deletes it from this host. The next prune frees its space. The caller must
    * hold the lock.
-   * @param id The snapshot's original ID, as returned by `idOf`.
+   * @param id The snapshot's original ID, as returned by `originalIdOf`.
    */
   delete(id: string): void {
-    for (const snapshot of this.catalog.snapshots.filter(each => idOf(each) === id))
+    for (const snapshot of this.catalog.snapshots.filter(each => originalIdOf(each) === id))
       rmSync(`${this.paths.repository}/snapshots/${snapshot.id}`, { force: true })
     rmSync(`${this.paths.pinned}/${id}`, { force: true })
   }
@@ -160,7 +160,7 @@ export class Repository {
    * @throws `ProgramError` if restic fails.
    */
   async list(signal: AbortSignal): Promise<Snapshot[]> {
-    if (!this.#isListed && this.#ids().length > 0)
+    if (!this.#isListed && this.#readSnapshotIds().length > 0)
       this.catalog.snapshots = await listSnapshots(this.location, this.application, signal)
     this.#isListed = true
     return this.catalog.snapshots
@@ -172,12 +172,12 @@ export class Repository {
    */
   async cleanUp(): Promise<void> {
     const { repository, work } = this.paths
-    const ids = this.#ids()
+    const ids = this.#readSnapshotIds()
     for (const id of this.#isListed ? ids : [])
       if (this.catalog.snapshots.every(known => known.id !== id))
         rmSync(`${repository}/snapshots/${id}`)
     this.catalog.snapshots = this.catalog.snapshots.filter(({ id }) => ids.includes(id))
-    for (const name of namesIn(`${repository}/locks`)) rmSync(`${repository}/locks/${name}`)
+    for (const name of listDirectory(`${repository}/locks`)) rmSync(`${repository}/locks/${name}`)
     await rm(work, { recursive: true, force: true })
   }
 
@@ -185,7 +185,7 @@ export class Repository {
   async create(signal: AbortSignal | undefined): Promise<void> {
     if (existsSync(this.paths.repository)) return
     const unfinished = `${this.makeWorkDirectory()}/new`
-    await runOn({ ...this.location, repository: unfinished }, [...RESTIC, 'init'], { signal })
+    await runRestic({ ...this.location, repository: unfinished }, [...RESTIC, 'init'], { signal })
     renameSync(unfinished, this.paths.repository)
   }
 
@@ -196,7 +196,7 @@ export class Repository {
   async run(command: readonly string[], options: RunOptions): Promise<void> {
     await this.create(options.signal)
     const env = { ...options.env, TMPDIR: this.makeWorkDirectory() }
-    await runOn(this.location, command, { ...options, env })
+    await runRestic(this.location, command, { ...options, env })
   }
 
   /**
@@ -204,9 +204,9 @@ export class Repository {
    * `make` fails, the next `cleanUp` deletes any snapshot that it created.
    */
   async add(snapshot: Omit<Snapshot, 'id'>, make: () => Promise<void>): Promise<void> {
-    const before = this.#ids()
+    const before = this.#readSnapshotIds()
     await make()
-    const id = this.#ids().find(each => !before.includes(each))
+    const id = this.#readSnapshotIds().find(each => !before.includes(each))
     if (id === undefined) throw new Error('restic did not save a snapshot')
     this.catalog.snapshots.unshift({ ...snapshot, id })
   }
@@ -223,13 +223,13 @@ export class Repository {
     await this.cleanUp()
     const limit = `--max-repack-size=${Math.max(1, Math.floor(spareBytes))}`
     if (existsSync(this.paths.repository))
-      await this.run([...IN_BACKGROUND, ...RESTIC, 'prune', limit], { signal })
-    await this.measure()
+      await this.run([...LOW_PRIORITY, ...RESTIC, 'prune', limit], { signal })
+    await this.measureSize()
     await this.save()
   }
 
-  async measure(): Promise<void> {
-    const bytes = await diskUsageOf(this.paths.folder, 'bytes')
+  async measureSize(): Promise<void> {
+    const bytes = await measureDiskUsage(this.paths.folder, 'bytes')
     if (Number.isFinite(bytes)) this.catalog.bytes = bytes
   }
 
@@ -237,18 +237,18 @@ export class Repository {
     if (this.#isListed) await writeFileAtomic(this.paths.catalog, JSON.stringify(this.catalog))
   }
 
-  #ids(): string[] {
-    return namesIn(`${this.paths.repository}/snapshots`)
+  #readSnapshotIds(): string[] {
+    return listDirectory(`${this.paths.repository}/snapshots`)
   }
 }
 
 /** Returns a file's modification time, or 0 if the file is missing or inaccessible. */
-export function changedMsOf(path: string): number {
+export function readModifiedMs(path: string): number {
   return (existsSync(path) && statSync(path, { throwIfNoEntry: false })?.mtimeMs) || 0
 }
 
-export function namesIn(folder: string): string[] {
-  return existsSync(folder) ? readdirSync(folder) : []
+export function listDirectory(directory: string): string[] {
+  return existsSync(directory) ? readdirSync(directory) : []
 }
 
 function readJson<T>(path: string, schema: z.ZodType<T>): T | undefined {

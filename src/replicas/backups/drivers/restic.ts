@@ -4,19 +4,19 @@
  */
 import * as z from 'zod'
 import {
-  hideValues,
+  hideKnownSecrets,
   OOM_SCORES,
   ProgramError,
   run,
   type RunOptions,
-  withOomScore,
+  buildOomScorePrefix,
 } from '../../../base/tools/index.ts'
 import { AppDirectory, type Confinement, runConfined } from '../../../host/volumes/index.ts'
 import { byNewest } from '../listing.ts'
 import { type Location, Snapshot } from '../schema.ts'
 
 export const RESTIC = ['restic', '--no-cache', '--quiet']
-export const IN_BACKGROUND = [
+export const LOW_PRIORITY = [
   'nice',
   '-n',
   '19',
@@ -33,8 +33,8 @@ export const IN_BACKGROUND = [
  */
 export const UNSHARED = ['unshare', '--mount', '--pid', '--fork', '--kill-child']
 
-const OFFSITE_MS_MAX = 60_000
-const Listed = z.array(
+const COMMAND_TIMEOUT_MS = 60_000
+const SnapshotListing = z.array(
   z.object({
     id: z.string(),
     original: z.string().optional(),
@@ -48,20 +48,20 @@ const Listed = z.array(
  * @returns The command's output.
  * @throws `ProgramError` with secrets redacted, or the signal's abort reason.
  */
-export async function runOn(
+export async function runRestic(
   location: Location,
   command: readonly string[],
   options: RunOptions,
 ): Promise<string> {
   const { PATH, HOME = '/root' } = process.env
-  const env = { PATH, HOME, ...location.env, ...options.env, ...variablesFor(location) }
-  const prefix = [...withOomScore(OOM_SCORES.build), 'setpriv', '--pdeathsig', 'KILL']
+  const env = { PATH, HOME, ...location.env, ...options.env, ...buildResticEnv(location) }
+  const prefix = [...buildOomScorePrefix(OOM_SCORES.build), 'setpriv', '--pdeathsig', 'KILL']
   return await run([...prefix, ...command], {
     ...options,
     env,
     failure: '',
     killSignal: 'SIGKILL',
-  }).catch(failure => rethrowBriefly(failure, location))
+  }).catch(failure => rethrowSanitized(failure, location))
 }
 
 /**
@@ -70,7 +70,7 @@ export async function runOn(
  * @param confinement.temporary The directory that restic sees as `/tmp`.
  * @throws `ProgramError` with secrets redacted, or the signal's abort reason.
  */
-export async function runConfinedOn(
+export async function runResticConfined(
   location: Location,
   command: readonly string[],
   { temporary, ...confinement }: Confinement & { readonly temporary: AppDirectory },
@@ -79,23 +79,23 @@ export async function runConfinedOn(
   await runConfined(command, {
     ...confinement,
     write: { '/repository': repository, '/tmp': temporary, ...confinement.write },
-    env: variablesFor({ ...location, repository: '/repository' }),
+    env: buildResticEnv({ ...location, repository: '/repository' }),
     failure: '',
-  }).catch(failure => rethrowBriefly(failure, location))
+  }).catch(failure => rethrowSanitized(failure, location))
 }
 
 /**
  * Calls `attempt`, which runs a restic command that locks the repository. If the command fails because
  * the repository is already locked, removes stale locks and retries once.
  */
-export async function withoutStaleLocks<T>(
+export async function retryIfLocked<T>(
   location: Location,
   signal: AbortSignal,
   attempt: () => Promise<T>,
 ): Promise<T> {
   return await attempt().catch(async failure => {
     if (!(failure instanceof ProgramError) || !failure.message.includes('locked')) throw failure
-    await briefly(location, ['unlock'], signal)
+    await runWithTimeout(location, ['unlock'], signal)
     return await attempt()
   })
 }
@@ -104,7 +104,7 @@ export async function withoutStaleLocks<T>(
  * Returns the `restic backup` options that store a snapshot's metadata in the snapshot itself, so that
  * the repository is self-contained.
  */
-export function optionsFor(
+export function buildSnapshotOptions(
   application: string,
   { volume, ip, generation, sequence, method, bytes, atMs }: Omit<Snapshot, 'id'>,
 ): string[] {
@@ -125,12 +125,12 @@ export async function listSnapshots(
   application: string,
   signal: AbortSignal,
 ): Promise<Snapshot[]> {
-  const output = await briefly(
+  const output = await runWithTimeout(
     location,
     ['snapshots', '--no-lock', '--json', `--tag=application=${application}`],
     signal,
   )
-  return Listed.parse(JSON.parse(output) ?? [])
+  return SnapshotListing.parse(JSON.parse(output) ?? [])
     .flatMap(({ id, original, time, tags }) => {
       const { volume, ip, method, ...numbers } = Object.fromEntries(new URLSearchParams(tags.join('&')))
       const atMs = Date.parse(time)
@@ -157,21 +157,21 @@ export async function listSnapshots(
  * Creates the repository if it doesn't exist.
  * @throws `ProgramError` if the repository can be neither locked nor created.
  */
-export async function checkOffsite(location: Location, signal: AbortSignal): Promise<void> {
+export async function ensureOffsiteWritable(location: Location, signal: AbortSignal): Promise<void> {
   try {
-    await withoutStaleLocks(location, signal, () => briefly(location, ['key', 'list'], signal))
+    await retryIfLocked(location, signal, () => runWithTimeout(location, ['key', 'list'], signal))
   } catch (failure) {
-    await briefly(location, ['init'], signal).catch(() => Promise.reject(failure))
+    await runWithTimeout(location, ['init'], signal).catch(() => Promise.reject(failure))
   }
 }
 
-async function briefly(
+async function runWithTimeout(
   location: Location,
   args: readonly string[],
   signal: AbortSignal,
 ): Promise<string> {
-  const timeout = AbortSignal.timeout(OFFSITE_MS_MAX)
-  return await runOn(location, [...RESTIC, ...args], {
+  const timeout = AbortSignal.timeout(COMMAND_TIMEOUT_MS)
+  return await runRestic(location, [...RESTIC, ...args], {
     signal: AbortSignal.any([signal, timeout]),
   }).catch(failure => {
     throw timeout.aborted
@@ -180,7 +180,7 @@ async function briefly(
   })
 }
 
-function variablesFor({ repository, password }: Location) {
+function buildResticEnv({ repository, password }: Location) {
   return { TZ: 'UTC', RESTIC_REPOSITORY: repository, RESTIC_PASSWORD: password }
 }
 
@@ -188,7 +188,7 @@ function variablesFor({ repository, password }: Location) {
  * Rethrows a restic error with a short message and without secrets. Drops Go's stack trace and restic's
  * retry messages, and replaces the advice to run `unlock`, because Muster has no such command.
  */
-function rethrowBriefly(failure: unknown, { password, env }: Location): never {
+function rethrowSanitized(failure: unknown, { password, env }: Location): never {
   if (!(failure instanceof ProgramError)) throw failure
   const lines = failure.message
     .split('\n')
@@ -196,7 +196,7 @@ function rethrowBriefly(failure: unknown, { password, env }: Location): never {
       line.trim().replace(/.*`unlock` command.*/, 'Muster removes a lock once it is 30 minutes old'),
     )
     .filter(line => line !== '' && !/^\S+$|retrying after/.test(line))
-  const text = hideValues([...new Set(lines)].slice(-4).join('; '), [
+  const text = hideKnownSecrets([...new Set(lines)].slice(-4).join('; '), [
     password,
     ...Object.values(env ?? {}),
   ])

@@ -5,18 +5,18 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { streamOutput } from '../../../base/tools/index.ts'
 import {
-  adoptFiles,
+  sanitizeImportedFiles,
   type AppDirectory,
   runConfined,
   type Volumes,
 } from '../../../host/volumes/index.ts'
 import type { Location } from '../schema.ts'
 import type { Repository } from './repository.ts'
-import { RESTIC, runConfinedOn, runOn } from './restic.ts'
+import { RESTIC, runResticConfined, runRestic } from './restic.ts'
 
 /**
  * A container can create device nodes and set file capabilities, and restic needs these capabilities to
- * restore such files. `adoptFiles` deletes the device nodes afterwards.
+ * restore such files. `sanitizeImportedFiles` deletes the device nodes afterwards.
  */
 const RESTORE_CAPABILITIES = ['mknod', 'setfcap']
 /**
@@ -32,7 +32,7 @@ const ADD_COPIES = `cd /copies && tar -xf sparse.tar -C /files --numeric-owner -
  */
 export function readDump(location: Location, id: string, signal: AbortSignal): AsyncGenerator<Buffer> {
   const command = [...RESTIC, 'dump', '--no-lock', id, '/dump.sql']
-  return streamOutput(io => runOn(location, command, io), signal)
+  return streamOutput(io => runRestic(location, command, io), signal)
 }
 
 /**
@@ -47,10 +47,10 @@ export async function restoreFiles(
   signal: AbortSignal,
 ): Promise<void> {
   await using fetched = offsite && (await fetchSnapshot(repository, offsite, id, signal))
-  await using target = await volumes.snapshots.temporary()
-  await using copies = await volumes.snapshots.temporary()
+  await using target = await volumes.snapshots.createTemporaryDirectory()
+  await using copies = await volumes.snapshots.createTemporaryDirectory()
   const restore = [...RESTIC, 'restore', '--no-lock', '--target=/tmp', fetched ? 'latest' : id]
-  await runConfinedOn(fetched?.location ?? repository.location, restore, {
+  await runResticConfined(fetched?.location ?? repository.location, restore, {
     temporary: target.directory,
     write: { '/tmp/files': files, '/tmp/copies': copies.directory },
     capabilities: RESTORE_CAPABILITIES,
@@ -62,7 +62,7 @@ export async function restoreFiles(
     failure: 'cannot restore the databases and sparse files:',
     signal,
   })
-  await adoptFiles(files)
+  await sanitizeImportedFiles(files)
 }
 
 /**
@@ -80,8 +80,8 @@ async function fetchSnapshot(
   const location = { ...offsite, repository: directory }
   const env = { RESTIC_FROM_REPOSITORY: offsite.repository, RESTIC_FROM_PASSWORD: offsite.password }
   try {
-    await runOn(location, [...RESTIC, 'init'], { signal })
-    await runOn(location, [...RESTIC, 'copy', '--no-lock', id], {
+    await runRestic(location, [...RESTIC, 'init'], { signal })
+    await runRestic(location, [...RESTIC, 'copy', '--no-lock', id], {
       env: { ...env, TMPDIR: directory },
       signal,
     })

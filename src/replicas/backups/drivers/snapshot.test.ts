@@ -51,7 +51,7 @@ const throughRestic: Copy = async (root, directory, to) => {
 }
 
 const throughArchive: Copy = async (root, from, to) => {
-  await using copies = await volumesIn(root).snapshots.temporary()
+  await using copies = await volumesIn(root).snapshots.createTemporaryDirectory()
   await unpackFiles(packLiveFiles(from, copies.directory, signal), to)
 }
 

@@ -6,15 +6,15 @@ import {
   type AppDirectory,
   type Container,
   copySpecialFiles,
-  inDatabase,
-  isDumped,
+  buildDatabaseCommand,
+  supportsSqlDump,
   listFiles,
   type Volumes,
   whilePaused,
 } from '../../../host/volumes/index.ts'
 import type { Snapshot } from '../schema.ts'
 import type { Repository } from './repository.ts'
-import { IN_BACKGROUND, optionsFor, RESTIC, runConfinedOn, UNSHARED } from './restic.ts'
+import { LOW_PRIORITY, buildSnapshotOptions, RESTIC, runResticConfined, UNSHARED } from './restic.ts'
 
 interface Source {
   readonly volumes: Volumes
@@ -39,7 +39,7 @@ const BACK_UP_FILES = `cat >/tmp/exclude; status=0
   if [ $status = 3 ] && ! grep -qvE ': no such file or directory$|^Warning|^$' /tmp/errors; then exit 0; fi
   tail -n 5 /tmp/errors >&2; exit $status`
 /** Matches database files that change even when the data doesn't. */
-const RESTLESS = /-shm$|(^|\/)pg_stat_tmp(\/|$)/
+const VOLATILE_FILES = /-shm$|(^|\/)pg_stat_tmp(\/|$)/
 
 /**
  * Returns the disk space that a volume's files use, in bytes, and a digest that changes whenever a file
@@ -52,7 +52,7 @@ export async function scanVolume(directory: AppDirectory, nowMs: number, signal:
     { '': directory },
     signal,
   )) {
-    if (RESTLESS.test(rawPath) || (bytes === 0 && rawPath.endsWith('-wal'))) continue
+    if (VOLATILE_FILES.test(rawPath) || (bytes === 0 && rawPath.endsWith('-wal'))) continue
     hash.update(type === 'd' ? `${rawPath}\0` : `${bytes} ${changedMs} ${rawPath}\0`)
     if (type === 'd') continue
     total += allocatedBytes
@@ -75,14 +75,17 @@ export async function takeSnapshot(
 ): Promise<void> {
   const { method } = snapshot
   const { container, yields } = source
-  const backUp = [...RESTIC, 'backup', ...optionsFor(repository.application, snapshot)]
+  const backUp = [...RESTIC, 'backup', ...buildSnapshotOptions(repository.application, snapshot)]
   const copyFiles = (...priority: string[]) =>
     backUpFiles(repository, source, [...priority, ...backUp], signal)
-  if (method === 'files') return await repository.add(snapshot, () => copyFiles(...IN_BACKGROUND))
+  if (method === 'files') return await repository.add(snapshot, () => copyFiles(...LOW_PRIORITY))
   assert(container !== undefined, 'a database is copied through its container')
-  if (isDumped(method)) {
-    const dump = [...IN_BACKGROUND, ...inDatabase(container, method, 'dump', yields ? 'yield' : '')]
-    const store = [...IN_BACKGROUND, ...backUp, '--stdin', '--stdin-filename=dump.sql']
+  if (supportsSqlDump(method)) {
+    const dump = [
+      ...LOW_PRIORITY,
+      ...buildDatabaseCommand(container, method, 'dump', yields ? 'yield' : ''),
+    ]
+    const store = [...LOW_PRIORITY, ...backUp, '--stdin', '--stdin-filename=dump.sql']
     const command = [
       ...UNSHARED,
       ...BASH,
@@ -97,7 +100,7 @@ export async function takeSnapshot(
     return await repository.add(snapshot, () => repository.run(command, { signal }))
   }
   // Copy once before pausing the database, so that only later changes are copied during the pause.
-  await copyFiles(...IN_BACKGROUND)
+  await copyFiles(...LOW_PRIORITY)
   await repository.add(snapshot, () => whilePaused(container, copyFiles))
 }
 
@@ -107,7 +110,7 @@ export async function takeSnapshot(
  * as a pattern.
  * @param path The path's bytes as a Latin-1 string. The result uses the same encoding.
  */
-export function literalPattern(path: string): string {
+export function toLiteralPattern(path: string): string {
   const allButNewline = Buffer.from('\x01-\x09\x0b-\u{10ffff}').toString('latin1')
   const escaped = path
     .replace(/[[\]*?\\]/g, '\\$&')
@@ -127,11 +130,11 @@ async function backUpFiles(
   signal: AbortSignal,
 ): Promise<void> {
   await repository.create(signal)
-  await using copies = await volumes.snapshots.temporary()
-  await using temporary = await volumes.snapshots.temporary()
+  await using copies = await volumes.snapshots.createTemporaryDirectory()
+  await using temporary = await volumes.snapshots.createTemporaryDirectory()
   const replaced = await copySpecialFiles(directory, copies.directory, signal)
-  const patterns = replaced.map(path => `${literalPattern(`/files${path.slice(1)}`)}\n`)
-  await runConfinedOn(repository.location, ['sh', '-c', BACK_UP_FILES, 'restic', ...command], {
+  const patterns = replaced.map(path => `${toLiteralPattern(`/files${path.slice(1)}`)}\n`)
+  await runResticConfined(repository.location, ['sh', '-c', BACK_UP_FILES, 'restic', ...command], {
     temporary: temporary.directory,
     read: { '/files': directory, '/copies': copies.directory },
     input: Readable.from([Buffer.from(patterns.join(''), 'latin1')]),

@@ -4,7 +4,14 @@
  */
 import { statfsSync } from 'node:fs'
 import { type Clock, messageOf, poll, Scope, shorten, toOneLine } from '../../../base/tools/index.ts'
-import { type Disk, expiredBy, freeBytesMinOf, type Store, thinToBudget, USUAL } from '../retention.ts'
+import {
+  type Disk,
+  findExpiredSnapshots,
+  computeMinFreeBytes,
+  type Store,
+  pruneToBudget,
+  DEFAULT_RETENTION,
+} from '../retention.ts'
 import type { Problem, Snapshot } from '../schema.ts'
 import { NO_ROOM } from '../sentences.ts'
 import type { Repository } from './repository.ts'
@@ -15,7 +22,7 @@ import { DamagedError, type Task } from './tasks.ts'
  * a slow connection (`bytesPerMs`), up to `msMax`.
  */
 const TIME_LIMIT = { ms: 300_000, bytesPerMs: 1_000, msMax: 12 * 3_600_000 }
-const WATCH_MS = 250
+const DISK_POLL_MS = 250
 /**
  * The number of expired snapshots that triggers a prune. Pruning is batched because it reads all
  * snapshots.
@@ -53,15 +60,15 @@ export class TaskRun {
       Math.floor(clock.wallMs()),
       clock.nowMs(),
     ]
-    const limitFor = (bytes: number) =>
+    const startTimeout = (bytes: number) =>
       clock.after(Math.min(TIME_LIMIT.msMax, TIME_LIMIT.ms + bytes / TIME_LIMIT.bytesPerMs), () =>
         this.#timeout.abort(new Error('it took too long')),
       )
-    let [limit, digest] = [limitFor(0), last?.digest]
+    let [limit, digest] = [startTimeout(0), last?.digest]
     let problem: Problem | undefined
     const expect = (bytes: number) => {
       limit.cancel()
-      limit = limitFor(bytes)
+      limit = startTimeout(bytes)
     }
     try {
       await repository.list(signal)
@@ -69,8 +76,8 @@ export class TaskRun {
       digest = await task.run({
         last,
         signal,
-        expect,
-        withRoom: work => this.#withRoom(work),
+        extendTimeout: expect,
+        withDiskLimit: work => this.#withDiskLimit(work),
       })
     } catch (failure) {
       const kind =
@@ -100,60 +107,60 @@ export class TaskRun {
    * Runs `work`, and aborts it with `NoRoomError` if it uses too much of the free disk space. The disk
    * has to be monitored because a snapshot's size isn't known in advance.
    */
-  async #withRoom(work: (signal: AbortSignal) => Promise<void>): Promise<void> {
-    await this.#thin()
-    const freeBytesMin = freeBytesMinOf(this.#disk())
+  async #withDiskLimit(work: (signal: AbortSignal) => Promise<void>): Promise<void> {
+    await this.#applyRetention()
+    const freeBytesMin = computeMinFreeBytes(this.#readDiskSpace())
     const full = new AbortController()
-    const look = async () =>
-      void (this.#disk().freeBytes < freeBytesMin && full.abort(new NoRoomError(NO_ROOM)))
-    await look()
+    const abortIfFull = async () =>
+      void (this.#readDiskSpace().freeBytes < freeBytesMin && full.abort(new NoRoomError(NO_ROOM)))
+    await abortIfFull()
     full.signal.throwIfAborted()
     try {
       await using scope = new Scope()
       scope.run(signal =>
-        poll(look, { pauseMs: WATCH_MS, clock: this.#clock, signal }).catch(failure =>
+        poll(abortIfFull, { pauseMs: DISK_POLL_MS, clock: this.#clock, signal }).catch(failure =>
           full.abort(failure),
         ),
       )
       await work(AbortSignal.any([this.#signal, full.signal]))
     } catch (failure) {
-      if (!full.signal.aborted && this.#disk().freeBytes >= freeBytesMin) throw failure
+      if (!full.signal.aborted && this.#readDiskSpace().freeBytes >= freeBytesMin) throw failure
       await this.#forget([]) // Prune the data of the unfinished snapshot.
       throw new NoRoomError(NO_ROOM)
     } finally {
-      await this.#repository.measure()
+      await this.#repository.measureSize()
     }
   }
 
   /** Deletes expired snapshots, and then any snapshots that exceed the application's space budget. */
-  async #thin(): Promise<void> {
+  async #applyRetention(): Promise<void> {
     const repository = this.#repository
-    await repository.measure()
-    const expired = expiredBy(USUAL, storeOf(repository).snapshots)
+    await repository.measureSize()
+    const expired = findExpiredSnapshots(DEFAULT_RETENTION, readStore(repository).snapshots)
     if (expired.length >= EXPIRED_MIN) await this.#forget(expired)
-    const others = this.#all.filter(each => each !== repository).map(storeOf)
+    const others = this.#all.filter(each => each !== repository).map(readStore)
     const own = {
-      read: () => storeOf(repository),
+      read: () => readStore(repository),
       forget: (all: readonly Snapshot[]) => this.#forget(all),
     }
-    await thinToBudget(own, others, this.#disk().totalBytes)
+    await pruneToBudget(own, others, this.#readDiskSpace().totalBytes)
   }
 
   #forget(snapshots: readonly Snapshot[]): Promise<void> {
-    return this.#repository.forget(snapshots, this.#disk().freeBytes / 2, this.#signal)
+    return this.#repository.forget(snapshots, this.#readDiskSpace().freeBytes / 2, this.#signal)
   }
 
   /**
    * Returns the disk's total and free space. Like `df`, it excludes the space that is reserved for
    * root.
    */
-  #disk(): Disk {
+  #readDiskSpace(): Disk {
     const { blocks, bfree, bavail, bsize } = statfsSync(this.#repository.paths.folder)
     return { totalBytes: (blocks - bfree + bavail) * bsize, freeBytes: bavail * bsize }
   }
 }
 
-function storeOf(repository: Repository): Store {
+function readStore(repository: Repository): Store {
   const { bytes, snapshots } = repository.catalog
   return { bytes, snapshots: repository.withPins(snapshots) }
 }

@@ -11,12 +11,12 @@ import { eventually, until } from '../../../../test/harness/wait.ts'
 import { folderWith } from '../../../../test/support/folder-with.ts'
 import { deferred, run, Scope, silentLog, systemClock } from '../../../base/tools/index.ts'
 import { AppDirectory, Volumes } from '../../../host/volumes/index.ts'
-import { joinCopies } from '../listing.ts'
+import { mergeCopies } from '../listing.ts'
 import { DAY_MS } from '../rules.ts'
 import { Backups } from './backups.ts'
 import { pullSnapshot, readPiece } from './pull.ts'
-import { namesIn, Repository } from './repository.ts'
-import { checkOffsite, listSnapshots } from './restic.ts'
+import { listDirectory, Repository } from './repository.ts'
+import { ensureOffsiteWritable, listSnapshots } from './restic.ts'
 import { restoreFiles } from './restore.ts'
 import { TaskRun } from './task-run.ts'
 import { Tasks } from './tasks.ts'
@@ -35,7 +35,7 @@ async function host(hasBucket = false) {
   const repository = new Repository(stateDir, 'wiki')
   const bucket = { repository: `${cwd}/bucket`, password: 'b'.repeat(32) }
   const offsite = hasBucket ? bucket : undefined
-  if (hasBucket) await checkOffsite(bucket, signal)
+  if (hasBucket) await ensureOffsiteWritable(bucket, signal)
   const settings = { password: 'a'.repeat(32), exclude: [], include: [], sources: {}, offsite }
   await repository.writeSettings(settings)
   const volumes = [{ name: 'DATA_DIR', host: 'a', ip: '::1', generation: 1, users: [] }]
@@ -149,7 +149,7 @@ test.for(['journal_mode=WAL', 'journal_mode=DELETE', 'locking_mode=EXCLUSIVE'])(
     expect(sh(`sqlite3 'out/files/a $b.db' 'PRAGMA integrity_check; SELECT COUNT(*) FROM rows'`)).toBe(
       'ok\n999',
     )
-    expect(namesIn(`${cwd}/out/files`)).toContain('aé$b.db')
+    expect(listDirectory(`${cwd}/out/files`)).toContain('aé$b.db')
   },
 )
 
@@ -171,7 +171,7 @@ test('a snapshot taken while the clock was a year ahead raises an alert, and lat
   expect(await readAlerts(stateDir)).toEqual(['backup-in-future'])
   rmSync(repository.paths.catalog)
   const snapshots = await new Repository(stateDir, 'wiki').list(signal)
-  const listed = joinCopies([{ host: 'a', isOffsite: false, snapshots: snapshots.toReversed() }])
+  const listed = mergeCopies([{ host: 'a', isOffsite: false, snapshots: snapshots.toReversed() }])
   expect(listed.map(({ sequence }) => sequence)).toEqual([2, 1])
   await restore(listed[0])
   expect(sh('cat out/files/page')).toBe('later')
@@ -201,14 +201,14 @@ test('a lock in the bucket is removed once its owner has died (V26)', async () =
   const env = { ...process.env, RESTIC_REPOSITORY: bucket.repository, RESTIC_PASSWORD: bucket.password }
   const owner = spawn('restic', ['--no-cache', 'backup', '--stdin'], { env })
   onTestFinished(() => void owner.kill('SIGKILL'))
-  await until(() => namesIn(`${cwd}/bucket/locks`).some(name => name.length === 64))
+  await until(() => listDirectory(`${cwd}/bucket/locks`).some(name => name.length === 64))
   const { text } = (await runTask(check)) ?? {}
   expect(text).toContain('Muster removes a lock once it is 30 minutes old')
   expect(text).not.toContain('unlock')
   owner.kill('SIGKILL')
   await once(owner, 'exit')
   expect(await runTask(check)).toBeUndefined()
-  expect(namesIn(`${cwd}/bucket/locks`)).toEqual([])
+  expect(listDirectory(`${cwd}/bucket/locks`)).toEqual([])
 })
 
 test('idle connections from other processes cannot keep a host from pulling a snapshot (S61)', async () => {

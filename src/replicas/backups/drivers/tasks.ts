@@ -1,16 +1,23 @@
 /** Defines the backup tasks that this host runs for one application. */
 import { type Clock, type Log, ProgramError, sleep } from '../../../base/tools/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
-import { isDumped } from '../../../host/volumes/index.ts'
+import { supportsSqlDump } from '../../../host/volumes/index.ts'
 import type { Engine } from '../../../host/volumes/schema.ts'
-import { type DataPlace, findRunningServer, serverOn } from '../../applications/index.ts'
+import { type DataPlace, findRunningServer, findDatabaseServer } from '../../applications/index.ts'
 import type { Release, Volume } from '../../applications/schema.ts'
-import { DAY_MS, FAILURES_MIN, intervalOf, isBackedUp, isLate, latestOf } from '../rules.ts'
+import {
+  DAY_MS,
+  FAILURES_MIN,
+  resolveBackupIntervalMs,
+  isBackedUp,
+  isLate,
+  findLatestBackup,
+} from '../rules.ts'
 import type { BackupSettings, Location, Run } from '../schema.ts'
 import { Offsite } from './offsite.ts'
-import { pullSnapshot, tokenFor } from './pull.ts'
+import { pullSnapshot, derivePullToken } from './pull.ts'
 import type { Repository } from './repository.ts'
-import { IN_BACKGROUND, RESTIC } from './restic.ts'
+import { LOW_PRIORITY, RESTIC } from './restic.ts'
 import { scanVolume, takeSnapshot } from './snapshot.ts'
 
 export interface TaskDeps {
@@ -51,15 +58,15 @@ export interface RunContext {
   readonly last: Run | undefined
   readonly signal: AbortSignal
   /** Restarts the task's timeout, allowing enough time to process `bytes` bytes. */
-  readonly expect: (bytes: number) => void
+  readonly extendTimeout: (bytes: number) => void
   /** Runs work that uses disk space, and aborts the work if it exceeds the disk limits for backups. */
-  readonly withRoom: (work: (signal: AbortSignal) => Promise<void>) => Promise<void>
+  readonly withDiskLimit: (work: (signal: AbortSignal) => Promise<void>) => Promise<void>
 }
 
 /** Thrown when `restic check` finds that a repository is damaged. */
 export class DamagedError extends Error {}
 
-const PIECE_MS_MAX = 60_000
+const PIECE_TIMEOUT_MS = 60_000
 /** The data is split into this many subsets, and each daily check reads one of them. */
 const CHECK_PARTS = 7
 
@@ -81,14 +88,18 @@ export class Tasks {
   list(settings: BackupSettings): Task[] {
     const { offsite, sources } = settings
     const volumes = (this.#release.volumes ?? []).filter(({ name }) => isBackedUp(name, settings))
-    const own = volumes
+    const localVolumes = volumes
       .filter(({ ip }) => ip === this.#deps.ip)
-      .sort((a, b) => Number(this.#engineOf(a) === 'files') - Number(this.#engineOf(b) === 'files'))
+      .sort(
+        (a, b) =>
+          Number(this.#findDatabaseEngine(a) === 'files') -
+          Number(this.#findDatabaseEngine(b) === 'files'),
+      )
     const copy = (kind: CopyKind, volume: Volume, run: Task['run']): Task => ({
       kind,
       name: `${kind} of ${volume.name}${kind === 'pull' ? ` from ${volume.host}` : ''}`,
       volume,
-      intervalMs: intervalOf(this.#engineOf(volume), settings),
+      intervalMs: resolveBackupIntervalMs(this.#findDatabaseEngine(volume), settings),
       untilMs: () => this.#latest(volume)?.untilMs,
       run,
     })
@@ -104,16 +115,16 @@ export class Tasks {
     }
     const daily = { kind: 'check', intervalMs: DAY_MS, untilMs: () => undefined } as const
     return [
-      ...own.map(volume =>
+      ...localVolumes.map(volume =>
         copy('snapshot', volume, context => this.#snapshot(volume, settings, context)),
       ),
       ...volumes.flatMap(volume => {
         const password = sources[volume.ip ?? '']
         return password ? copy('pull', volume, context => this.#pull(volume, password, context)) : []
       }),
-      ...(offsite ? own.map(volume => upload(volume, offsite)) : []),
+      ...(offsite ? localVolumes.map(volume => upload(volume, offsite)) : []),
       { ...daily, name: 'check', run: context => this.#check(context) },
-      ...(offsite && own.length > 0
+      ...(offsite && localVolumes.length > 0
         ? [
             {
               ...daily,
@@ -128,11 +139,11 @@ export class Tasks {
   async #snapshot(
     volume: Volume,
     settings: BackupSettings,
-    { last, signal, expect, withRoom }: RunContext,
+    { last, signal, extendTimeout: expect, withDiskLimit: withRoom }: RunContext,
   ) {
     const { clock, place, ip } = this.#deps
     const { volumes } = place
-    const method = this.#engineOf(volume)
+    const method = this.#findDatabaseEngine(volume)
     const latest = this.#latest(volume)
     // `open` verifies the volume, because an empty or unrelated directory must never become the latest
     // snapshot.
@@ -160,13 +171,14 @@ export class Tasks {
     const keepsFailing = (last?.failures ?? 0) >= FAILURES_MIN
     const yields =
       !keepsFailing ||
-      (latest !== undefined && !isLate(latest.untilMs, intervalOf(method, settings), last, nowMs))
+      (latest !== undefined &&
+        !isLate(latest.untilMs, resolveBackupIntervalMs(method, settings), last, nowMs))
     const { name, generation } = volume
     const snapshot = {
       volume: name,
       ip,
       generation,
-      sequence: await volumes.takeSequenceNumber(name, latest?.sequence),
+      sequence: await volumes.allocateSequenceNumber(name, latest?.sequence),
       method,
       bytes,
       atMs,
@@ -187,8 +199,9 @@ export class Tasks {
     } catch (failure) {
       // If dumps keep failing, pause the database and copy its files once a day instead. The failure is
       // rethrown, so that it still raises an alert.
-      const isLasting = keepsFailing && nowMs > (latest?.untilMs ?? 0) + DAY_MS
-      if (isDumped(method) && isLasting && failure instanceof ProgramError) await take('paused')
+      const needsFallback = keepsFailing && nowMs > (latest?.untilMs ?? 0) + DAY_MS
+      if (supportsSqlDump(method) && needsFallback && failure instanceof ProgramError)
+        await take('paused')
       throw failure
     }
     return digest
@@ -197,23 +210,23 @@ export class Tasks {
   async #pull(
     volume: Volume,
     password: string,
-    { signal, expect, withRoom }: RunContext,
+    { signal, extendTimeout: expect, withDiskLimit: withRoom }: RunContext,
   ): Promise<undefined> {
     const { peers, nodeAt, clock } = this.#deps
-    const [{ application }, node = volume.host, own] = [
+    const [{ application }, node = volume.host, localSnapshot] = [
       this.#repository,
       nodeAt(volume.ip),
       this.#latest(volume),
     ]
     const { snapshots } = await peers.ask(node, 'GET /internal/backups', { application }, { signal })
-    const [theirs, storedMs] = [latestOf(snapshots, volume), Math.floor(clock.wallMs())]
-    if (theirs === undefined) return
-    const { id, untilMs } = theirs
-    if (own?.original === id) return void (own.untilMs = untilMs)
-    const request = { application, token: tokenFor(password) }
-    expect(theirs.bytes)
+    const [remoteSnapshot, storedMs] = [findLatestBackup(snapshots, volume), Math.floor(clock.wallMs())]
+    if (remoteSnapshot === undefined) return
+    const { id, untilMs } = remoteSnapshot
+    if (localSnapshot?.original === id) return void (localSnapshot.untilMs = untilMs)
+    const request = { application, token: derivePullToken(password) }
+    expect(remoteSnapshot.bytes)
     await withRoom(limited =>
-      this.#repository.add({ ...theirs, original: id, storedMs, isPinned: undefined }, () =>
+      this.#repository.add({ ...remoteSnapshot, original: id, storedMs, isPinned: undefined }, () =>
         pullSnapshot(
           this.#repository,
           id,
@@ -223,7 +236,7 @@ export class Tasks {
               node,
               'GET /internal/backup-file',
               { ...request, ...piece },
-              { signal: limited, timeoutMs: PIECE_MS_MAX },
+              { signal: limited, timeoutMs: PIECE_TIMEOUT_MS },
             ),
           limited,
         ),
@@ -231,7 +244,7 @@ export class Tasks {
     )
   }
 
-  async #upload(volume: Volume, location: Location, { signal, expect }: RunContext) {
+  async #upload(volume: Volume, location: Location, { signal, extendTimeout: expect }: RunContext) {
     const latest = this.#latest(volume)
     if (latest === undefined) return undefined
     expect(latest.bytes)
@@ -240,7 +253,7 @@ export class Tasks {
     return latest.id
   }
 
-  async #check({ last, signal, expect }: RunContext): Promise<string | undefined> {
+  async #check({ last, signal, extendTimeout: expect }: RunContext): Promise<string | undefined> {
     const { snapshots, bytes } = this.#repository.catalog
     if (last === undefined || snapshots.length === 0) return undefined
     // A failed run doesn't update the digest, so the next run checks the same subset again.
@@ -248,13 +261,7 @@ export class Tasks {
     expect(bytes)
     await this.#repository
       .run(
-        [
-          ...IN_BACKGROUND,
-          ...RESTIC,
-          'check',
-          '--no-lock',
-          `--read-data-subset=${part}/${CHECK_PARTS}`,
-        ],
+        [...LOW_PRIORITY, ...RESTIC, 'check', '--no-lock', `--read-data-subset=${part}/${CHECK_PARTS}`],
         { signal },
       )
       .catch((cause: unknown) => {
@@ -265,17 +272,20 @@ export class Tasks {
     return String(part)
   }
 
-  async #checkOffsite(location: Location, { last, signal, expect }: RunContext): Promise<undefined> {
+  async #checkOffsite(
+    location: Location,
+    { last, signal, extendTimeout: expect }: RunContext,
+  ): Promise<undefined> {
     if (last === undefined) return
     expect(this.#repository.catalog.bytes)
-    await new Offsite(this.#repository, location, this.#deps).thinAndCheck(signal)
+    await new Offsite(this.#repository, location, this.#deps).pruneAndCheck(signal)
   }
 
   #latest(volume: Volume) {
-    return latestOf(this.#repository.catalog.snapshots, volume)
+    return findLatestBackup(this.#repository.catalog.snapshots, volume)
   }
 
-  #engineOf({ name }: Volume): Engine {
-    return serverOn(name, this.#release)?.engine ?? 'files'
+  #findDatabaseEngine({ name }: Volume): Engine {
+    return findDatabaseServer(name, this.#release)?.engine ?? 'files'
   }
 }

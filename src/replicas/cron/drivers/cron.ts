@@ -15,12 +15,17 @@ import {
 import { NotFoundError, RefusedError, type ScheduleReport } from '../../../cluster/api/index.ts'
 import { RunReport } from '../../../cluster/api/responses/schedules.ts'
 import type { SharedState, Table } from '../../../cluster/state/index.ts'
-import { applicationOf, completeNumberIn, isBalancer, recordOf } from '../../../cluster/tags/index.ts'
+import {
+  getApplicationPrefix,
+  getCompletedDeployNumber,
+  isBalancer,
+  recordOf,
+} from '../../../cluster/tags/index.ts'
 import type { Serf } from '../../../gossip/serf/index.ts'
 import type { NodeTags } from '../../../host/announce/index.ts'
 import {
   type CommandRun,
-  nextTimeOf,
+  computeNextRunMs,
   readEnvFiles,
   type RunEnd,
   type ServiceSpec,
@@ -29,20 +34,20 @@ import {
 import { type Applications, CompleteReleases } from '../../applications/index.ts'
 import { EMPTY_RELEASE } from '../../applications/schema.ts'
 import {
-  decide,
+  decideRun,
   type Decision,
-  dueTimeOf,
-  faultAfter,
-  faultToRaise,
+  findNextRunMs,
+  chooseNewerFault,
+  findFaultToRaise,
   type Host,
-  lastRunOf,
-  runningHostOf,
-  runToPublish,
+  findLastRun,
+  findRunningHost,
+  findRunToPublish,
   UNKNOWN_RESULT,
-  type View,
+  type ScheduleView,
 } from '../rule.ts'
 import { type ScheduleAlert, timeText, toSentence } from '../sentences.ts'
-import { savedPathOf, SavedSchedules, type SavedService } from './saved.ts'
+import { schedulesFilePath, SavedSchedules, type SavedService } from './saved.ts'
 
 interface CronDeps {
   readonly node: string
@@ -61,7 +66,7 @@ interface CronDeps {
  * A scheduled service on this host. A service that was removed stays here until its last run has
  * finished.
  */
-interface OwnService {
+interface LocalService {
   saved: SavedService
   spec?: ServiceSpec | undefined
   /**
@@ -69,7 +74,7 @@ interface OwnService {
    */
   run?: { readonly command: CommandRun; readonly sinceMs: number } | undefined
   starting?: Promise<unknown> | undefined
-  /** Caches the last result of `nextTimeOf`, so that the schedule isn't parsed again on every pass. */
+  /** Caches the last result of `computeNextRunMs`, so that the schedule isn't parsed again on every pass. */
   next?: { readonly afterMs: number; readonly ms: number | undefined } | undefined
 }
 
@@ -83,17 +88,17 @@ const PAUSE_MS = { min: 100, max: 10_000 }
  * How long a newly started agent waits to see another member and learn about the runs that it missed,
  * before it runs schedules on its own.
  */
-const ALONE_MS = 10_000
+const JOIN_WAIT_MS = 10_000
 /**
  * How long an agent that sees no other member waits before starting a run that was due before the agent
  * started. Another host may already have done that run, and only tries to join every 30 seconds.
  */
-const ALONE_LATE_MS = 45_000
+const MISSED_RUN_WAIT_MS = 45_000
 /**
  * The maximum number of other hosts' scheduled services that a load balancer reports. The limit is
  * needed because a member could announce any number of them.
  */
-const OTHERS_MAX = 500
+const REMOTE_SERVICES_MAX = 500
 const RESULT_LENGTH_MAX = 150
 const LINE_LENGTH_MAX = 200
 const UNKNOWN_END: RunEnd = { code: 'exited', status: undefined }
@@ -105,7 +110,7 @@ export class Cron {
   readonly #drains: Drains
   readonly #releases: CompleteReleases
   readonly #file: StateFile<SavedService[]>
-  readonly #own = new Map<string, OwnService>()
+  readonly #localServices = new Map<string, LocalService>()
   readonly #startedAtMs: number
   #written: readonly SavedService[] = []
   #timer: { readonly dueMs: number; readonly timer: Timer } | undefined
@@ -117,7 +122,7 @@ export class Cron {
     this.#table = deps.state.table('run', RunReport)
     this.#drains = new Drains(deps)
     this.#releases = new CompleteReleases(deps)
-    this.#file = new StateFile(savedPathOf(deps.stateDir), SavedSchedules)
+    this.#file = new StateFile(schedulesFilePath(deps.stateDir), SavedSchedules)
     this.#startedAtMs = deps.clock.nowMs()
   }
 
@@ -128,10 +133,10 @@ export class Cron {
   static async start(deps: CronDeps, scope: Scope): Promise<Cron> {
     const schedules = new Cron(deps)
     await schedules.#restore()
-    const wake = () => schedules.#own.size > 0 && schedules.#passAfter(PAUSE_MS.min)
+    const wake = () => schedules.#localServices.size > 0 && schedules.#schedulePass(PAUSE_MS.min)
     for (const source of [deps.serf, deps.applications, schedules.#table, schedules.#drains])
       scope.defer(source.onChange(wake))
-    scope.defer(deps.supervisor.onConfigured(() => schedules.#passAfter(0)))
+    scope.defer(deps.supervisor.onConfigured(() => schedules.#schedulePass(0)))
     scope.defer(() => schedules.stop())
     schedules.#pass()
     return schedules
@@ -144,21 +149,21 @@ export class Cron {
   async stop(): Promise<void> {
     this.#isStopped = true
     this.#timer?.timer.cancel()
-    await Promise.all([...this.#own.values()].flatMap(({ starting }) => starting ?? []))
+    await Promise.all([...this.#localServices.values()].flatMap(({ starting }) => starting ?? []))
     await this.#file.whenWritten()
   }
 
   reports(): ScheduleReport[] {
-    return this.#shown().map(({ service, view, saved }) => ({
+    return this.#listReportedServices().map(({ service, view, saved }) => ({
       service,
-      last: lastRunOf(view, saved),
-      nextMs: dueTimeOf(view),
+      last: findLastRun(view, saved),
+      nextMs: findNextRunMs(view),
     }))
   }
 
   alerts(): ScheduleAlert[] {
-    return this.#shown().flatMap(({ service, view, saved }) => {
-      const fault = saved && !this.#knowsCluster ? saved.fault : faultToRaise(view, saved)
+    return this.#listReportedServices().flatMap(({ service, view, saved }) => {
+      const fault = saved && !this.#knowsCluster ? saved.fault : findFaultToRaise(view, saved)
       return fault === undefined ? [] : { ...fault, code: 'run-failed', service }
     })
   }
@@ -168,8 +173,8 @@ export class Cron {
    * @throws `NotFoundError` if no host has a schedule for the service, or `RefusedError` if none of its
    *   hosts can run it.
    */
-  hostFor(service: string): string {
-    const { self, hosts } = this.#viewOf(service)
+  chooseHost(service: string): string {
+    const { self, hosts } = this.#buildView(service)
     if (hosts.length === 0)
       throw new NotFoundError(
         `no host has a schedule for ${service}. To run a command: ${shell`muster run ${service} -- COMMAND`}`,
@@ -186,9 +191,9 @@ export class Cron {
    *   already in progress or this host can't run the service.
    */
   async runNow(service: string, actor: string): Promise<RunReport> {
-    const own = this.#own.get(service)
+    const own = this.#localServices.get(service)
     if (own === undefined) throw new NotFoundError(`${this.#deps.node} has no schedule for ${service}`)
-    const runningHost = () => runningHostOf(this.#viewOf(service), own.saved)
+    const runningHost = () => findRunningHost(this.#buildView(service), own.saved)
     const run = own.starting ? undefined : await this.#start(own, actor, () => !runningHost())
     if (run !== undefined) return run
     if (!this.#canRun(own)) throw new RefusedError(`${this.#deps.node} cannot run ${service} now`)
@@ -201,8 +206,8 @@ export class Cron {
    * Returns the report of the run that started on this host at `startMs`.
    * @throws `NotFoundError` if the run is neither in progress nor the last one that finished.
    */
-  runOf(service: string, startMs: number): RunReport {
-    const { running, ended } = this.#own.get(service)?.saved ?? {}
+  getRun(service: string, startMs: number): RunReport {
+    const { running, ended } = this.#localServices.get(service)?.saved ?? {}
     const run = [running, ended].find(each => each?.startMs === startMs)
     if (run !== undefined) return run
     throw new NotFoundError(
@@ -219,16 +224,17 @@ export class Cron {
       )
     })
     this.#written = read ?? []
-    for (const saved of this.#written) this.#own.set(saved.service, { saved })
+    for (const saved of this.#written) this.#localServices.set(saved.service, { saved })
     for (const [service, command] of supervisor.adoptedRuns) {
-      const own = this.#ownService(service)
+      const own = this.#getOrAddService(service)
       // The run may be missing from the state file if the disk was full when the run started.
       const running = own.saved.running ?? { host: node, state: 'running', startMs: clock.wallMs() }
       own.saved = { ...own.saved, running }
-      this.#watch(own, command, Math.max(0, clock.wallMs() - running.startMs))
+      this.#watchRun(own, command, Math.max(0, clock.wallMs() - running.startMs))
     }
     supervisor.adoptedRuns.clear()
-    for (const own of this.#own.values()) if (own.run === undefined) this.#end(own, UNKNOWN_END)
+    for (const own of this.#localServices.values())
+      if (own.run === undefined) this.#finishRun(own, UNKNOWN_END)
   }
 
   #pass(): void {
@@ -238,16 +244,16 @@ export class Cron {
     const isInCluster =
       serf.members().some(({ name, status }) => name !== node && status === 'alive') &&
       !state.isBehind()
-    this.#knowsCluster ||= isInCluster || ageMs >= ALONE_MS
-    for (const own of this.#own.values()) own.spec = undefined
+    this.#knowsCluster ||= isInCluster || ageMs >= JOIN_WAIT_MS
+    for (const own of this.#localServices.values()) own.spec = undefined
     for (const spec of supervisor.wanted('configuration'))
-      if (spec.schedule !== undefined) this.#ownService(spec.name).spec = spec
-    const [hosts, wallMs] = [this.#hosts(), clock.wallMs()]
+      if (spec.schedule !== undefined) this.#getOrAddService(spec.name).spec = spec
+    const [hosts, wallMs] = [this.#groupHostsByService(), clock.wallMs()]
     const entries = new Map<string, Pick<Host, 'canRun' | 'nextMs' | 'startMs'>>()
-    let pauseMs = this.#knowsCluster ? PAUSE_MS.max : this.#startedAtMs + ALONE_MS - clock.nowMs()
-    for (const [service, own] of this.#own) {
+    let pauseMs = this.#knowsCluster ? PAUSE_MS.max : this.#startedAtMs + JOIN_WAIT_MS - clock.nowMs()
+    for (const [service, own] of this.#localServices) {
       if (own.spec === undefined && own.run === undefined && !own.starting) {
-        this.#own.delete(service)
+        this.#localServices.delete(service)
         if (this.#table.get(service)?.value.host === node) void this.#table.delete(service)
         continue
       }
@@ -255,46 +261,46 @@ export class Cron {
       if (this.#knowsCluster && !own.starting) {
         own.saved = { ...own.saved, ended: undefined, ...memory }
         this.#repairEntry(own)
-        const mustWait = !isInCluster && ageMs < ALONE_LATE_MS && dueMs < wallMs - ageMs
+        const mustWait = !isInCluster && ageMs < MISSED_RUN_WAIT_MS && dueMs < wallMs - ageMs
         if (mustStart && !mustWait)
           void this.#start(own, 'schedule', () => this.#decide(own).mustStart, dueMs)
       }
       if (turnMs > wallMs) pauseMs = Math.min(pauseMs, turnMs - wallMs)
-      pauseMs = Math.min(pauseMs, this.#limitRun(own))
+      pauseMs = Math.min(pauseMs, this.#enforceRunLimits(own))
       const startMs = own.saved.running?.startMs ?? 0
       entries.set(service, { canRun: this.#canRun(own), nextMs: dueMs, startMs })
     }
     tags.setEntries('schedules', entries)
     void this.#save()
-    if (this.#own.size > 0) this.#passAfter(pauseMs)
+    if (this.#localServices.size > 0) this.#schedulePass(pauseMs)
   }
 
   /**
    * Decides when the service runs next. A new or changed schedule only applies from the current time,
    * so that a deploy doesn't trigger a run.
    */
-  #decide(own: OwnService, hosts = this.#hosts()): Decision {
+  #decide(own: LocalService, hosts = this.#groupHostsByService()): Decision {
     const { schedule, timezone = 'UTC' } = own.spec ?? {}
-    const view = this.#viewOf(own.saved.service, hosts)
+    const view = this.#buildView(own.saved.service, hosts)
     const times = `${schedule} ${timezone}`
     if (own.saved.times !== times) {
       own.saved = { ...own.saved, times, settledMs: view.wallMs }
       own.next = undefined
     }
-    return decide(own.saved, view, afterMs => {
+    return decideRun(own.saved, view, afterMs => {
       if (own.next?.afterMs !== afterMs)
         own.next = {
           afterMs,
-          ms: schedule === undefined ? undefined : nextTimeOf(schedule, timezone, afterMs),
+          ms: schedule === undefined ? undefined : computeNextRunMs(schedule, timezone, afterMs),
         }
       return own.next.ms
     })
   }
 
-  #start(own: OwnService, actor: string, mayStart: () => boolean, dueMs?: number) {
+  #start(own: LocalService, actor: string, mayStart: () => boolean, dueMs?: number) {
     const starting = this.#claimAndRun(own, actor, mayStart, dueMs).finally(() => {
       own.starting = undefined
-      this.#passAfter(PAUSE_MS.min)
+      this.#schedulePass(PAUSE_MS.min)
     })
     own.starting = starting
     return starting
@@ -308,17 +314,17 @@ export class Cron {
    * @returns The new run, or undefined if `mayStart` returns false after the first sync or another host
    *   won.
    */
-  async #claimAndRun(own: OwnService, actor: string, mayStart: () => boolean, dueMs?: number) {
+  async #claimAndRun(own: LocalService, actor: string, mayStart: () => boolean, dueMs?: number) {
     const { node, clock, state, supervisor, applications, eventLog } = this.#deps
     const { service } = own.saved
-    const alive = this.#viewOf(service).hosts.flatMap(({ name, isAlive }) => (isAlive ? name : []))
+    const alive = this.#buildView(service).hosts.flatMap(({ name, isAlive }) => (isAlive ? name : []))
     const reached = await state.syncWith(alive)
     if (!this.#canRun(own) || !mayStart()) return undefined
-    const { successMs } = lastRunOf(this.#viewOf(service), own.saved) ?? {}
+    const { successMs } = findLastRun(this.#buildView(service), own.saved) ?? {}
     const running: RunReport = { host: node, state: 'running', startMs: clock.wallMs(), successMs }
     await this.#publish(service, running)
     await state.syncWith(reached)
-    const winner = lastRunOf(this.#viewOf(service))
+    const winner = findLastRun(this.#buildView(service))
     const hasLost =
       winner &&
       winner.host !== node &&
@@ -345,17 +351,17 @@ export class Cron {
     try {
       const command = supervisor.runScheduled({ ...spec, envFiles: readEnvFiles(spec) })
       if (command === undefined) throw new Error('the agent was stopping')
-      this.#watch(own, command, 0, actor)
+      this.#watchRun(own, command, 0, actor)
     } catch (failure) {
-      this.#end(own, { code: 'not-started', words: messageOf(failure) }, actor)
+      this.#finishRun(own, { code: 'not-started', words: messageOf(failure) }, actor)
     }
     return running
   }
 
-  #watch(own: OwnService, command: CommandRun, ageMs: number, actor?: string): void {
+  #watchRun(own: LocalService, command: CommandRun, ageMs: number, actor?: string): void {
     own.run = { command, sinceMs: this.#deps.clock.nowMs() - ageMs }
     const isEndSeen = command.isRunning
-    void command.ended.then(end => this.#end(own, end, actor, isEndSeen))
+    void command.ended.then(end => this.#finishRun(own, end, actor, isEndSeen))
   }
 
   /**
@@ -363,15 +369,17 @@ export class Cron {
    * `deploy --clean` or `--remove`.
    * @returns The milliseconds until the run times out.
    */
-  #limitRun({ run, spec, saved }: OwnService): number {
+  #enforceRunLimits({ run, spec, saved }: LocalService): number {
     const { clock, applications } = this.#deps
     if (run === undefined || run.command.isStopping) return PAUSE_MS.max
     const timeoutMs = spec?.run_timeout ?? RUN_TIMEOUT_MS
-    const restMs = run.sinceMs + timeoutMs - clock.nowMs()
-    if (restMs <= 0) run.command.stop({ code: 'run-timeout', timeoutMs, setting: 'run_timeout' })
-    else if (applications.currentReleaseOf(applicationOf(saved.service))?.startsWith(EMPTY_RELEASE))
+    const remainingMs = run.sinceMs + timeoutMs - clock.nowMs()
+    if (remainingMs <= 0) run.command.stop({ code: 'run-timeout', timeoutMs, setting: 'run_timeout' })
+    else if (
+      applications.currentReleaseOf(getApplicationPrefix(saved.service))?.startsWith(EMPTY_RELEASE)
+    )
       run.command.stop()
-    return restMs
+    return remainingMs
   }
 
   /**
@@ -379,7 +387,7 @@ export class Cron {
    * @param isEndSeen False if the run finished while no agent was running, so that its end time is
    *   unknown.
    */
-  #end(own: OwnService, end: RunEnd, actor = 'schedule', isEndSeen = true): void {
+  #finishRun(own: LocalService, end: RunEnd, actor = 'schedule', isEndSeen = true): void {
     const { clock, eventLog } = this.#deps
     const { service, running } = own.saved
     if (running === undefined) return
@@ -397,7 +405,7 @@ export class Cron {
       end.code === 'run-done'
         ? { ...running, state: 'done', endMs, successMs: wallMs }
         : { ...running, state: 'failed', endMs, exitStatus, result }
-    const failure = faultAfter(undefined, ended)
+    const failure = chooseNewerFault(undefined, ended)
     const fault = failure && { ...failure, line: line && shorten(line, LINE_LENGTH_MAX) }
     own.run = undefined
     own.saved = { ...own.saved, running: undefined, release: undefined, ended, fault }
@@ -410,16 +418,16 @@ export class Cron {
     })
     void this.#save()
     this.#repairEntry(own)
-    this.#passAfter(0)
+    this.#schedulePass(0)
   }
 
   /**
    * Publishes this host's run again if the service's entry in the shared state is missing or out of
    * date.
    */
-  #repairEntry({ saved }: OwnService): void {
+  #repairEntry({ saved }: LocalService): void {
     const { node: self, clock } = this.#deps
-    const run = runToPublish(
+    const run = findRunToPublish(
       { self, wallMs: clock.wallMs(), entry: this.#table.get(saved.service)?.value },
       saved,
     )
@@ -442,7 +450,7 @@ export class Cron {
   }
 
   async #save(): Promise<void> {
-    const all = [...this.#own.values()].map(({ saved }) => saved)
+    const all = [...this.#localServices.values()].map(({ saved }) => saved)
     if (isDeepStrictEqual(all, this.#written)) return
     this.#written = all
     await this.#file
@@ -455,17 +463,17 @@ export class Cron {
       )
   }
 
-  #canRun({ spec }: OwnService): boolean {
+  #canRun({ spec }: LocalService): boolean {
     const { node, applications } = this.#deps
-    if (spec === undefined || this.#isStopped || this.#drains.ofHost(node, undefined)) return false
+    if (spec === undefined || this.#isStopped || this.#drains.findForHost(node, undefined)) return false
     return (
       spec.application === undefined || applications.currentReleaseOf(spec.application) !== undefined
     )
   }
 
-  #ownService(service: string): OwnService {
-    const own = this.#own.get(service) ?? { saved: { service, times: '', settledMs: 0 } }
-    this.#own.set(service, own)
+  #getOrAddService(service: string): LocalService {
+    const own = this.#localServices.get(service) ?? { saved: { service, times: '', settledMs: 0 } }
+    this.#localServices.set(service, own)
     return own
   }
 
@@ -473,15 +481,15 @@ export class Cron {
    * Lists the scheduled services that this host reports on. A load balancer also includes other hosts'
    * services, so that they are still reported when those hosts are dead.
    */
-  #shown() {
-    const hosts = this.#hosts()
+  #listReportedServices() {
+    const hosts = this.#groupHostsByService()
     const others = isBalancer(this.#deps.serf.local().tags)
-      ? [...hosts.keys()].slice(0, OTHERS_MAX)
+      ? [...hosts.keys()].slice(0, REMOTE_SERVICES_MAX)
       : []
-    return [...new Set([...this.#own.keys(), ...others])].sort().map(service => ({
+    return [...new Set([...this.#localServices.keys(), ...others])].sort().map(service => ({
       service,
-      view: this.#viewOf(service, hosts),
-      saved: this.#own.get(service)?.saved,
+      view: this.#buildView(service, hosts),
+      saved: this.#localServices.get(service)?.saved,
     }))
   }
 
@@ -489,11 +497,12 @@ export class Cron {
    * Maps each scheduled service to its hosts. A dead host that missed a deploy is left out, because it
    * may still announce a service that was removed.
    */
-  #hosts(): ReadonlyMap<string, readonly Host[]> {
+  #groupHostsByService(): ReadonlyMap<string, readonly Host[]> {
     const all = this.#deps.serf.members().flatMap(member => {
       const [name, isAlive] = [member.name, member.status === 'alive']
       const isCurrent = (service: string) =>
-        (completeNumberIn(member, applicationOf(service)) ?? 0) >= this.#releases.numberOf(service)
+        (getCompletedDeployNumber(member, getApplicationPrefix(service)) ?? 0) >=
+        this.#releases.getDeployNumber(service)
       return [...recordOf(member).schedules].flatMap(([service, entry]) =>
         isAlive || isCurrent(service) ? { ...entry, service, name, isAlive } : [],
       )
@@ -504,7 +513,7 @@ export class Cron {
     )
   }
 
-  #viewOf(service: string, hosts = this.#hosts()): View {
+  #buildView(service: string, hosts = this.#groupHostsByService()): ScheduleView {
     const { node: self, clock } = this.#deps
     return {
       self,
@@ -515,7 +524,7 @@ export class Cron {
   }
 
   /** Schedules a pass in `delayMs`, unless an earlier pass is already scheduled. */
-  #passAfter(delayMs: number): void {
+  #schedulePass(delayMs: number): void {
     const { clock } = this.#deps
     const dueMs = clock.nowMs() + delayMs
     if (this.#isStopped || (this.#timer !== undefined && this.#timer.dueMs <= dueMs)) return

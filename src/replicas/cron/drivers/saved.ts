@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import * as z from 'zod'
 import { RunReport } from '../../../cluster/api/responses/schedules.ts'
-import { applicationOf } from '../../../cluster/tags/tags.ts'
+import { getApplicationPrefix } from '../../../cluster/tags/tags.ts'
 
 const optionalText = z.string().optional()
 
@@ -28,7 +28,7 @@ const SavedService = z.object({
 export type SavedService = z.output<typeof SavedService>
 export const SavedSchedules = z.array(SavedService)
 
-export function savedPathOf(stateDir: string): string {
+export function schedulesFilePath(stateDir: string): string {
   return `${stateDir}/schedules.json`
 }
 
@@ -36,10 +36,10 @@ export function savedPathOf(stateDir: string): string {
  * Lists the releases that an application's scheduled runs on this host are currently using. The files
  * of those releases must not be deleted.
  */
-export function releasesOfRuns(stateDir: string, application: string): string[] {
+export function readReleasesUsedByRuns(stateDir: string, application: string): string[] {
   try {
-    return SavedSchedules.parse(JSON.parse(readFileSync(savedPathOf(stateDir), 'utf8'))).flatMap(
-      ({ service, release }) => (applicationOf(service) === application ? (release ?? []) : []),
+    return SavedSchedules.parse(JSON.parse(readFileSync(schedulesFilePath(stateDir), 'utf8'))).flatMap(
+      ({ service, release }) => (getApplicationPrefix(service) === application ? (release ?? []) : []),
     )
   } catch {
     // The host never had a schedule, or the file is damaged. The next agent warns about a damaged file.

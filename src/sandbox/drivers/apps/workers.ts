@@ -38,20 +38,20 @@ const server = createServer({ keepAliveTimeout: 75_000 }, (request, response) =>
     if (request.method === 'POST' && SERVER_LEDGER) appendFileSync(SERVER_LEDGER, line)
     response.end(line)
   })
-  work()
+  dispatchNextRequest()
 })
 
 server.listen(Number(PORT), HOST, () => (listeningAtMs = startedAtMs + performance.now()))
 for (const signal of ['SIGTERM', 'SIGINT']) process.once(signal, () => server.close())
 
 /** Assigns the oldest waiting request to a worker, if a worker is idle. */
-function work(): void {
+function dispatchNextRequest(): void {
   const answer = idleWorkers > 0 ? waiting.shift() : undefined
   if (answer === undefined) return
   idleWorkers--
   setTimeout(() => {
     answer()
     idleWorkers++
-    work()
+    dispatchNextRequest()
   }, Number(WORK_MS))
 }

@@ -3,7 +3,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
-import { parseStatistics, statRows } from '../../../../src/balancer/haproxy/runtime/statistics.ts'
+import { parseStatistics, mapStatRows } from '../../../../src/balancer/haproxy/runtime/statistics.ts'
 import type { Machine } from '../../../harness/machine-tier.ts'
 
 const RESPONSE_MS_MAX = 10_000
@@ -27,13 +27,13 @@ export async function inTrafficOn(balancer: Machine): Promise<string[]> {
 
 /** The number of connections that clients have to a balancer. */
 export async function clientsOf(balancer: Machine): Promise<number> {
-  const [frontend] = statRows(await askHaproxy(balancer, 'show stat http 1 -1'), row => row)
+  const [frontend] = mapStatRows(await askHaproxy(balancer, 'show stat http 1 -1'), row => row)
   return Number(frontend?.('scur'))
 }
 
 /** The number of requests that wait in a balancer for a free server. */
 export async function queuedOn(balancer: Machine): Promise<number> {
-  const backends = statRows(await askHaproxy(balancer, 'show stat -1 2 -1'), row => row)
+  const backends = mapStatRows(await askHaproxy(balancer, 'show stat -1 2 -1'), row => row)
   return backends.reduce((sum, backend) => sum + Number(backend('qcur')), 0)
 }
 

@@ -6,7 +6,7 @@ import {
   hideSecrets,
   quoteLine,
   OOM_SCORES,
-  withOomScore,
+  buildOomScorePrefix,
 } from '../../../../base/tools/index.ts'
 
 const OUTPUT_BYTES_MAX = 4 * 2 ** 20
@@ -25,15 +25,19 @@ interface OutputCall {
  * @throws If the command exits with a non-zero status, times out or prints too much. The message
  *   includes the last line of its standard error.
  */
-export async function readOutput(call: OutputCall, clock: Clock, signal: AbortSignal): Promise<string> {
+export async function readCommandOutput(
+  call: OutputCall,
+  clock: Clock,
+  signal: AbortSignal,
+): Promise<string> {
   signal.throwIfAborted()
-  const [program, ...args] = [...withOomScore(OOM_SCORES.hook), '/bin/sh', '-c', call.command]
+  const [program, ...args] = [...buildOomScorePrefix(OOM_SCORES.hook), '/bin/sh', '-c', call.command]
   const child = spawn(program, args, {
     env: { ...process.env, ...call.env },
     stdio: ['ignore', 'pipe', 'pipe'],
     detached: true,
   })
-  const { promise: ended, resolve, reject } = deferred<string>()
+  const { promise: output, resolve, reject } = deferred<string>()
   const chunks: Buffer[] = []
   let bytes = 0
   let errors = ''
@@ -59,9 +63,10 @@ export async function readOutput(call: OutputCall, clock: Clock, signal: AbortSi
   })
   child.on('error', reject)
   child.on('exit', killGroup) // A background process would otherwise keep the pipes open.
-  child.on('close', (status, killer) => {
+  child.on('close', (status, killSignal) => {
     if (status === 0) resolve(Buffer.concat(chunks).toString())
-    else fail(killer === null ? `it exited with status ${status}` : `it was killed by ${killer}`)
+    else
+      fail(killSignal === null ? `it exited with status ${status}` : `it was killed by ${killSignal}`)
   })
   const timer = clock.after(call.timeoutMs, () =>
     fail(`it did not finish within its timeout of ${formatAge(call.timeoutMs)}`),
@@ -69,7 +74,7 @@ export async function readOutput(call: OutputCall, clock: Clock, signal: AbortSi
   const abort = () => fail('the agent stopped it')
   signal.addEventListener('abort', abort)
   try {
-    return await ended
+    return await output
   } finally {
     timer.cancel()
     signal.removeEventListener('abort', abort)

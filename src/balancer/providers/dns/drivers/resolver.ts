@@ -43,8 +43,8 @@ export class NameServers implements Disposable {
     signal.addEventListener('abort', this.#cancel)
   }
 
-  services(name: string): Promise<SrvRecord[]> {
-    return this.#orEmpty(name, () => this.#resolver.resolveSrv(name))
+  resolveSrv(name: string): Promise<SrvRecord[]> {
+    return this.#queryOrEmpty(name, () => this.#resolver.resolveSrv(name))
   }
 
   /**
@@ -54,7 +54,7 @@ export class NameServers implements Disposable {
    */
   async addresses(name: string, type?: 'A' | 'AAAA'): Promise<{ address: string; ttl: number }[]> {
     const ask = type === 'AAAA' ? 'resolve6' : 'resolve4'
-    const found = await this.#orEmpty(name, () => this.#resolver[ask](name, { ttl: true }))
+    const found = await this.#queryOrEmpty(name, () => this.#resolver[ask](name, { ttl: true }))
     return found.length === 0 && type === undefined ? await this.addresses(name, 'AAAA') : found
   }
 
@@ -63,7 +63,7 @@ export class NameServers implements Disposable {
     this.#cancel()
   }
 
-  async #orEmpty<T>(name: string, ask: () => Promise<T[]>): Promise<T[]> {
+  async #queryOrEmpty<T>(name: string, ask: () => Promise<T[]>): Promise<T[]> {
     this.#signal.throwIfAborted()
     try {
       return await ask()

@@ -6,14 +6,14 @@ import { connect, type Socket } from 'node:net'
 import { type Clock, deferred, formatAge, messageOf, type Timer } from '../../../../base/tools/index.ts'
 import {
   type RemoteAddress,
-  localPortProblem,
+  findLocalPortProblem,
   type Credentials,
-  networkProblem,
-  type Secret,
+  describeNetworkError,
+  type SecretRecipients,
   type Tls,
-  tlsOptionsOf,
+  toTlsOptions,
 } from '../../../../base/outbound/index.ts'
-import { encodeFrame, type JuteField, Frames, type Reader, WireError } from '../codec.ts'
+import { encodeFrame, type JuteField, FrameSplitter, type Reader, WireError } from '../codec.ts'
 
 const HANDSHAKE_MS_MAX = 5_000
 /**
@@ -42,7 +42,7 @@ export interface ZooKeeperReply {
   readonly body: Reader
 }
 
-interface Waiting {
+interface PendingRequest {
   readonly timer: Timer
   readonly take: (reply: ZooKeeperReply) => void
   readonly reject: (failure: Error) => void
@@ -53,12 +53,12 @@ export class Session {
   id = 0n
   readonly #options: SessionOptions
   readonly #socket: Socket
-  readonly #frames = new Frames()
+  readonly #frames = new FrameSplitter()
   /**
    * The requests that are waiting for a reply, by xid. The handshake has no xid, so its key is
    * undefined.
    */
-  readonly #waiting = new Map<number | undefined, Waiting>()
+  readonly #waiting = new Map<number | undefined, PendingRequest>()
   readonly #endListeners: (() => void)[] = []
   #xid = 0
   #pingTimer: Timer | undefined
@@ -68,8 +68,8 @@ export class Session {
     this.#options = options
     this.#socket = socket.setNoDelay()
     socket.on('data', (chunk: Buffer) => this.#receive(chunk))
-    socket.on('error', failure => this.#lose(failure))
-    socket.on('close', () => this.#lose({ code: 'ECONNRESET' }))
+    socket.on('error', failure => this.#handleSocketError(failure))
+    socket.on('close', () => this.#handleSocketError({ code: 'ECONNRESET' }))
   }
 
   /** Opens the socket to the ZooKeeper server. Call `start` next to perform the handshake. */
@@ -79,7 +79,7 @@ export class Session {
     if (!usesTls) return new Session(options, connect(address))
     const tls = await import('node:tls')
     try {
-      return new Session(options, tls.connect({ ...address, ...tlsOptionsOf(options) }))
+      return new Session(options, tls.connect({ ...address, ...toTlsOptions(options) }))
     } catch (failure) {
       throw new Error(`the TLS files cannot be used: ${messageOf(failure)}`, { cause: failure })
     }
@@ -108,9 +108,9 @@ export class Session {
    * Sends the credentials. ZooKeeper accepts any password: a wrong password just grants no permissions.
    * @returns the code of the reply
    */
-  async logIn({ user, password }: Credentials, secret: Secret): Promise<number> {
+  async logIn({ user, password }: Credentials, secret: SecretRecipients): Promise<number> {
     const { usesTls } = this.#options.endpoint
-    const problem = usesTls ? undefined : await localPortProblem(this.#socket, secret)
+    const problem = usesTls ? undefined : await findLocalPortProblem(this.#socket, secret)
     if (problem !== undefined) this.#end(problem)
     const fields = [XID.auth, OP.auth, 0, 'digest', `${user}:${password}`]
     return await this.#send(XID.auth, fields, RESPONSE_MS_MAX, ({ code }) => code)
@@ -168,14 +168,14 @@ export class Session {
 
   #receive(chunk: Buffer): void {
     try {
-      for (const frame of this.#frames.push(chunk)) this.#take(frame)
+      for (const frame of this.#frames.push(chunk)) this.#handleFrame(frame)
     } catch (failure) {
       const hint = this.id === 0n ? '; it may be a different program, or require TLS' : ''
       this.#end(`sent a response that Muster cannot read (${messageOf(failure)})${hint}`)
     }
   }
 
-  #take(body: Reader): void {
+  #handleFrame(body: Reader): void {
     const [xid, , code] = this.id === 0n ? [undefined, 0n, 0] : [body.int(), body.long(), body.int()]
     if (xid === XID.event) {
       const [, , path] = [body.int(), body.int(), body.text()] // the path follows the event's type and state
@@ -194,12 +194,12 @@ export class Session {
    * lists the likely causes, because a server that refuses a session just closes the connection without
    * giving a reason.
    */
-  #lose(failure: unknown): void {
+  #handleSocketError(failure: unknown): void {
     const isRefused =
       this.id === 0n && /^(ECONNRESET|EPIPE)$/.test((failure as { code?: string }).code ?? '')
     const tls = this.#options.endpoint.usesTls ? 'not support TLS, require cert_file' : 'require TLS'
     const hint = `; it may have no leader, ${tls}, or have reached maxClientCnxns`
-    this.#end(networkProblem(failure) + (isRefused ? hint : ''))
+    this.#end(describeNetworkError(failure) + (isRefused ? hint : ''))
   }
 
   #end(problem: string): void {

@@ -14,7 +14,7 @@ interface KeyringConfig {
  * response.
  * @param fits returns true if a payload is small enough for a query response
  */
-export async function answerKeyQuery(
+export async function handleKeyQuery(
   { name, payload }: QueryMessage,
   config: KeyringConfig,
   fits: (payload: Uint8Array) => boolean,

@@ -21,7 +21,7 @@ import { expect, onTestFinished, test } from 'vitest'
 import { type Log, silentLog } from '../../../../base/tools/index.ts'
 import { Keyring } from '../../../memberlist/index.ts'
 import { decodeSerfMessage, encodeSerfMessage, type QueryMessage } from '../../messages.ts'
-import { answerKeyQuery } from './key-responses.ts'
+import { handleKeyQuery } from './key-responses.ts'
 import { lastGoodKeyringPath, repairKeyringFile, writeKeyringFile } from './keyring-file.ts'
 
 const [ONE, TWO] = ['AAECAwQFBgcICQoLDA0ODw==', 'AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=']
@@ -101,7 +101,7 @@ test('if the keyring file cannot be written, the response to the key query repor
   const query = { name: '_serf_install-key', payload } as QueryMessage
   const keyring = new Keyring([raw(ONE)])
   const response = decodeSerfMessage(
-    await answerKeyQuery(query, { keyring, keyringPath: path }, () => true),
+    await handleKeyQuery(query, { keyring, keyringPath: path }, () => true),
   )
   expect(response).toMatchObject({ type: 'keyResponse', result: false })
   expect(response).toHaveProperty('message', expect.stringMatching(/^the keyring was not saved: /))

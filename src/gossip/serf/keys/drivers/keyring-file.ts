@@ -84,7 +84,7 @@ export async function repairKeyringFile(path: string, keyring: Keyring, log: Log
  */
 export async function writeKeyringFile(path: string, keyring: Keyring): Promise<void> {
   const content = formatKeyring(keyring)
-  const mode = await modeOf(path) // undefined if there is no file yet
+  const mode = await readFileMode(path) // undefined if there is no file yet
   const target = mode === undefined ? path : await realpath(path)
   await writeFileAtomic(target, content, 0o600)
   if (mode !== undefined) await chmod(target, mode)
@@ -107,7 +107,7 @@ function decodeKey(text: unknown): Uint8Array {
  * Returns a file's permission bits, or undefined if the file doesn't exist.
  * @throws KeyringFileError if the path isn't a regular file
  */
-async function modeOf(path: string): Promise<number | undefined> {
+async function readFileMode(path: string): Promise<number | undefined> {
   try {
     const stats = await stat(path)
     if (!stats.isFile())

@@ -18,7 +18,7 @@ import {
   type Fields,
   keySummary,
   member,
-  membersFromFields,
+  decodeMembers,
   payload,
   text,
 } from '../records.ts'
@@ -147,9 +147,12 @@ export class RpcClient implements Disposable {
    * closes the connection.
    */
   async members(filter?: MembersFilter): Promise<SerfMember[]> {
-    if (filter === undefined) return decode(await this.#call('members', {}), membersFromFields)
+    if (filter === undefined) return decodeReplyFields(await this.#call('members', {}), decodeMembers)
     const { name = '', status = '', tags = {} } = filter
-    return decode(await this.#call('members-filtered', { name, status, tags }), membersFromFields)
+    return decodeReplyFields(
+      await this.#call('members-filtered', { name, status, tags }),
+      decodeMembers,
+    )
   }
 
   /**
@@ -160,7 +163,7 @@ export class RpcClient implements Disposable {
    */
   async join(addresses: readonly string[], replay = false): Promise<number> {
     const body = await this.#call('join', { addresses, replay })
-    return decode(body, fields => count.decode(fields.get('Num')))
+    return decodeReplyFields(body, fields => count.decode(fields.get('Num')))
   }
 
   /**
@@ -188,8 +191,10 @@ export class RpcClient implements Disposable {
    * Returns the agent's statistics by section. For example, `agent.name` is the node's name.
    */
   async stats(): Promise<Record<string, Record<string, string>>> {
-    return decode(await this.#call('stats', {}), fields =>
-      Object.fromEntries(Array.from(fields, ([name, section]) => [name, textsOf(asMap(section))])),
+    return decodeReplyFields(await this.#call('stats', {}), fields =>
+      Object.fromEntries(
+        Array.from(fields, ([name, section]) => [name, toStringRecord(asMap(section))]),
+      ),
     )
   }
 
@@ -207,7 +212,7 @@ export class RpcClient implements Disposable {
     const command = operation === 'list' ? 'list-keys' : (`${operation}-key` as const)
     const reply = await this.#connection.call(command, { key }) // error replies also have a summary
     if (isAuthError(reply.error)) throw new RpcAuthError(reply.error)
-    const record = decode(reply.body, keySummary.decode)
+    const record = decodeReplyFields(reply.body, keySummary.decode)
     const summary = { ...record, keys: record.keys ?? {} }
     if (reply.error !== '') throw new RpcKeyError(reply.error, summary)
     return summary
@@ -280,7 +285,7 @@ export class RpcClient implements Disposable {
       },
       async *[Symbol.asyncIterator]() {
         for await (const record of feed) {
-          const item = decode(record, decoder)
+          const item = decodeReplyFields(record, decoder)
           if (item === undefined) return
           yield item
         }
@@ -302,7 +307,7 @@ function throwIfRefused({ error }: Reply): void {
  * Decodes a record from the agent with `decoder`.
  * @throws RpcProtocolError if the record doesn't have the expected form
  */
-function decode<T>(fields: Fields, decoder: (fields: Fields) => T): T {
+function decodeReplyFields<T>(fields: Fields, decoder: (fields: Fields) => T): T {
   try {
     return decoder(fields)
   } catch (cause) {
@@ -310,7 +315,7 @@ function decode<T>(fields: Fields, decoder: (fields: Fields) => T): T {
   }
 }
 
-function textsOf(section: Fields): Record<string, string> {
+function toStringRecord(section: Fields): Record<string, string> {
   return Object.fromEntries(Array.from(section, ([key, value]) => [key, asText(value)]))
 }
 

@@ -213,7 +213,7 @@ export class SnapshotFile {
   }
 
   async #compact(): Promise<void> {
-    const content = textToBytes(this.snapshot.compacted())
+    const content = textToBytes(this.snapshot.formatCompacted())
     const stats = await statIfExists(this.#path)
     await writeFileAtomic(this.#path, content, MODE)
     if (stats !== undefined) await chmod(this.#path, stats.mode & 0o777)

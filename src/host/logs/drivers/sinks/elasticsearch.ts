@@ -6,7 +6,7 @@ import * as z from 'zod'
 import { type Clock, type Deps, type Log, quoteLine } from '../../../../base/tools/index.ts'
 import { StatusError } from '../../../../base/outbound/index.ts'
 import { toEcs } from '../../ecs.ts'
-import { indexAt, indexTemplate, matchesIndex } from '../../index-template.ts'
+import { formatIndexName, buildIndexTemplate, matchesIndex } from '../../index-template.ts'
 import type { LogRecord } from '../../record.ts'
 import type { ShipSettings } from '../../schema.ts'
 import type { LogSink, Rejected } from '../../sink.ts'
@@ -25,7 +25,7 @@ const MAPPING_ERRORS = [
  * Matches the reasons for an `illegal_argument_exception` that are caused by the record itself. Any
  * other reason indicates a problem with the index.
  */
-const MAPPING_WORDS = /immense term|Limit of total fields|^mapper \[/
+const MAPPING_REASON_PATTERN = /immense term|Limit of total fields|^mapper \[/
 
 const Item = z.object({
   status: z.number(),
@@ -33,9 +33,9 @@ const Item = z.object({
 })
 type Item = z.infer<typeof Item>
 const Items = z.array(z.object({ create: Item }))
-const OldTemplates = z.record(z.string(), z.object({ index_patterns: z.array(z.string()) }))
+const LegacyTemplates = z.record(z.string(), z.object({ index_patterns: z.array(z.string()) }))
 
-interface Misfit {
+interface MappingConflict {
   readonly record: LogRecord
   readonly reason: string
 }
@@ -67,7 +67,7 @@ class ElasticsearchSink implements LogSink<LogRecord> {
 
   async write(records: readonly LogRecord[], signal: AbortSignal): Promise<Rejected | undefined> {
     try {
-      const index = indexAt(this.#index, records.at(-1)?.atMs ?? 0)
+      const index = formatIndexName(this.#index, records.at(-1)?.atMs ?? 0)
       if (index !== this.#checkedIndex) await this.#installTemplate(index, signal)
       this.#checkedIndex = index
       return await this.#target.writePage(records, batch => this.#send(batch, signal))
@@ -82,14 +82,14 @@ class ElasticsearchSink implements LogSink<LogRecord> {
    * with only its timestamp and message.
    */
   async #send(records: readonly LogRecord[], signal: AbortSignal): Promise<Rejected | undefined> {
-    const misfits = await this.#create(records, toEcs, signal)
-    if (misfits[0] === undefined) return undefined
+    const conflicts = await this.#bulkCreate(records, toEcs, signal)
+    if (conflicts[0] === undefined) return undefined
     this.#warnOnce(
       'the fields of a log line do not match the index mapping; such lines are sent with only their time and text. Change the mapping or log.ship.elasticsearch.index',
-      misfits[0].reason,
+      conflicts[0].reason,
     )
-    const again = misfits.map(({ record }) => record)
-    const refused = await this.#create(again, timeAndText, signal)
+    const again = conflicts.map(({ record }) => record)
+    const refused = await this.#bulkCreate(again, toMinimalDocument, signal)
     return refused[0] && { count: refused.length, reason: refused[0].reason }
   }
 
@@ -102,31 +102,31 @@ class ElasticsearchSink implements LogSink<LogRecord> {
    * @throws if a record is rejected for another reason, such as a full disk. The HTTP status is still
    *   200 in that case
    */
-  async #create(
+  async #bulkCreate(
     records: readonly LogRecord[],
     toDocument: (record: LogRecord) => object,
     signal: AbortSignal,
     indexAtMs?: number,
-  ): Promise<Misfit[]> {
+  ): Promise<MappingConflict[]> {
     const request = { path: '/_bulk', query: { filter_path: RESPONSE_FIELDS }, signal }
-    const body = bulkBody(this.#index, records, toDocument, indexAtMs)
+    const body = buildBulkBody(this.#index, records, toDocument, indexAtMs)
     const Response = z.object({ items: Items.length(records.length) })
     const { value } = await this.#target.post(request, 'application/x-ndjson', body, Response)
     const nowMs = indexAtMs ?? this.#clock.wallMs()
-    const misfits: Misfit[] = []
+    const conflicts: MappingConflict[] = []
     const late: LogRecord[] = []
     for (const [position, { create: item }] of value.items.entries()) {
       if (isStored(item)) continue
       const record = records[position] as LogRecord
-      const index = indexAt(this.#index, indexAtMs ?? record.atMs)
-      const words = quoteLine([item.error?.type, item.error?.reason].filter(Boolean).join(': '))
-      const reason = `index ${index} returned ${item.status}: ${words ?? 'no reason'}`
-      if (isMisfit(item)) misfits.push({ record, reason })
-      else if (isClosed(item) && index !== indexAt(this.#index, nowMs)) late.push(record)
+      const index = formatIndexName(this.#index, indexAtMs ?? record.atMs)
+      const errorText = quoteLine([item.error?.type, item.error?.reason].filter(Boolean).join(': '))
+      const reason = `index ${index} returned ${item.status}: ${errorText ?? 'no reason'}`
+      if (isMappingConflict(item)) conflicts.push({ record, reason })
+      else if (isClosed(item) && index !== formatIndexName(this.#index, nowMs)) late.push(record)
       else throw new Error(reason)
     }
-    if (late.length === 0) return misfits
-    return [...misfits, ...(await this.#create(late, toDocument, signal, nowMs))]
+    if (late.length === 0) return conflicts
+    return [...conflicts, ...(await this.#bulkCreate(late, toDocument, signal, nowMs))]
   }
 
   /**
@@ -135,10 +135,10 @@ class ElasticsearchSink implements LogSink<LogRecord> {
    * @throws only if the server is unreachable or busy, or if authentication fails
    */
   async #installTemplate(index: string, signal: AbortSignal): Promise<void> {
-    const { name, body } = indexTemplate(this.#index)
+    const { name, body } = buildIndexTemplate(this.#index)
     const path = `/_index_template/${name}`
     try {
-      if ((await this.#has(path, signal)) || (await this.#hasOldTemplate(index, signal))) return
+      if ((await this.#exists(path, signal)) || (await this.#hasLegacyTemplate(index, signal))) return
       await this.#target.ask(
         { method: 'PUT', path, query: { create: 'true' }, body, signal },
         z.unknown(),
@@ -155,7 +155,7 @@ class ElasticsearchSink implements LogSink<LogRecord> {
     }
   }
 
-  async #has(path: string, signal: AbortSignal): Promise<boolean> {
+  async #exists(path: string, signal: AbortSignal): Promise<boolean> {
     try {
       await this.#target.ask({ path, signal }, z.unknown())
       return true
@@ -169,12 +169,12 @@ class ElasticsearchSink implements LogSink<LogRecord> {
    * True if a legacy template (`/_template`) matches the index. Installing Muster's composable template
    * would make the server ignore the legacy one.
    */
-  async #hasOldTemplate(index: string, signal: AbortSignal): Promise<boolean> {
+  async #hasLegacyTemplate(index: string, signal: AbortSignal): Promise<boolean> {
     const request = { path: '/_template', query: { filter_path: '*.index_patterns' }, signal }
     const response = await this.#target.ask(request, z.unknown()).catch((failure: unknown) => {
       if (!hasStatus(failure, 404, 410)) throw failure // Some servers don't support legacy templates.
     })
-    const templates = Object.values(OldTemplates.safeParse(response?.value).data ?? {})
+    const templates = Object.values(LegacyTemplates.safeParse(response?.value).data ?? {})
     return templates.some(({ index_patterns }) =>
       index_patterns.some(text => matchesIndex(text, index)),
     )
@@ -184,13 +184,13 @@ class ElasticsearchSink implements LogSink<LogRecord> {
    * Logs each warning only once. The agent's own log is shipped too, so warning about every page would
    * keep producing new pages forever.
    */
-  #warnOnce(sentence: string, problem: string): void {
-    if (!this.#warnings.has(sentence)) this.#log.warn({ sink: this.name, problem }, sentence)
-    this.#warnings.add(sentence)
+  #warnOnce(message: string, problem: string): void {
+    if (!this.#warnings.has(message)) this.#log.warn({ sink: this.name, problem }, message)
+    this.#warnings.add(message)
   }
 }
 
-function bulkBody(
+function buildBulkBody(
   index: string,
   records: readonly LogRecord[],
   toDocument: (record: LogRecord) => object,
@@ -200,13 +200,13 @@ function bulkBody(
   for (const record of records) {
     const atMs = indexAtMs ?? record.atMs
     const day = Math.floor(atMs / DAY_MS)
-    if (day !== lastDay) [lastDay, _index] = [day, indexAt(index, atMs)]
+    if (day !== lastDay) [lastDay, _index] = [day, formatIndexName(index, atMs)]
     body += `${JSON.stringify({ create: { _index, _id: record.id } })}\n${JSON.stringify(toDocument(record))}\n`
   }
   return body
 }
 
-function timeAndText({ atMs, text }: LogRecord): object {
+function toMinimalDocument({ atMs, text }: LogRecord): object {
   return { '@timestamp': new Date(atMs).toISOString(), message: text }
 }
 
@@ -223,8 +223,9 @@ function isClosed({ status, error }: Item): boolean {
   return error?.type === (status === 403 ? 'cluster_block_exception' : 'index_closed_exception')
 }
 
-function isMisfit({ status, error }: Item): boolean {
+function isMappingConflict({ status, error }: Item): boolean {
   if (status !== 400) return false
-  if (error?.type === 'illegal_argument_exception') return MAPPING_WORDS.test(error.reason ?? '')
+  if (error?.type === 'illegal_argument_exception')
+    return MAPPING_REASON_PATTERN.test(error.reason ?? '')
   return MAPPING_ERRORS.includes(error?.type ?? '')
 }

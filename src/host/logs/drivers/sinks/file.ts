@@ -40,8 +40,8 @@ const NEWLINE = 0x0a
  * up.
  */
 export function jsonFileSink(settings: Settings): LogSink<LogRecord> {
-  const lineOf = (record: LogRecord) => `${JSON.stringify(toEcs(record))}\n`
-  return { name: settings.path, write: records => append(records.map(lineOf).join(''), settings) }
+  const formatLine = (record: LogRecord) => `${JSON.stringify(toEcs(record))}\n`
+  return { name: settings.path, write: records => append(records.map(formatLine).join(''), settings) }
 }
 
 /**
@@ -49,12 +49,12 @@ export function jsonFileSink(settings: Settings): LogSink<LogRecord> {
  * limit, like the access logs of other web servers.
  */
 export function textFileSink(path: string): LogSink<LogRecord> {
-  const lineOf = ({ atMs, text }: LogRecord) => `${new Date(atMs).toISOString()} ${text}\n`
+  const formatLine = ({ atMs, text }: LogRecord) => `${new Date(atMs).toISOString()} ${text}\n`
   const write = (text: string) =>
     STREAMS.includes(path)
       ? appendFile(path, text)
       : append(text, { path, max_bytes: Number.POSITIVE_INFINITY })
-  return { name: path, write: records => write(records.map(lineOf).join('')) }
+  return { name: path, write: records => write(records.map(formatLine).join('')) }
 }
 
 async function append(text: string, settings: Settings): Promise<void> {
@@ -114,20 +114,20 @@ async function openLog(path: string): Promise<FileHandle> {
 async function endWithWholeLine(file: FileHandle, size: number, lines: Buffer): Promise<number> {
   if (size === 0 || (await readEnd(file, size, 1))[0] === NEWLINE) return size
   const end = await readEnd(file, size, LINE_BYTES_MAX)
-  const half = end.subarray(end.lastIndexOf(NEWLINE) + 1)
-  if (!startOf(lines).startsWith(startOf(half))) {
+  const partialLine = end.subarray(end.lastIndexOf(NEWLINE) + 1)
+  if (!normalizeLineStart(lines).startsWith(normalizeLineStart(partialLine))) {
     await file.appendFile('\n')
     return size + 1
   }
-  await shorten(file, size - half.length)
-  return size - half.length
+  await shorten(file, size - partialLine.length)
+  return size - partialLine.length
 }
 
 /**
  * Returns the first bytes of a line with each digit replaced by 0, so that lines with different dates
  * compare as equal.
  */
-function startOf(line: Buffer): string {
+function normalizeLineStart(line: Buffer): string {
   return line.toString('latin1', 0, LINE_START_BYTES).replace(/\d/g, '0')
 }
 

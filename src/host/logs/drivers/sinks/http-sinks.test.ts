@@ -14,7 +14,7 @@ import { expect, onTestFinished, test } from 'vitest'
 import { numberedRecords, REQUEST_RECORD } from '../../../../../test/support/log-record.ts'
 import { silentLog, systemClock, systemRandom } from '../../../../base/tools/index.ts'
 import { toEcs } from '../../ecs.ts'
-import { indexTemplate, matchesIndex } from '../../index-template.ts'
+import { buildIndexTemplate, matchesIndex } from '../../index-template.ts'
 import { ship } from '../../schema.ts'
 import { elasticsearchSink } from './elasticsearch.ts'
 import { otlpSink } from './otlp.ts'
@@ -70,7 +70,7 @@ const stored = (asked: Asked): Response => [
 
 test('the template in the docs is the one that the agent installs', () => {
   const path = new URL('../../../../../docs/reference/index-template.json', import.meta.url)
-  expect(JSON.parse(readFileSync(path, 'utf8'))).toEqual(indexTemplate('muster-%Y.%m.%d').body)
+  expect(JSON.parse(readFileSync(path, 'utf8'))).toEqual(buildIndexTemplate('muster-%Y.%m.%d').body)
 })
 
 test('the template has a type for each field of a record', () => {
@@ -80,7 +80,7 @@ test('the template has a type for each field of a record', () => {
       : [`${path}.type`]
   const record = { ...REQUEST_RECORD, instance: 'web-2', event: { kind: 'k', json: '{}' } }
   const paths = [record, { ...record, lostBytes: 1 }].flatMap(whole => leaves(toEcs(whole), 'mappings'))
-  for (const path of paths) expect(indexTemplate('muster').body.template).toHaveProperty(path)
+  for (const path of paths) expect(buildIndexTemplate('muster').body.template).toHaveProperty(path)
 })
 
 test.each([

@@ -14,7 +14,7 @@ import {
   readTls,
   readToken,
   StatusError,
-  toEndpoint,
+  parseRemoteAddress,
 } from '../../../../base/outbound/index.ts'
 import type { LogRecord } from '../../record.ts'
 import type { ShipSettings } from '../../schema.ts'
@@ -74,7 +74,7 @@ export class HttpTarget {
 
   constructor(settings: Settings, clock: Clock) {
     this.#clock = clock
-    this.#client = new HttpClient(clock, () => connectionTo(settings))
+    this.#client = new HttpClient(clock, () => readConnectionOptions(settings))
   }
 
   /**
@@ -98,9 +98,9 @@ export class HttpTarget {
    * Sends `text` as the gzip-compressed body of a POST request, and validates the response against
    * `schema`.
    */
-  async post<T>(request: HttpRequest, type: string, text: string, schema: z.ZodType<T>) {
+  async post<T>(request: HttpRequest, contentType: string, text: string, schema: z.ZodType<T>) {
     const body = await compress(text, { level: 1 })
-    const headers = { 'content-type': type, 'content-encoding': 'gzip' }
+    const headers = { 'content-type': contentType, 'content-encoding': 'gzip' }
     return await this.ask({ ...request, method: 'POST', body, headers }, schema)
   }
 
@@ -112,7 +112,7 @@ export class HttpTarget {
     if (this.#pause !== undefined && this.#clock.nowMs() < this.#pause.untilMs)
       throw this.#pause.failure
     try {
-      return await this.#client.ask(
+      return await this.#client.requestJson(
         {
           timeoutMs: RESPONSE_MS_MAX,
           responseBytesMax: RESPONSE_BYTES_MAX,
@@ -170,18 +170,21 @@ export function hasStatus(failure: unknown, ...statuses: number[]): failure is S
   return failure instanceof StatusError && statuses.includes(failure.status)
 }
 
-async function connectionTo(settings: Settings): Promise<Connection> {
-  const own = Object.entries(settings.headers ?? {}).map(([name, value]) => [name.toLowerCase(), value])
+async function readConnectionOptions(settings: Settings): Promise<Connection> {
+  const customHeaders = Object.entries(settings.headers ?? {}).map(([name, value]) => [
+    name.toLowerCase(),
+    value,
+  ])
   const file = settings.password_file ?? settings.api_key_file ?? settings.token_file
   return {
     secret: file === undefined ? undefined : { users: SERVER_USERS, file },
-    endpoints: [toEndpoint(settings.url, 80, false)],
+    endpoints: [parseRemoteAddress(settings.url, 80, false)],
     tls: await readTls(settings),
-    headers: { ...Object.fromEntries(own), ...(await loginHeader(settings)) },
+    headers: { ...Object.fromEntries(customHeaders), ...(await readAuthHeader(settings)) },
   }
 }
 
-async function loginHeader(settings: Settings): Promise<Record<string, string>> {
+async function readAuthHeader(settings: Settings): Promise<Record<string, string>> {
   const login = await readLogin(settings)
   if (login !== undefined)
     return { authorization: `Basic ${base64(`${login.user}:${login.password}`)}` }

@@ -50,7 +50,7 @@ export function otlpSink(
     // so it passes this check.
     if (value === undefined && status === 200 && !/json|protobuf/.test(headers['content-type'] ?? ''))
       throw new Error(`${url}${PATH} returned 200, but not a valid OTLP response`)
-    return rejectedIn(value, records.length)
+    return countRejected(value, records.length)
   }
 
   /**
@@ -80,9 +80,12 @@ export function otlpSink(
   }
 }
 
-function rejectedIn(response: z.infer<typeof Response>, sent: number): Rejected | undefined {
+function countRejected(response: z.infer<typeof Response>, sentCount: number): Rejected | undefined {
   const partial = response?.partialSuccess ?? response?.partial_success
-  const rejected = Math.min(partial?.rejectedLogRecords ?? partial?.rejected_log_records ?? 0, sent)
-  const words = quoteLine(partial?.errorMessage ?? partial?.error_message ?? undefined)
-  return rejected === 0 ? undefined : { count: rejected, reason: words ?? 'no reason' }
+  const rejected = Math.min(
+    partial?.rejectedLogRecords ?? partial?.rejected_log_records ?? 0,
+    sentCount,
+  )
+  const errorText = quoteLine(partial?.errorMessage ?? partial?.error_message ?? undefined)
+  return rejected === 0 ? undefined : { count: rejected, reason: errorText ?? 'no reason' }
 }

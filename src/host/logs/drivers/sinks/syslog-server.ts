@@ -11,7 +11,7 @@ import {
   messageOf,
   type Timer,
 } from '../../../../base/tools/index.ts'
-import { networkProblem, readTls, tlsOptionsOf } from '../../../../base/outbound/index.ts'
+import { describeNetworkError, readTls, toTlsOptions } from '../../../../base/outbound/index.ts'
 import type { LogRecord } from '../../record.ts'
 import { RelpError, RelpSession } from '../../relp.ts'
 import type { ShipSettings } from '../../schema.ts'
@@ -59,10 +59,10 @@ export function syslogServerSink(
         connection?.close()
         connection = new Connection(await prepareConnect(server, settings), server, clock)
       }
-      const open = records.filter(({ id }) => !confirmed.has(id))
+      const unconfirmed = records.filter(({ id }) => !confirmed.has(id))
       confirmed = new Set(records.filter(({ id }) => confirmed.has(id)).map(({ id }) => id))
-      for (let begin = 0; begin < open.length; begin += BATCH_RECORDS_MAX) {
-        const batch = open.slice(begin, begin + BATCH_RECORDS_MAX)
+      for (let begin = 0; begin < unconfirmed.length; begin += BATCH_RECORDS_MAX) {
+        const batch = unconfirmed.slice(begin, begin + BATCH_RECORDS_MAX)
         await connection.send(toSyslogMessages(batch), signal)
         if (server.usesRelp) for (const { id } of batch) confirmed.add(id)
       }
@@ -81,7 +81,7 @@ async function prepareConnect(
   settings: Settings,
 ): Promise<() => Socket> {
   if (!usesTls) return () => connect({ host, port })
-  const options = tlsOptionsOf({ tls: await readTls(settings) })
+  const options = toTlsOptions({ tls: await readTls(settings) })
   const tls = await import('node:tls')
   try {
     const secureContext = tls.createSecureContext(options)
@@ -114,23 +114,23 @@ class Connection {
     this.#clock = clock
     this.#relp = server.usesRelp ? new RelpSession() : undefined
     this.#step.promise.catch(() => undefined) // Avoid an unhandled rejection while nothing awaits this promise.
-    this.#socket.on('error', failure => this.#fail(networkProblem(failure)))
+    this.#socket.on('error', failure => this.#fail(describeNetworkError(failure)))
     this.#socket.on('end', () => this.#fail('closed the connection'))
     this.#socket.on('data', (bytes: Buffer) => this.#receive(bytes))
   }
 
   get isUsable(): boolean {
-    return this.#failure === undefined && this.#relp?.isUsedUp !== true
+    return this.#failure === undefined && this.#relp?.isExhausted !== true
   }
 
   async send(messages: readonly string[], signal: AbortSignal): Promise<void> {
-    const onAbort = () => this.#fail(this.#silence())
+    const onAbort = () => this.#fail(this.#describeTimeout())
     signal.addEventListener('abort', onAbort)
     if (signal.aborted) onAbort()
     try {
       if (this.#isNew) await this.#open()
       if (this.#relp !== undefined) await this.#sendFrames(this.#relp.send(messages))
-      else await this.#sendCounted(messages)
+      else await this.#sendOctetCounted(messages)
       this.#isNew = false
     } finally {
       signal.removeEventListener('abort', onAbort)
@@ -147,26 +147,28 @@ class Connection {
   }
 
   async #open(): Promise<void> {
-    await this.#run(done => this.#socket.once(this.#server.usesTls ? 'secureConnect' : 'connect', done))
+    await this.#runStep(done =>
+      this.#socket.once(this.#server.usesTls ? 'secureConnect' : 'connect', done),
+    )
     this.#socket.setNoDelay().setKeepAlive(true, KEEPALIVE_MS)
     if (this.#relp !== undefined) await this.#sendFrames(this.#relp.open())
   }
 
   async #sendFrames(frames: string): Promise<void> {
-    if (frames !== '') await this.#run(() => this.#socket.write(frames))
+    if (frames !== '') await this.#runStep(() => this.#socket.write(frames))
   }
 
-  async #sendCounted(messages: readonly string[]): Promise<void> {
+  async #sendOctetCounted(messages: readonly string[]): Promise<void> {
     const frames = messages.map(message => `${Buffer.byteLength(message)} ${message}`).join('')
-    await this.#run(done => this.#socket.write(frames, failure => failure ?? done()))
+    await this.#runStep(done => this.#socket.write(frames, failure => failure ?? done()))
     if (!this.#isNew) return
     let timer: Timer | undefined
-    await this.#run(done => {
+    await this.#runStep(done => {
       timer = this.#clock.after(REFUSAL_MS, done)
     }).finally(() => timer?.cancel())
   }
 
-  #run(start: (done: () => void) => void): Promise<void> {
+  #runStep(start: (done: () => void) => void): Promise<void> {
     if (this.#failure !== undefined) return Promise.reject(this.#failure)
     this.#step = deferred()
     start(this.#step.resolve)
@@ -189,7 +191,7 @@ class Connection {
     }
   }
 
-  #silence(): string {
+  #describeTimeout(): string {
     if (!this.#isNew || this.#socket.connecting) return 'did not accept the log lines in time'
     return 'accepted the connection, but did not respond; check that this port uses the protocol in the URL'
   }

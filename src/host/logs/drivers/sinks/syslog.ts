@@ -1,7 +1,7 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import type { LogLine, LogSink } from '../../sink.ts'
-import { piecesOf, priorityOf } from '../../syslog-message.ts'
+import { splitMessageText, formatPriority } from '../../syslog-message.ts'
 
 interface SyslogOptions {
   /** The syslog facility, as a number from 0 to 23. */
@@ -26,13 +26,13 @@ const TEXT_BYTES_MAX = 4_096
 export function syslogSink({ facility, tag, pid }: SyslogOptions): LogSink {
   const sender = pid === undefined ? ['--tag', tag] : ['--tag', tag, `--id=${pid}`]
   const argv = ['--prio-prefix', ...sender, '--size', String(2 * TEXT_BYTES_MAX), '--socket-errors=on']
-  const messagesOf = (line: LogLine) =>
-    piecesOf(line.text.replaceAll('\n', ' '), TEXT_BYTES_MAX).map(
-      piece => `${priorityOf(facility, line)}${piece}\n`,
+  const toMessages = (line: LogLine) =>
+    splitMessageText(line.text.replaceAll('\n', ' '), TEXT_BYTES_MAX).map(
+      piece => `${formatPriority(facility, line)}${piece}\n`,
     )
   return {
     name: 'syslog',
-    write: (lines, signal) => runLogger(argv, lines.flatMap(messagesOf).join(''), signal),
+    write: (lines, signal) => runLogger(argv, lines.flatMap(toMessages).join(''), signal),
   }
 }
 

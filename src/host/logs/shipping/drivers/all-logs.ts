@@ -4,17 +4,17 @@ import { ACCESS_LOG } from '../../drivers/logs.ts'
 import type { LogRecord, SinkStatus } from '../../record.ts'
 import type { LogSource, SourcePage } from '../../sink.ts'
 import type { HostLogs } from '../host-logs.ts'
-import { type PagePart, readPart } from '../log-page.ts'
+import { type PagePart, readPagePart } from '../log-page.ts'
 import {
   formatPositions,
   HISTORY,
-  offsetIn,
+  resolveOffset,
   parsePositions,
   type Position,
   type Positions,
 } from '../positions.ts'
-import { Records } from '../records.ts'
-import { type SinkSpec, takesLog } from '../sinks.ts'
+import { RecordFactory } from '../records.ts'
+import { type SinkSpec, sinkReceivesLog } from '../sinks.ts'
 import type { LogFiles } from './log-files.ts'
 
 const PAGE_BYTES = 256 * 1024
@@ -39,7 +39,7 @@ export class AllLogs implements LogSource<LogRecord> {
   readonly #deps: Deps
   readonly #filter: Pick<SinkSpec, 'onlyLog'>
   /** The position in each log after the last page that was read. That page may still be unconfirmed. */
-  #read: Positions | undefined
+  #readPositions: Positions | undefined
   #reportedLostBytes = 0
   #gapsWithoutSize = 0
   /** The number of logs that had more lines than the last page could hold. It is at least 1. */
@@ -54,7 +54,7 @@ export class AllLogs implements LogSource<LogRecord> {
    * The ctime that each log had when it was last read to its end. It allows unchanged logs to be
    * skipped, because opening 100 idle logs in every pass used 10% of a CPU core.
    */
-  readonly #readAtMs = new Map<string, number>()
+  readonly #fullyReadCtimeMs = new Map<string, number>()
 
   constructor(files: LogFiles, host: HostLogs, deps: Deps, filter: Pick<SinkSpec, 'onlyLog'> = {}) {
     this.#filter = filter
@@ -65,10 +65,10 @@ export class AllLogs implements LogSource<LogRecord> {
 
   async read(after: string): Promise<SourcePage<LogRecord>> {
     const before = parsePositions(after)
-    const history = takesLog(this.#filter, HISTORY)
+    const history = sinkReceivesLog(this.#filter, HISTORY)
       ? await this.#readHistory(before.get(HISTORY))
       : undefined
-    const names = this.#names()
+    const names = this.#listLogs()
     const positions = new Map([...before].filter(([log]) => log === HISTORY || names.includes(log)))
     const parts = new Map(history === undefined ? [] : [[HISTORY, history]])
     const shareBytes = PAGE_BYTES / this.#busyCount
@@ -78,29 +78,30 @@ export class AllLogs implements LogSource<LogRecord> {
     let bytes = 0
     for (const log of [...names.slice(first), ...names.slice(0, first)]) {
       const file = this.#files.stat(log)
-      const share = this.#shareOf(log)
-      if (this.#isRead(log, file, before) || (share.pauseMs > 0 && !this.isComplete)) continue
+      const share = this.#getTimeShare(log)
+      if (this.#isFullyRead(log, file, before) || (share.pauseMs > 0 && !this.isComplete)) continue
       // Every log gets a minimum share even if the page is full, so that a quiet log never waits for a
       // busy one.
       const roomBytes = Math.max(PART_BYTES_MIN, Math.min(shareBytes, PAGE_BYTES - bytes))
       const query = { after: before.get(log), bytesMax: bytes < 2 * PAGE_BYTES ? roomBytes : 0, wallMs }
       const read = () =>
-        this.#use(log, reader =>
-          readPart(reader, new Records(this.#host, log, reader.generation), query),
+        this.#withReader(log, reader =>
+          readPagePart(reader, new RecordFactory(this.#host, log, reader.generation), query),
         )
       // The access log isn't throttled, because it serves all applications.
       const part = log === ACCESS_LOG ? read() : share.spend(read)
-      if (file !== undefined && part?.next.offset === file.size) this.#readAtMs.set(log, file.ctimeMs)
+      if (file !== undefined && part?.next.offset === file.size)
+        this.#fullyReadCtimeMs.set(log, file.ctimeMs)
       if (part !== undefined) parts.set(log, part)
       bytes += part?.bytes ?? 0
     }
-    for (const known of [this.#shares, this.#readAtMs])
-      for (const log of known.keys()) if (!positions.has(log)) known.delete(log)
+    for (const byLog of [this.#shares, this.#fullyReadCtimeMs])
+      for (const log of byLog.keys()) if (!positions.has(log)) byLog.delete(log)
     for (const [log, { next }] of parts) positions.set(log, next)
     const lines = [...parts.values()].flatMap(({ records }) => records)
     const busyCount = [...parts.values()].filter(({ more }) => more).length
     this.#busyCount = Math.max(1, busyCount)
-    this.#read = positions
+    this.#readPositions = positions
     this.#history = history
     for (const { dataset, lostBytes } of lines)
       if (lostBytes !== undefined) this.#reportedLostBytes += lostBytes
@@ -110,7 +111,7 @@ export class AllLogs implements LogSource<LogRecord> {
 
   /** The name of a log that cannot be read, if there is one. Its lines are not shipped. */
   get unreadableLog(): string | undefined {
-    const names = this.#unreadable.size === 0 ? [] : this.#names()
+    const names = this.#unreadable.size === 0 ? [] : this.#listLogs()
     return names.find(log => this.#unreadable.has(log))
   }
 
@@ -118,24 +119,29 @@ export class AllLogs implements LogSource<LogRecord> {
    * Measures how far behind the sink is, and how much data was lost before it could be shipped.
    * @param confirmed the positions that the sink has confirmed
    */
-  backlog(
+  measureBacklog(
     confirmed: Positions,
   ): Pick<SinkStatus, 'behindBytes' | 'behindMs' | 'lostBytes' | 'gapsWithoutSize'> {
     const wallMs = this.#deps.clock.wallMs()
-    const unread = this.#names().filter(log => !this.#isRead(log, this.#files.stat(log), confirmed))
+    const unread = this.#listLogs().filter(
+      log => !this.#isFullyRead(log, this.#files.stat(log), confirmed),
+    )
     const logs = unread.flatMap(
       log =>
-        this.#use(log, reader => {
+        this.#withReader(log, reader => {
           const { generation, begin, end } = reader
-          const offset = Math.max(begin, offsetIn(generation, confirmed.get(log)))
+          const offset = Math.max(begin, resolveOffset(generation, confirmed.get(log)))
           return {
             bytes: Math.max(0, end - offset),
             ms: offset < end ? wallMs - reader.timeAt(offset) : 0,
-            lostBytes: Math.max(0, begin - offsetIn(generation, (this.#read ?? confirmed).get(log))),
+            lostBytes: Math.max(
+              0,
+              begin - resolveOffset(generation, (this.#readPositions ?? confirmed).get(log)),
+            ),
           }
         }) ?? [],
     )
-    const history = this.#historyBacklog(confirmed.get(HISTORY), wallMs)
+    const history = this.#measureHistoryBacklog(confirmed.get(HISTORY), wallMs)
     return {
       behindBytes: history.bytes + sumOf(logs, 'bytes'),
       behindMs: Math.round(Math.max(0, history.ms, ...logs.map(({ ms }) => ms))),
@@ -144,35 +150,35 @@ export class AllLogs implements LogSource<LogRecord> {
     }
   }
 
-  #isRead(log: string, file: ReturnType<LogFiles['stat']>, positions: Positions): boolean {
+  #isFullyRead(log: string, file: ReturnType<LogFiles['stat']>, positions: Positions): boolean {
     if (file === undefined) return false
-    return file.size === positions.get(log)?.offset && file.ctimeMs === this.#readAtMs.get(log)
+    return file.size === positions.get(log)?.offset && file.ctimeMs === this.#fullyReadCtimeMs.get(log)
   }
 
-  #shareOf(log: string): TimeShare {
+  #getTimeShare(log: string): TimeShare {
     const share = this.#shares.get(log) ?? new TimeShare(this.#deps.clock)
     this.#shares.set(log, share)
     return share
   }
 
-  #names(): string[] {
-    return this.#files.names().filter(log => takesLog(this.#filter, log))
+  #listLogs(): string[] {
+    return this.#files.names().filter(log => sinkReceivesLog(this.#filter, log))
   }
 
   /**
    * Measures how much of the event log is waiting to be shipped. The byte count is an estimate, because
    * the event log only knows the sizes of whole segments.
    */
-  #historyBacklog(confirmed: Position | undefined, wallMs: number) {
+  #measureHistoryBacklog(confirmed: Position | undefined, wallMs: number) {
     if (this.#history === undefined) return { bytes: 0, ms: 0 }
     const { records, next, bytes, more } = this.#history
-    const isConfirmed = offsetIn(next.generation, confirmed) >= next.offset
+    const isConfirmed = resolveOffset(next.generation, confirmed) >= next.offset
     if (isConfirmed && !more) return { bytes: 0, ms: 0 }
     const { atMs = wallMs } = records.at(isConfirmed ? -1 : 0) ?? {}
     return { bytes: bytes + this.#host.eventLog.bytesAfter(next.offset), ms: wallMs - atMs }
   }
 
-  #use<T>(log: string, use: (reader: LogReader) => T): T | undefined {
+  #withReader<T>(log: string, use: (reader: LogReader) => T): T | undefined {
     try {
       const result = this.#files.read(log, use)
       this.#unreadable.delete(log)
@@ -195,14 +201,14 @@ export class AllLogs implements LogSource<LogRecord> {
       return undefined
     const generation = this.#files.eventLogGeneration(this.#deps.random)
     if (generation === undefined) return undefined
-    const index = offsetIn(generation, after)
+    const index = resolveOffset(generation, after)
     const page = await eventLog.read({ after: index, limit: 1_000 })
-    const make = new Records(this.#host, HISTORY, generation)
+    const factory = new RecordFactory(this.#host, HISTORY, generation)
     const records: LogRecord[] = []
     let bytes = 0
     for (const event of page.records) {
       if (bytes > PAGE_BYTES / 2) break
-      const record = make.ofEvent(event)
+      const record = factory.createEventRecord(event)
       records.push(record)
       bytes += record.text.length + (record.event?.json.length ?? 0)
     }
@@ -211,7 +217,7 @@ export class AllLogs implements LogSource<LogRecord> {
     const [first, last] = [records[0], records.at(-1)]
     if (first === undefined || last === undefined) return undefined
     if (after !== undefined && (after.generation !== generation || index + 1 < eventLog.firstIndex))
-      records.unshift(make.ofUnknownGap(first.offset, first.atMs))
+      records.unshift(factory.createUnknownGapRecord(first.offset, first.atMs))
     return { records, next: { generation, offset: last.offset }, bytes, more }
   }
 }

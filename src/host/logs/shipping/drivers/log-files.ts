@@ -11,7 +11,7 @@ import { basename, join } from 'node:path'
 import { type Deps, hasCode, type Random } from '../../../../base/tools/index.ts'
 import { LogReader } from '../../drivers/log-reader.ts'
 import { type KeptLines, LogTail } from '../../drivers/log-tail.ts'
-import { logNames } from '../../drivers/logs.ts'
+import { listLogNames } from '../../drivers/logs.ts'
 import type { OwnLog } from '../host-logs.ts'
 import { AGENT_LOG } from '../positions.ts'
 import { formatOwnLine } from '../records.ts'
@@ -31,7 +31,7 @@ export class LogFiles {
 
   names(): string[] {
     try {
-      return [...logNames(join(this.#stateDir, 'services')), AGENT_LOG]
+      return [...listLogNames(join(this.#stateDir, 'services')), AGENT_LOG]
     } catch (failure) {
       if (hasCode(failure, 'ENOENT')) return [AGENT_LOG] // The directory doesn't exist yet on the first start.
       throw failure

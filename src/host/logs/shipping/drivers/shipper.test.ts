@@ -53,8 +53,8 @@ async function openHost() {
   const logs: HostLogs = {
     node: 'n1',
     eventLog,
-    contentOf: (_log, text) => ({ text }),
-    sentenceOf: ({ kind }) => kind,
+    parseLine: (_log, text) => ({ text }),
+    describeEvent: ({ kind }) => kind,
   }
   const tails = new Map<string, LogTail>()
   let shipper: Shipper | undefined
@@ -290,9 +290,9 @@ test('a sink that is only missing events from the event log counts as behind unt
   while (page.more) {
     const confirmed = parsePositions(page.next)
     page = await source.read(page.next)
-    expect(source.backlog(confirmed).behindBytes).toBeGreaterThan(0)
-    expect(source.backlog(confirmed).behindMs).toBeGreaterThan(60_000)
-    expect(source.backlog(parsePositions(page.next)).behindBytes > 0).toBe(page.more)
+    expect(source.measureBacklog(confirmed).behindBytes).toBeGreaterThan(0)
+    expect(source.measureBacklog(confirmed).behindMs).toBeGreaterThan(60_000)
+    expect(source.measureBacklog(parsePositions(page.next)).behindBytes > 0).toBe(page.more)
   }
 })
 

@@ -3,8 +3,14 @@ import { type Deps, JobQueue, messageOf } from '../../../../base/tools/index.ts'
 import type { KeptLines } from '../../drivers/log-tail.ts'
 import type { SinkStatus } from '../../record.ts'
 import type { HostLogs, OwnLog } from '../host-logs.ts'
-import { AGENT_LOG, offsetIn } from '../positions.ts'
-import { type ShippingSettings, SINK_NAMES, type SinkSpec, sinksOf, takesLog } from '../sinks.ts'
+import { AGENT_LOG, resolveOffset } from '../positions.ts'
+import {
+  type ShippingSettings,
+  SINK_NAMES,
+  type SinkSpec,
+  listSinks,
+  sinkReceivesLog,
+} from '../sinks.ts'
 import { LogFiles, OwnLogFile } from './log-files.ts'
 import { type LastLines, positionPath, SinkCopy } from './sink-copy.ts'
 
@@ -25,7 +31,7 @@ export class Shipper {
   #settings: ShippingSettings | undefined
   #host: HostLogs | undefined
   #ownLog: OwnLogFile | undefined
-  #isEnded = false
+  #isStopped = false
 
   constructor(stateDir: string, deps: Deps & { readonly log: OwnLog }) {
     this.#files = new LogFiles(stateDir)
@@ -38,9 +44,9 @@ export class Shipper {
    */
   readonly keptLines: KeptLines = (path, generation) => {
     const log = this.#files.nameOf(path)
-    const copies = [...this.#copies.values()].filter(copy => copy.takes(log))
+    const copies = [...this.#copies.values()].filter(copy => copy.receivesLog(log))
     if (this.#settings === undefined || copies.length === 0) return undefined
-    const offsets = copies.map(copy => offsetIn(generation, copy.positions.get(log)))
+    const offsets = copies.map(copy => resolveOffset(generation, copy.positions.get(log)))
     return {
       from: Math.min(...offsets),
       shippedEnd: Math.max(...offsets),
@@ -70,7 +76,7 @@ export class Shipper {
    *   running, so that the next agent sends those lines instead
    */
   stop(lastLines?: LastLines): Promise<void> {
-    this.#isEnded = true
+    this.#isStopped = true
     return this.#changes.run(async () => {
       this.#ownLog?.flush()
       await Promise.all([...this.#copies.values()].map(copy => copy.stop(lastLines)))
@@ -83,9 +89,9 @@ export class Shipper {
   }
 
   async #update(): Promise<void> {
-    if (this.#settings === undefined || this.#isEnded) return
-    const sinks = sinksOf(this.#settings)
-    const needsOwnLog = sinks.some(sink => takesLog(sink, AGENT_LOG))
+    if (this.#settings === undefined || this.#isStopped) return
+    const sinks = listSinks(this.#settings)
+    const needsOwnLog = sinks.some(sink => sinkReceivesLog(sink, AGENT_LOG))
     if (needsOwnLog) this.#openOwnLog()
     for (const name of SINK_NAMES) {
       const sink = sinks.find(sink => sink.name === name)

@@ -6,7 +6,7 @@ import type { LogSink } from '../../sink.ts'
 import type { HostLogs } from '../host-logs.ts'
 import { formatPositions, parsePositions, type Positions } from '../positions.ts'
 import { SinkHealth } from '../sink-health.ts'
-import { type SinkSpec, takesLog } from '../sinks.ts'
+import { type SinkSpec, sinkReceivesLog } from '../sinks.ts'
 import { AllLogs } from './all-logs.ts'
 import type { LogFiles } from './log-files.ts'
 import { readPosition, savePosition } from './position-file.ts'
@@ -16,14 +16,14 @@ const WRITE_MS_MAX = 30_000
  * How long a `SinkCopy` that is being stopped may take to finish sending its current page, which would
  * otherwise be sent twice. This happens when the sink's settings change, and during a handover.
  */
-const PAGE_MS = 250
+const PAGE_GRACE_MS = 250
 const CANNOT_SAVE =
   'cannot save the log shipping position; shipping continues, but some lines will be sent again after the agent restarts'
 
 /** The time limit for shipping the remaining lines after the services have exited. */
 export interface LastLines {
   readonly msMax: number
-  /** Shortens the time limit: shipping ends at most `PAGE_MS` after this signal aborts. */
+  /** Shortens the time limit: shipping ends at most `PAGE_GRACE_MS` after this signal aborts. */
   readonly hurry: AbortSignal
 }
 
@@ -55,8 +55,8 @@ export class SinkCopy {
     this.#deps = { ...deps, log: deps.log.child({ sink: sink.name }) }
   }
 
-  takes(log: string): boolean {
-    return takesLog(this.#sink, log)
+  receivesLog(log: string): boolean {
+    return sinkReceivesLog(this.#sink, log)
   }
 
   /**
@@ -69,7 +69,7 @@ export class SinkCopy {
     await makeDirectory(this.#files.directory, 0o700).catch(() => undefined) // `#save` reports the error.
     const first = this.#files
       .names()
-      .filter(log => this.takes(log))
+      .filter(log => this.receivesLog(log))
       .flatMap(log => {
         try {
           const position = this.#files.read(log, ({ generation, begin, end }) => ({
@@ -122,8 +122,8 @@ export class SinkCopy {
     const { stop, timeUp, ended } = this.#run
     const timers: Timer[] = []
     const endAfter = (ms: number) => timers.push(this.#deps.clock.after(ms, () => timeUp.abort()))
-    const hurry = () => endAfter(PAGE_MS)
-    endAfter(lastLines === undefined || lastLines.hurry.aborted ? PAGE_MS : lastLines.msMax)
+    const hurry = () => endAfter(PAGE_GRACE_MS)
+    endAfter(lastLines === undefined || lastLines.hurry.aborted ? PAGE_GRACE_MS : lastLines.msMax)
     lastLines?.hurry.addEventListener('abort', hurry)
     this.#source.isComplete = lastLines !== undefined
     stop.abort()
@@ -136,7 +136,7 @@ export class SinkCopy {
   status(): SinkStatus | undefined {
     if (this.#run === undefined || this.#source === undefined) return undefined
     const { sink, health } = this.#run
-    const backlog = this.#source.backlog(this.positions)
+    const backlog = this.#source.measureBacklog(this.positions)
     const log = this.#source.unreadableLog
     const nowMs = this.#deps.clock.nowMs()
     this.#unreadableSinceMs = log === undefined ? undefined : (this.#unreadableSinceMs ?? nowMs)

@@ -1,7 +1,7 @@
 import * as z from 'zod'
 import type { DockerClient } from '../../../../base/docker/index.ts'
 import type { ServiceSpec } from '../../spec.ts'
-import { hasSlices, sliceOf } from '../process/slices.ts'
+import { hasSlices, toSliceName } from '../process/slices.ts'
 
 const Info = z.object({ CgroupDriver: z.string().optional() })
 
@@ -9,13 +9,13 @@ const Info = z.object({ CgroupDriver: z.string().optional() })
  * Returns the systemd slice to use as the cgroup parent of an application's container. Returns
  * undefined if the service isn't an application's container, or if Docker doesn't manage cgroups
  * through systemd, as is the case with cgroups v1.
- * @throws EngineError, EngineUnreachableError
+ * @throws DockerError, DockerUnreachableError
  */
-export async function cgroupParentOf(
+export async function readCgroupParent(
   { application, image }: ServiceSpec,
-  engine: DockerClient,
+  docker: DockerClient,
 ): Promise<string | undefined> {
   if (application === undefined || image === undefined || !hasSlices()) return undefined
-  const { CgroupDriver } = await engine.ask('GET', '/info', Info)
-  return CgroupDriver === 'systemd' ? sliceOf(application) : undefined
+  const { CgroupDriver } = await docker.requestJson('GET', '/info', Info)
+  return CgroupDriver === 'systemd' ? toSliceName(application) : undefined
 }

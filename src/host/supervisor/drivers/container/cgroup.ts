@@ -8,7 +8,7 @@ import { type FSWatcher, readFileSync, watch } from 'node:fs'
 export function watchCgroup(pid: number, onDeath: () => void): () => void {
   let watcher: FSWatcher | undefined
   try {
-    const [, path] = /^0::(\/.+)$/m.exec(cgroupOf(pid)) ?? []
+    const [, path] = /^0::(\/.+)$/m.exec(readProcessCgroups(pid)) ?? []
     // On hosts that use cgroups v1, the v2 hierarchy is mounted under `unified`.
     const file = ['/sys/fs/cgroup', '/sys/fs/cgroup/unified']
       .map(root => `${root}${path}/cgroup.events`)
@@ -29,7 +29,7 @@ export function watchCgroup(pid: number, onDeath: () => void): () => void {
 }
 
 /** Returns the cgroups of a process, one per line, or an empty string if there is no such process. */
-export function cgroupOf(pid: number): string {
+export function readProcessCgroups(pid: number): string {
   try {
     return readFileSync(`/proc/${pid}/cgroup`, 'utf8')
   } catch {

@@ -18,7 +18,7 @@ const TOO_FAST =
  * agent or of Docker, copying resumes after the last line that was appended.
  */
 export class ContainerLog {
-  readonly #engine: DockerClient
+  readonly #docker: DockerClient
   readonly #path: string
   /** The path of the file that stores Docker's timestamp of the last appended line. */
   readonly #timePath: string
@@ -33,7 +33,7 @@ export class ContainerLog {
     timePath: string,
     { clock, log }: Pick<Deps, 'clock' | 'log'>,
   ) {
-    this.#engine = engine
+    this.#docker = engine
     this.#path = path
     this.#timePath = timePath
     this.#clock = clock
@@ -54,13 +54,13 @@ export class ContainerLog {
    * Copies the container's output until the container or Docker exits. As with a process, lines that
    * can't be written are dropped, because the agent would otherwise not notice the container's exit
    * while the disk is full.
-   * @throws EngineError, EngineUnreachableError
+   * @throws DockerError, DockerUnreachableError
    */
   async follow(id: string, signal: AbortSignal): Promise<void> {
-    const last = this.#lastTime()
-    const query = { follow: 1, stdout: 1, stderr: 1, timestamps: 1, since: sinceOf(last) }
+    const last = this.#readLastTimestamp()
+    const query = { follow: 1, stdout: 1, stderr: 1, timestamps: 1, since: toUnixSeconds(last) }
     const options = { query, timeoutMs: 0, signal }
-    const response = await this.#engine.stream('GET', `/containers/${id}/logs`, options)
+    const response = await this.#docker.stream('GET', `/containers/${id}/logs`, options)
     const decoder = new LogDecoder()
     let hasWarned = false
     for await (const chunk of response as AsyncIterable<Buffer>) {
@@ -88,7 +88,7 @@ export class ContainerLog {
     }
   }
 
-  #lastTime(): string {
+  #readLastTimestamp(): string {
     try {
       return readFileSync(this.#timePath, 'latin1')
     } catch (failure) {
@@ -102,6 +102,6 @@ export class ContainerLog {
  * Converts a line's timestamp to whole Unix seconds for the `since` parameter, because Podman doesn't
  * accept fractions of a second.
  */
-function sinceOf(time: string): number | undefined {
+function toUnixSeconds(time: string): number | undefined {
   return time === '' ? undefined : Math.floor(Date.parse(time) / 1000)
 }

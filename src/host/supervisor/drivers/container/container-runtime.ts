@@ -3,27 +3,27 @@ import { constants } from 'node:os'
 import { dirname } from 'node:path'
 import {
   type Deps,
-  identify,
+  identifyProcess,
   isAlive,
   messageOf,
-  portHolder,
+  describePortHolder,
   type ProcessIdentity,
   quoteLine,
   signalProcess,
   sleep,
 } from '../../../../base/tools/index.ts'
 import {
-  checkFailureOf,
+  analyzeHealthCheckFailure,
   type DockerClient,
-  EngineError,
-  inspect,
+  DockerError,
+  inspectContainer,
   type InspectedContainer,
   isMissing,
   pullImage,
   runHealthCheck,
 } from '../../../../base/docker/index.ts'
 import {
-  credentialsOf,
+  hashCredentials,
   parseMount,
   readImageId,
   type VolumeGuard,
@@ -40,16 +40,21 @@ import type {
   RuntimeDeps,
   RuntimeEvents,
 } from '../../runtime.ts'
-import { hashOf, type ServiceSpec } from '../../spec.ts'
+import { computeSpecHash, type ServiceSpec } from '../../spec.ts'
 import type { ServicePaths } from '../process/launch.ts'
 import { LogTail } from '../../../logs/index.ts'
-import { outdatedSpecOf, type ProcessRecord, RecordFile, recordOf } from '../process/record.ts'
+import {
+  findOutdatedSpec,
+  type ProcessRecord,
+  RecordFile,
+  createProcessRecord,
+} from '../process/record.ts'
 import { ContainerLog } from './container-log.ts'
-import { healthTestOf } from './create-options.ts'
-import { cgroupOf, watchCgroup } from './cgroup.ts'
-import { ipOf, recordIn } from './containers.ts'
-import { namedPathsOf, ReplicaContainers } from './replica-containers.ts'
-import { dataInVolumes, searchLayer } from './written-files.ts'
+import { toDockerHealthTest } from './create-options.ts'
+import { readProcessCgroups, watchCgroup } from './cgroup.ts'
+import { findContainerIp, parseRecordLabel } from './containers.ts'
+import { toNamedPaths, ReplicaContainers } from './replica-containers.ts'
+import { findDataInVolumes, searchLayer } from './written-files.ts'
 
 /**
  * The placeholder for a process that has not started yet, or that the agent cannot see. Its pid is 2,
@@ -63,7 +68,7 @@ const RETRY_MS = 500
  * How long to wait after a container's output ends, because Docker needs a few milliseconds to record
  * the exit status.
  */
-const END_MS = 20
+const EXIT_STATUS_DELAY_MS = 20
 /** The timeout of a kill request. Docker only responds once the container has exited. */
 const KILL_MS_MAX = 10_000
 const HEALTH_PAUSE_MS = 1_000
@@ -86,7 +91,7 @@ export class ContainerRuntime implements Runtime {
   readonly #guard: VolumeGuard
   readonly #volumeUserOf: (spec: ServiceSpec) => VolumeUser
   readonly #paths: ServicePaths
-  readonly #engine: DockerClient
+  readonly #docker: DockerClient
   readonly #deps: Deps
   readonly #events: RuntimeEvents
   readonly #recordFile: RecordFile
@@ -96,7 +101,7 @@ export class ContainerRuntime implements Runtime {
   #record: ProcessRecord | undefined
   #id: string | undefined
   /** The stopped container whose files the next start reuses. */
-  #former: InspectedContainer | undefined
+  #previousContainer: InspectedContainer | undefined
   /**
    * True from the moment the previous container is restarted until it becomes ready. A stale pid file
    * or a deleted network can prevent it from becoming ready.
@@ -119,7 +124,7 @@ export class ContainerRuntime implements Runtime {
     this.#volumeUserOf = volumeUserOf
     this.#spec = spec
     this.#paths = paths
-    this.#engine = engine
+    this.#docker = engine
     this.#deps = deps
     this.#events = events
     this.#recordFile = new RecordFile(paths.record, deps)
@@ -128,12 +133,12 @@ export class ContainerRuntime implements Runtime {
   }
 
   async find(): Promise<FoundInstance | undefined> {
-    const record = await this.#recordOfRunning()
+    const record = await this.#findRunningRecord()
     const id = record?.containerId
     if (record === undefined || id === undefined) return undefined
     this.#deps.log.info({ container: id.slice(0, 12) }, 'adopted a running container')
     const { ready: wasReady, mustRestart = false, port, published } = record
-    const outdatedSpec = outdatedSpecOf(this.#spec, record)
+    const outdatedSpec = findOutdatedSpec(this.#spec, record)
     return { instance: this.#watch(id, record), wasReady, mustRestart, port, published, outdatedSpec }
   }
 
@@ -144,36 +149,37 @@ export class ContainerRuntime implements Runtime {
     // A container is still running if someone else started it, or if Docker was unavailable when it
     // should have been stopped.
     for (const { Id } of all.filter(each => each.State.Running && containers.isOwn(each))) {
-      await this.#engine.tell('POST', `/containers/${Id}/stop`)
+      await this.#docker.execute('POST', `/containers/${Id}/stop`)
       all = await containers.list(spec)
     }
-    let former = containers.formerOf(spec, all)
+    let former = containers.findReusableContainer(spec, all)
     // Don't pull just to restart a container after a crash or a reboot, so that a failing registry
     // can't keep the service down.
     if (former === undefined || hasNewConfig || this.#hasRestartFailed) {
       const image = await this.#pull(spec, hasNewConfig, signal)
       if (hasNewConfig && former?.Image !== image) former = undefined
     }
-    this.#former = former
-    const { port = spec.port, published } = (former && recordIn(former)) ?? {}
+    this.#previousContainer = former
+    const { port = spec.port, published } = (former && parseRecordLabel(former)) ?? {}
     const ports = [port ?? [], (published ?? []).map(({ outside }) => outside)].flat()
-    const areFree = () => ports.every(each => portHolder({ ip: spec.ip, port: each }) === undefined)
+    const areFree = () =>
+      ports.every(each => describePortHolder({ ip: spec.ip, port: each }) === undefined)
     return former && !this.#hasRestartFailed && areFree() ? { port, published } : undefined
   }
 
-  async start(given: ServiceSpec, signal: AbortSignal): Promise<Instance> {
+  async start(requestedSpec: ServiceSpec, signal: AbortSignal): Promise<Instance> {
     this.#tail.finish()
-    const record = recordOf(given, NO_PROCESS)
+    const record = createProcessRecord(requestedSpec, NO_PROCESS)
     try {
-      const tagged = await readImageId(this.#engine, given.image ?? '')
-      const id = await this.#chooseImage(given, this.#former?.Image ?? tagged)
-      if (this.#former?.Image !== id) this.#former = undefined
+      const taggedImageId = await readImageId(this.#docker, requestedSpec.image ?? '')
+      const id = await this.#chooseImage(requestedSpec, this.#previousContainer?.Image ?? taggedImageId)
+      if (this.#previousContainer?.Image !== id) this.#previousContainer = undefined
       // The tag may now point to a newer image. If so, refer to the chosen image by its ID.
-      const spec = id === tagged ? given : { ...given, image: id }
-      const instance = await this.#guard.start(this.#volumeUserOf(given), () =>
-        this.#engine.starts.run(() => this.#start(spec, record, signal)),
+      const spec = id === taggedImageId ? requestedSpec : { ...requestedSpec, image: id }
+      const instance = await this.#guard.start(this.#volumeUserOf(requestedSpec), () =>
+        this.#docker.starts.run(() => this.#start(spec, record, signal)),
       )
-      void this.#noteRunning(given, instance.containerId)
+      void this.#recordVolumeUse(requestedSpec, instance.containerId)
       return instance
     } catch (cause) {
       throw new LaunchError(messageOf(cause), { cause })
@@ -182,28 +188,28 @@ export class ContainerRuntime implements Runtime {
 
   async #start(spec: ServiceSpec, record: ProcessRecord, signal: AbortSignal): Promise<Instance> {
     signal.throwIfAborted()
-    const former = this.#former
+    const former = this.#previousContainer
     try {
       const id = await this.#containers.prepare(spec, record, former, this.#hasRestartFailed)
       this.#hasRestartFailed = id === former?.Id
       this.#output.begin(id === former?.Id)
-      await this.#engine.tell('POST', `/containers/${id}/start`)
-      const instance = this.#watch(id, withContainer(record, await inspect(this.#engine, id)))
-      this.#cleaning = this.#containers.sweep(spec, id, former?.Id)
+      await this.#docker.execute('POST', `/containers/${id}/start`)
+      const instance = this.#watch(id, withContainer(record, await inspectContainer(this.#docker, id)))
+      this.#cleaning = this.#containers.removeStoppedContainers(spec, id, former?.Id)
       return instance
     } catch (failure) {
-      await this.#containers.sweep(spec)
+      await this.#containers.removeStoppedContainers(spec)
       throw failure
     }
   }
 
   async mustStopFirst(next: ServiceSpec, hasNewConfig: boolean): Promise<boolean> {
     if (this.#id === undefined) return false
-    const [container, named] = [await inspect(this.#engine, this.#id), namedPathsOf(next)]
-    if ((await dataInVolumes(container, named)).length > 0) return true
+    const [container, named] = [await inspectContainer(this.#docker, this.#id), toNamedPaths(next)]
+    if ((await findDataInVolumes(container, named)).length > 0) return true
     return (
-      recordIn(container)?.specHash === hashOf(next) &&
-      (await searchLayer(this.#engine, container, named)).data.length > 0 &&
+      parseRecordLabel(container)?.specHash === computeSpecHash(next) &&
+      (await searchLayer(this.#docker, container, named)).data.length > 0 &&
       (!hasNewConfig || (await this.#pull(next, true, this.#released.signal)) === container.Image)
     )
   }
@@ -215,7 +221,9 @@ export class ContainerRuntime implements Runtime {
     if (this.#record?.ready === true) return undefined // The previous agent already saw the check pass.
     if (this.#health !== undefined && clock.nowMs() < this.#health.untilMs) return this.#health.problem
     const { test, timeout = HEALTH_MS_MAX } = healthcheck
-    const problem = await this.#runTest(this.#id, healthTestOf(test), timeout).catch(messageOf)
+    const problem = await this.#runHealthTest(this.#id, toDockerHealthTest(test), timeout).catch(
+      messageOf,
+    )
     this.#health = { problem, untilMs: clock.nowMs() + HEALTH_PAUSE_MS }
     return problem
   }
@@ -235,15 +243,15 @@ export class ContainerRuntime implements Runtime {
     if (this.#record === undefined) return
     this.#recordFile.save({ ...this.#record, ready: wasReady, mustRestart })
     if (wasReady) this.#hasRestartFailed = false
-    if (wasReady && this.#record.specHash === hashOf(this.#spec))
-      void this.#noteRunning(this.#spec, this.#record.containerId)
+    if (wasReady && this.#record.specHash === computeSpecHash(this.#spec))
+      void this.#recordVolumeUse(this.#spec, this.#record.containerId)
   }
 
   async release({ remove, startsAgain }: ReleaseOptions): Promise<void> {
     this.#released.abort()
     await this.#recordFile.close()
     this.#tail.close()
-    if (remove && !startsAgain) await this.#containers.sweep(this.#spec)
+    if (remove && !startsAgain) await this.#containers.removeStoppedContainers(this.#spec)
     if (remove)
       for (const path of [this.#paths.record, this.#paths.engineTime]) rmSync(path, { force: true })
   }
@@ -251,12 +259,12 @@ export class ContainerRuntime implements Runtime {
   /** Pulls the service's image if necessary, and returns the ID of the image to run. */
   async #pull(spec: ServiceSpec, hasNewConfig: boolean, signal: AbortSignal): Promise<string> {
     await pullImage(
-      this.#engine,
+      this.#docker,
       spec.image ?? '',
       hasNewConfig && spec.pull_policy === 'always',
       signal,
     )
-    return await this.#chooseImage(spec, await readImageId(this.#engine, spec.image ?? ''))
+    return await this.#chooseImage(spec, await readImageId(this.#docker, spec.image ?? ''))
   }
 
   async #chooseImage(spec: ServiceSpec, id: string | undefined): Promise<string> {
@@ -269,15 +277,15 @@ export class ContainerRuntime implements Runtime {
    * Records that a container is using the application's volumes, and for a database, which image it
    * runs. Never rejects, because a full disk must not stop a database.
    */
-  async #noteRunning(spec: ServiceSpec, containerId = ''): Promise<void> {
+  async #recordVolumeUse(spec: ServiceSpec, containerId = ''): Promise<void> {
     if (spec.application === undefined || !spec.mounts?.length) return
     try {
-      const { Image: id } = await inspect(this.#engine, containerId)
+      const { Image: id } = await inspectContainer(this.#docker, containerId)
       const image = spec.isDatabase ? { name: spec.image ?? '', id } : undefined
-      await this.#guard.noteRunning(
+      await this.#guard.recordRunningService(
         this.#volumeUserOf(spec),
         image,
-        credentialsOf(spec, readSecrets(spec)),
+        hashCredentials(spec, readSecrets(spec)),
       )
     } catch (failure) {
       this.#deps.log.warn({ reason: messageOf(failure) }, 'cannot record which image uses a volume')
@@ -288,7 +296,7 @@ export class ContainerRuntime implements Runtime {
    * Returns the record of this service's running container, if there is one. Docker is only queried if
    * the saved process can't be confirmed to be alive, because Docker can hang for a long time.
    */
-  async #recordOfRunning(): Promise<ProcessRecord | undefined> {
+  async #findRunningRecord(): Promise<ProcessRecord | undefined> {
     const saved = this.#recordFile.read()
     if (saved?.containerId !== undefined && isAlive(saved)) return saved
     try {
@@ -301,8 +309,8 @@ export class ContainerRuntime implements Runtime {
       const running = found.find(({ Id, State }) => State.Running || Id === runId)
       if (running === undefined) return undefined
       const isSaved = saved?.pid === running.State.Pid
-      const record = isSaved ? saved : recordIn(running)
-      return withContainer(record ?? recordOf(this.#spec, NO_PROCESS), running)
+      const record = isSaved ? saved : parseRecordLabel(running)
+      return withContainer(record ?? createProcessRecord(this.#spec, NO_PROCESS), running)
     } catch (failure) {
       this.#deps.log.warn({ reason: messageOf(failure) }, "cannot list a service's containers")
       // Trust the record, because an agent in a container can never see the process.
@@ -314,7 +322,7 @@ export class ContainerRuntime implements Runtime {
     const { pid, containerIp } = record
     this.#record = record
     this.#id = id
-    void this.#reportEnd(id, record)
+    void this.#reportExit(id, record)
     return {
       id: `${id}-${pid}`,
       pid,
@@ -324,15 +332,15 @@ export class ContainerRuntime implements Runtime {
     }
   }
 
-  async #reportEnd(id: string, mainProcess: ProcessRecord): Promise<void> {
+  async #reportExit(id: string, mainProcess: ProcessRecord): Promise<void> {
     const stopWatching = watchCgroup(mainProcess.pid, () => this.#events.ending())
-    const reason = await this.#untilEnded(id, mainProcess)
+    const reason = await this.#waitForExit(id, mainProcess)
     stopWatching()
     // `#signalDirectly` may already have reported the exit.
-    if (reason !== undefined && this.#record === mainProcess) this.#onEnd(reason)
+    if (reason !== undefined && this.#record === mainProcess) this.#onExit(reason)
   }
 
-  #onEnd(reason: ServiceReason): void {
+  #onExit(reason: ServiceReason): void {
     this.#id = undefined
     this.#record = undefined
     this.#health = undefined
@@ -346,17 +354,17 @@ export class ContainerRuntime implements Runtime {
    * restart by someone else also counts as an exit, because the container's IP address can change.
    * @returns undefined if `release` is called first
    */
-  async #untilEnded(id: string, mainProcess: ProcessIdentity): Promise<ServiceReason | undefined> {
+  async #waitForExit(id: string, mainProcess: ProcessIdentity): Promise<ServiceReason | undefined> {
     const { signal } = this.#released
-    const hasEnded = () => mainProcess.startTime !== '' && !isAlive(mainProcess)
+    const hasExited = () => mainProcess.startTime !== '' && !isAlive(mainProcess)
     let isOutputComplete = false // Once true, any further output would belong to a later process.
-    for (let pauseMs = END_MS; !signal.aborted; pauseMs = RETRY_MS) {
+    for (let pauseMs = EXIT_STATUS_DELAY_MS; !signal.aborted; pauseMs = RETRY_MS) {
       try {
         // Ignore errors, because Docker can still report the exit even if it can't read the log.
-        isOutputComplete ||= await this.#output.follow(id, signal).then(hasEnded, () => false)
+        isOutputComplete ||= await this.#output.follow(id, signal).then(hasExited, () => false)
         if (signal.aborted) break
-        const { State } = await inspect(this.#engine, id)
-        if (!State.Running) return reasonOf(State)
+        const { State } = await inspectContainer(this.#docker, id)
+        if (!State.Running) return toExitReason(State)
         if (State.Pid !== mainProcess.pid) return { code: 'exited', status: undefined }
       } catch (failure) {
         if (isMissing(failure)) return { code: 'exited', status: undefined } // Someone removed the container.
@@ -378,10 +386,10 @@ export class ContainerRuntime implements Runtime {
     while (this.#record === record && !this.#released.signal.aborted) {
       try {
         const options = { query: { signal }, timeoutMs: KILL_MS_MAX }
-        return await this.#engine.tell('POST', `/containers/${id}/kill`, options)
+        return await this.#docker.execute('POST', `/containers/${id}/kill`, options)
       } catch (failure) {
         // The container is no longer running.
-        if (failure instanceof EngineError && failure.status < 500) return
+        if (failure instanceof DockerError && failure.status < 500) return
         if (this.#record !== record) return
         if (clock.nowMs() >= untilMs) return this.#signalDirectly(id, signal)
         log.warn({ signal, reason: messageOf(failure) }, 'cannot signal a container; trying again')
@@ -409,20 +417,24 @@ export class ContainerRuntime implements Runtime {
         'cannot stop a container; it is still running',
       )
     }
-    if (signal === 'SIGKILL') this.#onEnd({ code: 'killed', signal: 'SIGKILL' })
+    if (signal === 'SIGKILL') this.#onExit({ code: 'killed', signal: 'SIGKILL' })
   }
 
   /**
    * Runs a health check in the container. Returns a description of the problem, or undefined if the
    * check passes.
    */
-  async #runTest(id: string, test: readonly string[], timeoutMs: number): Promise<string | undefined> {
+  async #runHealthTest(
+    id: string,
+    test: readonly string[],
+    timeoutMs: number,
+  ): Promise<string | undefined> {
     if (test[0] === 'NONE') return undefined
     const signal = AbortSignal.timeout(timeoutMs)
     try {
-      const result = await runHealthCheck(this.#engine, id, test, signal)
+      const result = await runHealthCheck(this.#docker, id, test, signal)
       if (result.ExitCode === 0) return undefined
-      const { cannotRun, lastLine } = checkFailureOf(result)
+      const { cannotRun, lastLine } = analyzeHealthCheckFailure(result)
       return cannotRun
         ? `its health check cannot run: ${quoteLine(lastLine) ?? 'no output'}. Fix or remove the check`
         : `its health check exited with status ${result.ExitCode}`
@@ -447,19 +459,20 @@ function readSecrets({ volumes = [], applicationFolder }: ServiceSpec): Record<s
 /** Returns a copy of `record` with the container's ID, main process and IP address added. */
 function withContainer(record: ProcessRecord, container: InspectedContainer): ProcessRecord {
   const { Id, State } = container
-  const known = { ...record, isContainer: true, containerId: Id }
+  const baseRecord = { ...record, isContainer: true, containerId: Id }
   // If the agent itself runs in a container, this pid may belong to a different process, and the
   // container's IP address may be unreachable.
-  const identity = cgroupOf(State.Pid).includes(Id) ? identify(State.Pid) : undefined
-  if (identity === undefined) return { ...known, ...NO_PROCESS, pid: State.Pid, containerIp: undefined }
-  return { ...known, ...identity, containerIp: ipOf(container) }
+  const identity = readProcessCgroups(State.Pid).includes(Id) ? identifyProcess(State.Pid) : undefined
+  if (identity === undefined)
+    return { ...baseRecord, ...NO_PROCESS, pid: State.Pid, containerIp: undefined }
+  return { ...baseRecord, ...identity, containerIp: findContainerIp(container) }
 }
 
 /**
  * Converts a container's final state to the reason for its exit. An exit status of 128 plus a signal
  * number means that the program was killed by that signal.
  */
-function reasonOf({ ExitCode, OOMKilled }: InspectedContainer['State']): ServiceReason {
+function toExitReason({ ExitCode, OOMKilled }: InspectedContainer['State']): ServiceReason {
   if (OOMKilled) return { code: 'out-of-memory' }
   const signal = Object.entries(constants.signals).find(([, number]) => 128 + number === ExitCode)?.[0]
   return signal === undefined ? { code: 'exited', status: ExitCode } : { code: 'killed', signal }

@@ -25,16 +25,16 @@ export const ASIDE_PREFIX = 'aside.'
  * Returns the key of the instance that currently owns a container. The key is taken from the
  * container's name if possible, because a container can be renamed but its labels can't change.
  */
-export function keyOf({ Name, Config }: InspectedContainer): string {
+export function parseInstanceKey({ Name, Config }: InspectedContainer): string {
   const { [LABELS.service]: key = '', [LABELS.options]: options } = Config.Labels ?? {}
   return (options && /^\/?(.+)-[0-9a-f]+$/.exec(Name)?.[1]) || key
 }
 
-export function recordIn({ Config }: InspectedContainer): ProcessRecord | undefined {
+export function parseRecordLabel({ Config }: InspectedContainer): ProcessRecord | undefined {
   return parseRecord(Config.Labels?.[LABELS.record] ?? '')
 }
 
-export function ipOf({ NetworkSettings }: InspectedContainer): string | undefined {
+export function findContainerIp({ NetworkSettings }: InspectedContainer): string | undefined {
   const addresses = Object.values(NetworkSettings?.Networks ?? {}).map(network => network.IPAddress)
   return [NetworkSettings?.IPAddress, ...addresses].find(Boolean)
 }
@@ -51,7 +51,7 @@ export function isAside({ Name }: InspectedContainer): boolean {
  * Returns the anonymous volumes that Docker created for the `VOLUME` instructions of a container's
  * image.
  */
-export function anonymousVolumesOf({ Mounts, HostConfig }: InspectedContainer) {
+export function listAnonymousVolumes({ Mounts, HostConfig }: InspectedContainer) {
   const named = (HostConfig.Binds ?? []).map(bind => parseMount(bind).volume)
   return Mounts.filter(({ Name }) => /^[0-9a-f]{64}$/.test(Name) && !named.includes(Name))
 }
@@ -60,15 +60,15 @@ export function anonymousVolumesOf({ Mounts, HostConfig }: InspectedContainer) {
  * Removes a stopped container and its anonymous volumes. Docker keeps any volume that another container
  * still uses.
  * @param kept the names of volumes to keep in any case
- * @throws EngineError, EngineUnreachableError
+ * @throws DockerError, DockerUnreachableError
  */
 export async function removeContainer(
-  engine: DockerClient,
+  docker: DockerClient,
   container: InspectedContainer,
   kept: readonly string[] = [],
 ): Promise<void> {
-  await engine.tell('DELETE', `/containers/${container.Id}`).catch(ignoreMissing)
-  for (const { Name } of anonymousVolumesOf(container))
+  await docker.execute('DELETE', `/containers/${container.Id}`).catch(ignoreMissing)
+  for (const { Name } of listAnonymousVolumes(container))
     if (!kept.includes(Name))
-      await renameOrDelete({ deleteDockerVolume: Name, docker: engine }).catch(() => undefined)
+      await renameOrDelete({ deleteDockerVolume: Name, docker }).catch(() => undefined)
 }

@@ -1,12 +1,12 @@
 import { expect, test } from 'vitest'
 import { service } from '../../schema.ts'
-import { replicasOf, type ServiceSpec, specOf, withFreePorts } from '../../spec.ts'
-import { createOptions } from './create-options.ts'
+import { buildReplicaSpecs, type ServiceSpec, buildServiceSpec, withFreePorts } from '../../spec.ts'
+import { buildCreateOptions } from './create-options.ts'
 
 const specFrom = (settings: object): ServiceSpec =>
-  specOf('web', service.parse({ image: 'shop:2', ...settings }), '10.0.0.2')
+  buildServiceSpec('web', service.parse({ image: 'shop:2', ...settings }), '10.0.0.2')
 const optionsFor = (settings: object) =>
-  createOptions(
+  buildCreateOptions(
     withFreePorts(specFrom(settings), () => 20_000),
     {},
   )
@@ -29,7 +29,7 @@ test("a host port that is published explicitly becomes the service's port", () =
   const spec = specFrom({ pool: 'web', port: 80, ports: ['127.0.0.1:5353:53/udp', '8080:80'] })
   expect(spec).toMatchObject({ port: 8080, containerPort: 80, hasAutoPort: false })
   expect(
-    createOptions(
+    buildCreateOptions(
       withFreePorts(spec, () => 0),
       {},
     ),
@@ -97,9 +97,9 @@ test("each replica has its own name, and is also reachable under the service's n
     scale: { per_host: 3 },
     networks: ['shop'],
   })
-  const specs = replicasOf('web', settings, '10.0.0.2')
+  const specs = buildReplicaSpecs('web', settings, '10.0.0.2')
   expect(specs.map(({ name }) => name)).toEqual(['web', 'web.2', 'web.3'])
-  expect(createOptions(specs[2] as ServiceSpec, {})).toMatchObject({
+  expect(buildCreateOptions(specs[2] as ServiceSpec, {})).toMatchObject({
     NetworkingConfig: { EndpointsConfig: { shop: { Aliases: ['web', 'web-3'] } } },
   })
 })

@@ -1,7 +1,7 @@
 import { isWildcard } from '../../../../base/tools/index.ts'
-import { withExec } from '../../../volumes/index.ts'
-import { oomScoreOf, type ServiceSpec, variablesOf } from '../../spec.ts'
-import { wordsOf } from '../../words.ts'
+import { addExecToServerCommand } from '../../../volumes/index.ts'
+import { chooseOomScore, type ServiceSpec, mergeEnvVariables } from '../../spec.ts'
+import { splitCommandLine } from '../../words.ts'
 
 type Healthcheck = NonNullable<ServiceSpec['healthcheck']>
 
@@ -16,49 +16,51 @@ const LOG_FILES = { 'max-size': '10m', 'max-file': '2' }
  * @param slice the systemd slice to use as the container's cgroup parent
  * @param inherited the anonymous volumes to take over from earlier containers
  */
-export function createOptions(
+export function buildCreateOptions(
   spec: ServiceSpec,
   labels: Readonly<Record<string, string>>,
   slice?: string,
   inherited: readonly { readonly volume: string; readonly path: string }[] = [],
 ) {
   const { image, entrypoint, user, cwd, healthcheck, networks = [], containerPort } = spec
-  const command = withExec(wordsOf(spec.command))
+  const command = addExecToServerCommand(splitCommandLine(spec.command))
   const variables = {
     ...(containerPort !== undefined && { PORT: String(containerPort) }),
-    ...variablesOf(spec),
+    ...mergeEnvVariables(spec),
   }
   const [network = 'bridge'] = networks
-  const ports = publishedPorts(spec)
+  const ports = listPortBindings(spec)
   return {
     Image: image,
     ...(command.length > 0 && { Cmd: command }),
-    ...(entrypoint !== undefined && { Entrypoint: withExec(wordsOf(entrypoint)) }),
+    ...(entrypoint !== undefined && {
+      Entrypoint: addExecToServerCommand(splitCommandLine(entrypoint)),
+    }),
     ...(user !== undefined && { User: user }),
     ...(cwd !== undefined && { WorkingDir: cwd }),
-    ...(healthcheck !== undefined && { Healthcheck: healthcheckOf(healthcheck) }),
+    ...(healthcheck !== undefined && { Healthcheck: toDockerHealthcheck(healthcheck) }),
     Env: Object.entries(variables).map(([name, value]) => `${name}=${value}`),
     Labels: { ...spec.labels, ...labels },
     ExposedPorts: Object.fromEntries(ports.map(({ inside }) => [inside, {}])),
     HostConfig: {
       Init: true, // Reaps orphans, and lets a program without a SIGTERM handler exit at once.
       RestartPolicy: { Name: 'no' }, // The agent handles restarts.
-      OomScoreAdj: oomScoreOf(spec),
+      OomScoreAdj: chooseOomScore(spec),
       LogConfig: { Type: 'json-file', Config: LOG_FILES },
       Binds: spec.volumes ?? [],
       ...(inherited.length > 0 && {
         Mounts: inherited.map(({ volume, path }) => ({ Type: 'volume', Source: volume, Target: path })),
       }),
       NetworkMode: network,
-      PortBindings: bindingsOf(ports),
+      PortBindings: toDockerPortBindings(ports),
       ...(spec.mem_limit !== undefined && { Memory: spec.mem_limit, MemorySwap: spec.mem_limit }),
       ...(spec.cpus !== undefined && { NanoCpus: Math.round(spec.cpus * 1e9) }),
       ...(spec.pids_limit !== undefined && { PidsLimit: spec.pids_limit }),
       ...(slice !== undefined && { CgroupParent: slice }),
-      ...securityOptionsOf(spec),
+      ...buildSecurityOptions(spec),
     },
     ...(networks.length > 0 && {
-      NetworkingConfig: { EndpointsConfig: { [network]: { Aliases: aliasesOf(spec) } } },
+      NetworkingConfig: { EndpointsConfig: { [network]: { Aliases: listNetworkAliases(spec) } } },
     }),
   }
 }
@@ -68,7 +70,7 @@ export function createOptions(
  * capability, because it would let one container take over another's address on the same bridge through
  * ARP spoofing.
  */
-export function securityOptionsOf({
+export function buildSecurityOptions({
   application,
   no_new_privileges,
 }: Pick<ServiceSpec, 'application' | 'no_new_privileges'>) {
@@ -84,15 +86,16 @@ export function securityOptionsOf({
  * network. The replica `web.2` gets `web` and `web-2`, because `web.2` isn't a valid host name. An
  * application's service is also reachable under its name in `muster.yaml`.
  */
-export function aliasesOf({ name, replicaOf, application }: ServiceSpec): readonly string[] {
-  const own = application === undefined ? [] : [(replicaOf ?? name).slice(application.length + 1)]
-  return [...(replicaOf === undefined ? [name] : [replicaOf, name.replace('.', '-')]), ...own]
+export function listNetworkAliases({ name, replicaOf, application }: ServiceSpec): readonly string[] {
+  const shortNames =
+    application === undefined ? [] : [(replicaOf ?? name).slice(application.length + 1)]
+  return [...(replicaOf === undefined ? [name] : [replicaOf, name.replace('.', '-')]), ...shortNames]
 }
 
-function healthcheckOf({ test, interval, timeout, retries, start_period }: Healthcheck): object {
+function toDockerHealthcheck({ test, interval, timeout, retries, start_period }: Healthcheck): object {
   const nanoseconds = (ms: number | undefined) => (ms === undefined ? undefined : ms * 1e6)
   return {
-    Test: healthTestOf(test),
+    Test: toDockerHealthTest(test),
     Interval: nanoseconds(interval),
     Timeout: nanoseconds(timeout),
     StartPeriod: nanoseconds(start_period),
@@ -112,7 +115,7 @@ interface Binding {
  * Lists the container's port bindings. Public ports are published on all addresses. Other `ports` are
  * published on the service's IP address, and also on 127.0.0.1 for the host's own processes.
  */
-function publishedPorts(spec: ServiceSpec): Binding[] {
+function listPortBindings(spec: ServiceSpec): Binding[] {
   const { published = [], public_ports = [], port, containerPort, ip } = spec
   const bind = (inside: string, outside: number, ips: readonly string[]) => {
     const isPublic = public_ports.some(open => open.port === outside && inside.endsWith(open.protocol))
@@ -136,7 +139,7 @@ function publishedPorts(spec: ServiceSpec): Binding[] {
  * Groups the bindings by container port, because one container port can be published on several host
  * ports.
  */
-function bindingsOf(ports: readonly Binding[]): object {
+function toDockerPortBindings(ports: readonly Binding[]): object {
   const bindings: Record<string, object[]> = {}
   for (const { inside, ip, port } of ports)
     (bindings[inside] ??= []).push({ HostIp: ip, HostPort: port })
@@ -146,6 +149,6 @@ function bindingsOf(ports: readonly Binding[]): object {
 /**
  * Converts `healthcheck.test` from Compose's form, a string or a list, to the list that Docker expects.
  */
-export function healthTestOf(test: string | readonly string[]): readonly string[] {
+export function toDockerHealthTest(test: string | readonly string[]): readonly string[] {
   return typeof test === 'string' ? ['CMD-SHELL', test] : test
 }

@@ -8,21 +8,21 @@ import {
 } from '../../../../base/docker/index.ts'
 import { type Deps, messageOf } from '../../../../base/tools/index.ts'
 import { type NamedPaths, parseMount } from '../../../volumes/index.ts'
-import { hashOf, PRE_DEPLOY_SUFFIX, SECOND_SUFFIX, type ServiceSpec } from '../../spec.ts'
+import { computeSpecHash, PRE_DEPLOY_SUFFIX, SECOND_SUFFIX, type ServiceSpec } from '../../spec.ts'
 import type { ProcessRecord } from '../process/record.ts'
-import { cgroupParentOf } from './cgroup-parent.ts'
+import { readCgroupParent } from './cgroup-parent.ts'
 import {
-  anonymousVolumesOf,
+  listAnonymousVolumes,
   hasRun,
   isAside,
-  keyOf,
+  parseInstanceKey,
   LABELS,
-  recordIn,
+  parseRecordLabel,
   removeContainer,
 } from './containers.ts'
-import { aliasesOf, createOptions } from './create-options.ts'
-import { makeNetwork } from './networks.ts'
-import { dataInVolumes, searchLayer } from './written-files.ts'
+import { listNetworkAliases, buildCreateOptions } from './create-options.ts'
+import { ensureNetwork } from './networks.ts'
+import { findDataInVolumes, searchLayer } from './written-files.ts'
 
 /**
  * Creates and removes the containers of one replica, preserving the data that Docker and Compose would
@@ -30,7 +30,7 @@ import { dataInVolumes, searchLayer } from './written-files.ts'
  * anonymous volume that holds data. Methods throw Docker's errors unless stated otherwise.
  */
 export class ReplicaContainers {
-  readonly #engine: DockerClient
+  readonly #docker: DockerClient
   readonly #agent: string
   readonly #key: string
   readonly #deps: Deps
@@ -40,7 +40,7 @@ export class ReplicaContainers {
    * @param agent the supervisor's directory, which identifies this agent's containers
    */
   constructor(engine: DockerClient, agent: string, key: string, deps: Deps) {
-    this.#engine = engine
+    this.#docker = engine
     this.#agent = agent
     this.#key = key
     this.#deps = deps
@@ -51,19 +51,24 @@ export class ReplicaContainers {
     const filters = [name, name + SECOND_SUFFIX].map(key => ({
       label: [`${LABELS.agent}=${this.#agent}`, `${LABELS.service}=${key}`],
     }))
-    return (await listContainers(this.#engine, ...filters)).filter(container => !isAside(container))
+    return (await listContainers(this.#docker, ...filters)).filter(container => !isAside(container))
   }
 
   isOwn(container: InspectedContainer): boolean {
-    return keyOf(container) === this.#key
+    return parseInstanceKey(container) === this.#key
   }
 
   /**
    * Returns the container that most recently ran with these settings, provided that it has stopped. A
    * `pre_deploy` container is never reused.
    */
-  formerOf(spec: ServiceSpec, all: readonly InspectedContainer[]): InspectedContainer | undefined {
-    const former = all.find(each => hasRun(each) && recordIn(each)?.specHash === hashOf(spec))
+  findReusableContainer(
+    spec: ServiceSpec,
+    all: readonly InspectedContainer[],
+  ): InspectedContainer | undefined {
+    const former = all.find(
+      each => hasRun(each) && parseRecordLabel(each)?.specHash === computeSpecHash(spec),
+    )
     return former?.State.Running || spec.name.endsWith(PRE_DEPLOY_SUFFIX) ? undefined : former
   }
 
@@ -78,23 +83,25 @@ export class ReplicaContainers {
     former: InspectedContainer | undefined,
     mustRenew: boolean,
   ): Promise<string> {
-    const engine = this.#engine
-    const ended = (await this.list(spec)).filter(each => hasRun(each) && !each.State.Running)
-    const slice = await cgroupParentOf(spec, engine)
-    const options = createHash('sha256')
-      .update(JSON.stringify(createOptions({ ...spec, image: '' }, {}, slice)))
+    const docker = this.#docker
+    const stopped = (await this.list(spec)).filter(each => hasRun(each) && !each.State.Running)
+    const slice = await readCgroupParent(spec, docker)
+    const optionsDigest = createHash('sha256')
+      .update(JSON.stringify(buildCreateOptions({ ...spec, image: '' }, {}, slice)))
       .digest('hex')
     // The name gets a random suffix, because two instances of a service can run at the same time.
     const name = `${this.#key}-${Math.floor(this.#deps.random.float() * 16 ** 6).toString(16)}`
-    if (former?.Config.Labels?.[LABELS.options] === options && !mustRenew) {
-      const own = anonymousVolumesOf(former).map(({ Name }) => Name)
-      const later = ended.slice(
+    if (former?.Config.Labels?.[LABELS.options] === optionsDigest && !mustRenew) {
+      const formerVolumes = listAnonymousVolumes(former).map(({ Name }) => Name)
+      const later = stopped.slice(
         0,
-        ended.findIndex(({ Id }) => Id === former.Id),
+        stopped.findIndex(({ Id }) => Id === former.Id),
       )
-      if ((await inheritedFrom(later, spec)).every(({ volume }) => own.includes(volume))) {
+      if (
+        (await findInheritedVolumes(later, spec)).every(({ volume }) => formerVolumes.includes(volume))
+      ) {
         if (!this.isOwn(former))
-          await engine.tell('POST', `/containers/${former.Id}/rename`, { query: { name } })
+          await docker.execute('POST', `/containers/${former.Id}/rename`, { query: { name } })
         return former.Id
       }
     }
@@ -102,10 +109,10 @@ export class ReplicaContainers {
       [LABELS.agent]: this.#agent,
       [LABELS.service]: this.#key,
       [LABELS.record]: JSON.stringify(record),
-      [LABELS.options]: options,
+      [LABELS.options]: optionsDigest,
     }
-    const body = createOptions(spec, labels, slice, await inheritedFrom(ended, spec))
-    const id = await createContainer(engine, spec, name, body)
+    const body = buildCreateOptions(spec, labels, slice, await findInheritedVolumes(stopped, spec))
+    const id = await createContainer(docker, spec, name, body)
     if (former !== undefined) await this.#copyData(spec, former, id)
     return id
   }
@@ -116,7 +123,7 @@ export class ReplicaContainers {
    *   containers are removed
    * @param copied the ID of the container whose data was copied to the successor
    */
-  async sweep(spec: ServiceSpec, successor?: string, copied?: string): Promise<void> {
+  async removeStoppedContainers(spec: ServiceSpec, successor?: string, copied?: string): Promise<void> {
     try {
       const all = await this.list(spec)
       const next = all.find(({ Id }) => Id === successor)
@@ -145,29 +152,30 @@ export class ReplicaContainers {
   ): Promise<void> {
     const inherited = (container.HostConfig.Mounts ?? []).flatMap(({ Source }) => Source ?? [])
     if (!hasRun(container) || spec.name.endsWith(PRE_DEPLOY_SUFFIX))
-      return await removeContainer(this.#engine, container, inherited)
-    const named = namedPathsOf(spec)
-    const volumes = (await dataInVolumes(container, named)).map(({ volume }) => volume)
+      return await removeContainer(this.#docker, container, inherited)
+    const named = toNamedPaths(spec)
+    const volumes = (await findDataInVolumes(container, named)).map(({ volume }) => volume)
     if (volumes.some(volume => !next?.Mounts.some(({ Name }) => Name === volume))) return
     const isReplaced = isCopied || (next !== undefined && spec.application === undefined)
     if (!isReplaced) {
-      const { data, scratch } = await searchLayer(this.#engine, container, named)
+      const { data, scratch } = await searchLayer(this.#docker, container, named)
       // After a deploy, even caches and logs are kept for a week. After a plain restart they aren't,
       // because the old containers would pile up.
-      const isRestart = next !== undefined && recordIn(container)?.specHash === hashOf(spec)
+      const isRestart =
+        next !== undefined && parseRecordLabel(container)?.specHash === computeSpecHash(spec)
       const awaitsDeploy = spec.application !== undefined && !spec.isRun && !isRestart
       if (data.length > 0 || (awaitsDeploy && scratch.length > 0)) return
     }
-    await removeContainer(this.#engine, container, volumes)
+    await removeContainer(this.#docker, container, volumes)
   }
 
   async #copyData(spec: ServiceSpec, from: InspectedContainer, to: string): Promise<void> {
-    const { data: written } = await searchLayer(this.#engine, from, namedPathsOf(spec))
+    const { data: written } = await searchLayer(this.#docker, from, toNamedPaths(spec))
     for (const path of written.flatMap(each => (each.kind === 'file' ? each.files : each.path))) {
-      const body = await this.#engine.stream('GET', `/containers/${from.Id}/archive`, {
+      const body = await this.#docker.stream('GET', `/containers/${from.Id}/archive`, {
         query: { path },
       })
-      await this.#engine.tell('PUT', `/containers/${to}/archive`, {
+      await this.#docker.execute('PUT', `/containers/${to}/archive`, {
         query: { path: posix.dirname(path) },
         body,
       })
@@ -177,21 +185,24 @@ export class ReplicaContainers {
 
 /** Creates a container, connects it to all of its networks, and returns its ID. */
 async function createContainer(
-  engine: DockerClient,
+  docker: DockerClient,
   spec: ServiceSpec,
   name: string,
   body: object,
 ): Promise<string> {
-  for (const network of spec.networks ?? []) await makeNetwork(engine, network)
-  const { Id } = await engine.ask('POST', '/containers/create', Created, { query: { name }, body })
+  for (const network of spec.networks ?? []) await ensureNetwork(docker, network)
+  const { Id } = await docker.requestJson('POST', '/containers/create', Created, {
+    query: { name },
+    body,
+  })
   for (const network of spec.networks?.slice(1) ?? [])
-    await engine.tell('POST', `/networks/${encodeURIComponent(network)}/connect`, {
-      body: { Container: Id, EndpointConfig: { Aliases: aliasesOf(spec) } },
+    await docker.execute('POST', `/networks/${encodeURIComponent(network)}/connect`, {
+      body: { Container: Id, EndpointConfig: { Aliases: listNetworkAliases(spec) } },
     })
   return Id
 }
 
-export function namedPathsOf({ ephemeral = [] }: ServiceSpec): NamedPaths {
+export function toNamedPaths({ ephemeral = [] }: ServiceSpec): NamedPaths {
   return { kept: [], ephemeral }
 }
 
@@ -199,10 +210,10 @@ export function namedPathsOf({ ephemeral = [] }: ServiceSpec): NamedPaths {
  * Returns the anonymous volumes that a new container should inherit from `containers`: the newest
  * volume with data for each path at which `spec` doesn't mount anything.
  */
-async function inheritedFrom(containers: readonly InspectedContainer[], spec: ServiceSpec) {
+async function findInheritedVolumes(containers: readonly InspectedContainer[], spec: ServiceSpec) {
   const taken = (spec.volumes ?? []).map(volume => parseMount(volume).target)
   const all = (
-    await Promise.all(containers.map(each => dataInVolumes(each, namedPathsOf(spec))))
+    await Promise.all(containers.map(each => findDataInVolumes(each, toNamedPaths(spec))))
   ).flat()
   return all.filter(
     each => !taken.includes(each.path) && all.find(({ path }) => path === each.path) === each,

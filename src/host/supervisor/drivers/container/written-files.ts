@@ -10,7 +10,7 @@ import {
 import {
   AppDirectory,
   classifyPath,
-  directoriesAbove,
+  listParentDirectories,
   type FileEntry,
   findSqliteFiles,
   groupData,
@@ -19,11 +19,11 @@ import {
   type NamedPaths,
   parseMount,
   runsServerAt,
-  writable,
+  filterWritableMounts,
   type WrittenGroup,
   type WrittenPath,
 } from '../../../volumes/index.ts'
-import { anonymousVolumesOf, recordIn } from './containers.ts'
+import { listAnonymousVolumes, parseRecordLabel } from './containers.ts'
 
 const Changes = z.array(z.object({ Path: z.string(), Kind: z.int() })).nullable()
 const ADDED = 1
@@ -36,14 +36,14 @@ const CODE_DIRECTORY = /\/(app|src|dist|public|html|conf(ig|\.d)?|db|database|pr
 /**
  * The maximum number of files to look up through Docker, because each request takes a few milliseconds.
  */
-const QUESTIONS_MAX = 100
+const FILE_LOOKUPS_MAX = 100
 /**
  * Limits how many of a volume's cache and temporary files are checked for a SQLite header. The limit is
  * the total length of their paths.
  */
 const SCRATCH_LENGTH_MAX = 4_000_000
 /** The time within which Docker is expected to populate a new volume from the image. */
-const FILL_MS = 60_000
+const POPULATE_MS_MAX = 60_000
 
 /**
  * Finds the data in a container's anonymous volumes and in its writable layer.
@@ -55,17 +55,17 @@ export async function findContainerData(
   named: NamedPaths,
 ) {
   const { data } = await searchLayer(docker, container, named)
-  return [...(await dataInVolumes(container, named)), ...data]
+  return [...(await findDataInVolumes(container, named)), ...data]
 }
 
 /**
  * Returns the container's anonymous volumes that hold data. A volume that the agent can't read is
  * assumed to hold data, unless its path is a temporary one.
  */
-export async function dataInVolumes(container: InspectedContainer, given: NamedPaths) {
-  const named = withOwnPaths(container, given)
+export async function findDataInVolumes(container: InspectedContainer, configuredPaths: NamedPaths) {
+  const named = resolveContainerPaths(container, configuredPaths)
   const found: (WrittenPath & { volume: string })[] = []
-  for (const { Name: volume, Source, Destination: path } of anonymousVolumesOf(container)) {
+  for (const { Name: volume, Source, Destination: path } of listAnonymousVolumes(container)) {
     const isInherited = container.HostConfig.Mounts?.some(mount => mount.Source === volume)
     const isWritten = isInherited ? () => true : (entry: FileEntry) => wasWritten(entry, container)
     // Search each kept subdirectory separately, because the new settings may keep only part of the
@@ -96,18 +96,18 @@ export async function dataInVolumes(container: InspectedContainer, given: NamedP
 export async function searchLayer(
   docker: DockerClient,
   container: InspectedContainer,
-  given: NamedPaths,
+  configuredPaths: NamedPaths,
 ) {
   const { Id, Mounts, Config } = container
-  const named = withOwnPaths(container, given)
-  const changes = (await docker.ask('GET', `/containers/${Id}/changes`, Changes)) ?? []
+  const named = resolveContainerPaths(container, configuredPaths)
+  const changes = (await docker.requestJson('GET', `/containers/${Id}/changes`, Changes)) ?? []
   const parents = new Set(changes.map(({ Path }) => posix.dirname(Path)))
   const added = new Set(changes.flatMap(({ Path, Kind }) => (Kind === ADDED ? Path : [])))
   const targets = Mounts.map(({ Destination }) => Destination)
   const leaves = changes
     .flatMap(({ Path, Kind }) => (Kind === DELETED || parents.has(Path) ? [] : Path))
     .filter(path => !path.endsWith('/docker-init') && !targets.some(target => isWithin(target, path)))
-  const taken = new Set([Config.WorkingDir, ...targets.flatMap(directoriesAbove)])
+  const taken = new Set([Config.WorkingDir, ...targets.flatMap(listParentDirectories)])
   const chooseDirectory = (directories: readonly string[]) =>
     directories.find(
       each =>
@@ -118,11 +118,11 @@ export async function searchLayer(
   const scratch = leaves.filter(path => classifyPath(path, named) === 'scratch')
   const databases = await findDatabases(docker, container, scratch)
   const groups = groupData(leaves, new Set(databases), named, chooseDirectory)
-  let questions = 0
+  let lookups = 0
   const data: WrittenGroup[] = []
   for (const group of groups)
     for (const example of group.files) {
-      const isUnchecked = ++questions > QUESTIONS_MAX
+      const isUnchecked = ++lookups > FILE_LOOKUPS_MAX
       const bytes = isUnchecked ? undefined : await readFileSize(docker, Id, example)
       if (!isUnchecked && bytes === undefined) continue
       data.push({ ...group, example, bytes })
@@ -136,15 +136,15 @@ export async function searchLayer(
  * @returns `directories`, keyed by their path prefix in the container, and the `files` that can only be
  *   read through Docker, with their sizes in bytes
  */
-export async function scratchPlacesOf(
+export async function findScratchLocations(
   docker: DockerClient,
   container: InspectedContainer,
   named: NamedPaths,
 ) {
   const directories: Record<string, AppDirectory> = {}
-  for (const { Source, Destination } of anonymousVolumesOf(container))
+  for (const { Source, Destination } of listAnonymousVolumes(container))
     directories[`${Destination}/`] = new AppDirectory(Source)
-  const layer = layerOf(container)
+  const layer = findWritableLayer(container)
   if (layer !== undefined) return { directories: { '/': layer, ...directories }, files: [] }
   const { scratch } = await searchLayer(docker, container, named)
   return { directories, files: await readFileSizes(docker, container.Id, scratch) }
@@ -154,12 +154,14 @@ export async function scratchPlacesOf(
  * Adapts the configured paths to a specific container. Adds the `ephemeral` paths with which the
  * container was started, and removes the `kept` paths at which it already has a writable mount.
  */
-export function withOwnPaths(
+export function resolveContainerPaths(
   container: InspectedContainer,
   { kept, ephemeral }: NamedPaths,
 ): NamedPaths {
-  const all = [...ephemeral, ...(recordIn(container)?.ephemeral ?? [])]
-  const mounted = writable(container.HostConfig.Binds?.map(parseMount)).map(({ target }) => target)
+  const all = [...ephemeral, ...(parseRecordLabel(container)?.ephemeral ?? [])]
+  const mounted = filterWritableMounts(container.HostConfig.Binds?.map(parseMount)).map(
+    ({ target }) => target,
+  )
   return {
     kept: kept.filter(path => !mounted.includes(path)),
     ephemeral: all.map(path => posix.resolve('/', container.Config.WorkingDir ?? '', path)),
@@ -198,7 +200,9 @@ async function findExamples(
  */
 function wasWritten({ modifiedMs, changedMs }: FileEntry, container: InspectedContainer): boolean {
   const createdMs = Date.parse(container.Created)
-  return modifiedMs > createdMs || changedMs > Math.min(startedAtMs(container), createdMs + FILL_MS)
+  return (
+    modifiedMs > createdMs || changedMs > Math.min(startedAtMs(container), createdMs + POPULATE_MS_MAX)
+  )
 }
 
 /** Returns the `paths` whose files start with a SQLite header. */
@@ -207,7 +211,7 @@ async function findDatabases(
   container: InspectedContainer,
   paths: readonly string[],
 ) {
-  const layer = layerOf(container)
+  const layer = findWritableLayer(container)
   const found = layer && (await findSqliteFiles(layer, paths).catch(() => undefined))
   if (found) return found
   const databases: string[] = []
@@ -227,19 +231,19 @@ async function findDatabases(
  * Returns the host directory that holds a container's writable layer. Only the overlay2 storage driver
  * reports it, so the result is undefined for other drivers.
  */
-function layerOf({ GraphDriver }: InspectedContainer): AppDirectory | undefined {
+function findWritableLayer({ GraphDriver }: InspectedContainer): AppDirectory | undefined {
   const path = GraphDriver?.Data?.UpperDir
   return path ? new AppDirectory(path) : undefined
 }
 
 /**
- * Returns the regular files among `paths`, with their sizes. At most `QUESTIONS_MAX` paths are checked,
+ * Returns the regular files among `paths`, with their sizes. At most `FILE_LOOKUPS_MAX` paths are checked,
  * shortest first, and `.pyc` files are skipped.
  */
 async function readFileSizes(docker: DockerClient, id: string, paths: readonly string[]) {
   const likely = paths.filter(path => !path.endsWith('.pyc')).sort((a, b) => a.length - b.length)
   const files: { path: string; bytes: number }[] = []
-  for (const path of likely.slice(0, QUESTIONS_MAX)) {
+  for (const path of likely.slice(0, FILE_LOOKUPS_MAX)) {
     const bytes = await readFileSize(docker, id, path)
     if (bytes !== undefined) files.push({ path, bytes })
   }

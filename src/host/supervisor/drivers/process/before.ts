@@ -6,19 +6,19 @@ import {
   type Clock,
   type FileLock,
   findAccount,
-  foreignEntriesOf,
-  identify,
-  lockHolders,
+  listNonRootWritableEntries,
+  identifyProcess,
+  findLockHolders,
   messageOf,
   signalGroup,
   signalProcess,
   type Timer,
   waitForLock,
 } from '../../../../base/tools/index.ts'
-import { pathsOfRootStep } from '../../command-paths.ts'
+import { listRootStepPaths } from '../../command-paths.ts'
 import { LaunchError } from '../../errors.ts'
-import { type BeforeStep, type ServiceSpec, stepSpecOf } from '../../spec.ts'
-import { commandFor } from './command.ts'
+import { type BeforeStep, type ServiceSpec, buildBeforeStepSpec } from '../../spec.ts'
+import { buildSpawnCommand } from './command.ts'
 import type { ServicePaths } from './launch.ts'
 
 /** The delay between SIGTERM and SIGKILL for a step that timed out or was aborted. */
@@ -36,7 +36,7 @@ export async function runBefore(
   signal: AbortSignal,
 ): Promise<void> {
   for (const [index, step] of (spec.before ?? []).entries()) {
-    const problem = await problemOf(spec, step, paths, clock, signal).catch(
+    const problem = await runStep(spec, step, paths, clock, signal).catch(
       (failure: unknown) => `cannot start: ${messageOf(failure)}`,
     )
     if (signal.aborted) throw new LaunchError('it was stopped before it started')
@@ -47,31 +47,31 @@ export async function runBefore(
 /**
  * Runs one step. Returns the reason why it failed, or undefined if the service may continue to start.
  */
-async function problemOf(
+async function runStep(
   spec: ServiceSpec,
   step: BeforeStep,
   paths: ServicePaths,
   clock: Clock,
   signal: AbortSignal,
 ): Promise<string | undefined> {
-  const { file, args, options, killScope } = commandFor(stepSpecOf(spec, step))
-  const lock = await lockAfterLastStep(paths.stepLock, step, clock, signal)
+  const { file, args, options, killScope } = buildSpawnCommand(buildBeforeStepSpec(spec, step))
+  const lock = await acquireStepLock(paths.stepLock, step, clock, signal)
   using _ = { [Symbol.dispose]: () => lock.release({ remove: true }) }
   signal.throwIfAborted()
-  const danger = dangerOf(spec, step)
+  const danger = findPrivilegeEscalation(spec, step)
   if (danger !== undefined) return danger
   const log = openSync(paths.log, 'a', 0o600)
   using _log = { [Symbol.dispose]: () => closeSync(log) }
   const child = spawn(file, args, { ...options, stdio: ['ignore', log, log, lock.fd] })
-  const identity = child.pid === undefined ? undefined : identify(child.pid)
+  const identity = child.pid === undefined ? undefined : identifyProcess(child.pid)
   let killTimer: Timer | undefined
-  const end = () => {
+  const terminate = () => {
     if (identity === undefined || killTimer !== undefined) return
     signalGroup(identity, 'SIGTERM')
     killTimer = clock.after(KILL_MS, () => void signalGroup(identity, 'SIGKILL'))
   }
-  const timer = clock.after(step.timeout, end)
-  signal.addEventListener('abort', end, { once: true })
+  const timer = clock.after(step.timeout, terminate)
+  signal.addEventListener('abort', terminate, { once: true })
   try {
     const [status, killedBy] = (await once(child, 'exit')) as [number | null, string | null]
     if (killTimer !== undefined)
@@ -84,7 +84,7 @@ async function problemOf(
   } finally {
     timer.cancel()
     killTimer?.cancel()
-    signal.removeEventListener('abort', end)
+    signal.removeEventListener('abort', terminate)
     // Kill any processes that the step left in the background.
     if (identity !== undefined) signalGroup(identity, 'SIGKILL')
     killScope()
@@ -96,11 +96,14 @@ async function problemOf(
  * This check already ran when the configuration was loaded, but an earlier step may have changed the
  * owner of a directory since then.
  */
-function dangerOf({ user }: ServiceSpec, { command, as_root }: BeforeStep): string | undefined {
+function findPrivilegeEscalation(
+  { user }: ServiceSpec,
+  { command, as_root }: BeforeStep,
+): string | undefined {
   const account = as_root && user !== undefined ? findAccount(user) : undefined
   if (account === undefined || account.uid === 0) return undefined
-  const entry = pathsOfRootStep(command)
-    .flatMap(foreignEntriesOf)
+  const entry = listRootStepPaths(command)
+    .flatMap(listNonRootWritableEntries)
     .find(foreign => canChange(account, foreign))
   return (
     entry &&
@@ -114,7 +117,7 @@ function dangerOf({ user }: ServiceSpec, { command, as_root }: BeforeStep): stri
  * must not run at once.
  * @throws if the earlier step doesn't finish in time, after killing it
  */
-async function lockAfterLastStep(
+async function acquireStepLock(
   path: string,
   { timeout }: BeforeStep,
   clock: Clock,
@@ -122,6 +125,7 @@ async function lockAfterLastStep(
 ): Promise<FileLock> {
   const lock = await waitForLock(path, timeout, clock, signal)
   if (lock !== undefined) return lock
-  for (const holder of lockHolders(path).map(identify)) if (holder) signalProcess(holder, 'SIGKILL')
+  for (const holder of findLockHolders(path).map(identifyProcess))
+    if (holder) signalProcess(holder, 'SIGKILL')
   throw new Error('a step that was started by a previous agent did not finish, and was killed')
 }

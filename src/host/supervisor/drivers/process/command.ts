@@ -1,9 +1,14 @@
 import { randomBytes } from 'node:crypto'
 import { statSync } from 'node:fs'
-import { commandAs, findAccount, systemProgram, withOomScore } from '../../../../base/tools/index.ts'
+import {
+  buildRunAsPrefix,
+  findAccount,
+  findSystemProgram,
+  buildOomScorePrefix,
+} from '../../../../base/tools/index.ts'
 import { LaunchError } from '../../errors.ts'
-import { argvOf, oomScoreOf, type ServiceSpec, variablesOf } from '../../spec.ts'
-import { findScopes, getsScope, inScope, killScopes } from './slices.ts'
+import { buildArgv, chooseOomScore, type ServiceSpec, mergeEnvVariables } from '../../spec.ts'
+import { findScopes, runsInScope, buildScopePrefix, killScopes } from './slices.ts'
 import { enterLayer } from './writable-layer.ts'
 
 /** The arguments of `spawn`. */
@@ -21,7 +26,7 @@ interface CommandOptions {
   /** The command's `oom_score_adj`. Defaults to the service's score. */
   readonly oomScore?: number
   /**
-   * The label of the command's systemd scope (see `inScope`). Defaults to the service's name with a
+   * The label of the command's systemd scope (see `buildScopePrefix`). Defaults to the service's name with a
    * random suffix.
    */
   readonly label?: string
@@ -58,24 +63,29 @@ const WITHOUT_SIGPIPE = ['/bin/sh', '-c', 'trap "" PIPE; exec "$@"', 'muster'] a
  * modify all three (docs/decisions/0018).
  * @throws LaunchError if the user or the directory doesn't exist, or any error from `enterLayer`
  */
-export function commandFor(spec: ServiceSpec, given: CommandOptions = {}): SpawnCommand {
-  const { oomScore = oomScoreOf(spec), label = `${spec.name}-${randomBytes(3).toString('hex')}` } =
-    given
+export function buildSpawnCommand(spec: ServiceSpec, overrides: CommandOptions = {}): SpawnCommand {
+  const { oomScore = chooseOomScore(spec), label = `${spec.name}-${randomBytes(3).toString('hex')}` } =
+    overrides
   const withLimits = [
-    ...inScope(spec, label, given.cpuWeight),
-    ...(oomScore === undefined ? [] : withOomScore(oomScore)),
+    ...buildScopePrefix(spec, label, overrides.cpuWeight),
+    ...(oomScore === undefined ? [] : buildOomScorePrefix(oomScore)),
   ]
   const killScope = () => {
-    if (getsScope(spec)) killScopes(findScopes({ application: spec.application, label }))
+    if (runsInScope(spec)) killScopes(findScopes({ application: spec.application, label }))
   }
   const { user, cwd, port, writableLayer } = spec
   if (cwd !== undefined && writableLayer === undefined && isMissing(cwd))
     throw new LaunchError(`the directory ${cwd} is missing. Create it, or change \`cwd\``)
-  const argv = spec.ignore_sigpipe ? ([...WITHOUT_SIGPIPE, ...argvOf(spec)] as const) : argvOf(spec)
-  const own = { ...(port !== undefined && { PORT: String(port) }), ...variablesOf(spec) }
+  const argv = spec.ignore_sigpipe
+    ? ([...WITHOUT_SIGPIPE, ...buildArgv(spec)] as const)
+    : buildArgv(spec)
+  const serviceVariables = {
+    ...(port !== undefined && { PORT: String(port) }),
+    ...mergeEnvVariables(spec),
+  }
   if (user === undefined) {
     const [file = '', ...args] = [...withLimits, ...argv]
-    const env = { ...DEFAULT_VARIABLES, ...process.env, ...own }
+    const env = { ...DEFAULT_VARIABLES, ...process.env, ...serviceVariables }
     return {
       file,
       args,
@@ -98,7 +108,7 @@ export function commandFor(spec: ServiceSpec, given: CommandOptions = {}): Spawn
     USER: name,
     LOGNAME: name,
     ...layer?.env,
-    ...own,
+    ...serviceVariables,
   }
   // Pass the environment variables as V0, V1 and so on, so that they can't affect the wrappers that run
   // as root. `env -S` unpacks them later, so that no value appears on a command line.
@@ -111,9 +121,9 @@ export function commandFor(spec: ServiceSpec, given: CommandOptions = {}): Spawn
   const [file = '', ...args] = [
     ...withLimits,
     ...(layer?.command ?? []),
-    ...commandAs(ids, { noNewPrivileges }),
+    ...buildRunAsPrefix(ids, { noNewPrivileges }),
     ...(cwd === undefined ? [] : [...IN_DIRECTORY, cwd]),
-    systemProgram('env'),
+    findSystemProgram('env'),
     '-S',
     unpack,
     ...(argv[0].includes('=') ? AS_PROGRAM : []),

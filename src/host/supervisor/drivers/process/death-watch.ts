@@ -75,7 +75,7 @@ export class DeathWatch {
    * Returns true if the process is certainly still running. This check costs a tenth as much as
    * `isAlive`, which matters with 100 services.
    */
-  #hasMemory(): boolean {
+  #isCertainlyRunning(): boolean {
     try {
       if (this.#statm !== undefined)
         return readSync(this.#statm, FIRST_BYTE, 0, 1, 0) === 1 && FIRST_BYTE[0] !== 0x30
@@ -89,7 +89,7 @@ export class DeathWatch {
 
   #poll(): void {
     this.#timer?.cancel()
-    if (!this.#hasMemory() && !isAlive(this.#identity)) {
+    if (!this.#isCertainlyRunning() && !isAlive(this.#identity)) {
       this.close()
       return this.#onDeath()
     }

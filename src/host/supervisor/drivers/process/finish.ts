@@ -2,10 +2,10 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { closeSync, openSync } from 'node:fs'
 import { constants } from 'node:os'
-import { type Clock, identify, signalGroup } from '../../../../base/tools/index.ts'
+import { type Clock, identifyProcess, signalGroup } from '../../../../base/tools/index.ts'
 import type { ServiceReason } from '../../reason.ts'
 import type { ServiceSpec } from '../../spec.ts'
-import { commandFor } from './command.ts'
+import { buildSpawnCommand } from './command.ts'
 
 /**
  * Runs the `finish` command of a service that has exited. Its output goes to the service's log.
@@ -21,12 +21,12 @@ export async function runFinish(
   clock: Clock,
   signal: AbortSignal,
 ): Promise<number | null> {
-  const argv = [...command, ...statusOf(reason), spec.name]
-  const { file, args, options, killScope } = commandFor({ ...spec, command: argv })
+  const argv = [...command, ...toFinishArguments(reason), spec.name]
+  const { file, args, options, killScope } = buildSpawnCommand({ ...spec, command: argv })
   const log = openSync(logPath, 'a', 0o600)
   try {
     const child = spawn(file, args, { ...options, stdio: ['ignore', log, log] })
-    const identity = child.pid === undefined ? undefined : identify(child.pid)
+    const identity = child.pid === undefined ? undefined : identifyProcess(child.pid)
     const kill = () => void (identity && signalGroup(identity, 'SIGKILL'))
     const timer = clock.after(timeout, kill)
     signal.addEventListener('abort', kill, { once: true })
@@ -42,7 +42,7 @@ export async function runFinish(
  * Returns the first two arguments of the `finish` command, as in s6: the exit status (256 if the
  * service was killed by a signal), and the signal number (otherwise 0).
  */
-function statusOf(reason: ServiceReason): [string, string] {
+function toFinishArguments(reason: ServiceReason): [string, string] {
   if (reason.code === 'killed') {
     const signals: Readonly<Record<string, number>> = constants.signals
     return ['256', String(signals[reason.signal])]

@@ -19,27 +19,27 @@ import {
   type Clock,
   type FileLock,
   isRoot,
-  lockHolders,
+  findLockHolders,
   messageOf,
   type ProcessIdentity,
   readProcess,
   readRegularFile,
   waitForLock,
 } from '../../../../base/tools/index.ts'
-import { needsStatus } from '../../ends.ts'
+import { needsExitStatus } from '../../ends.ts'
 import { LaunchError } from '../../errors.ts'
-import { argvOf, type ServiceSpec } from '../../spec.ts'
-import { commandFor } from './command.ts'
-import { scopeLabelFor, withMark } from './leftovers.ts'
+import { buildArgv, type ServiceSpec } from '../../spec.ts'
+import { buildSpawnCommand } from './command.ts'
+import { computeScopeLabel, withMark } from './leftovers.ts'
 import { shimCommand, startUnderShim } from './shim.ts'
-import { getsScope } from './slices.ts'
+import { runsInScope } from './slices.ts'
 
 export interface ServicePaths {
   readonly record: string
   readonly lock: string
   /** The file that is locked while a `before` step runs. */
   readonly stepLock: string
-  /** The path of the service's `EndFile`. */
+  /** The path of the service's `ExitFile`. */
   readonly end: string
   readonly log: string
   readonly fifo: string
@@ -86,8 +86,10 @@ export async function launch(spec: ServiceSpec, paths: ServicePaths, clock: Cloc
     return fd
   }
   try {
-    const { file, args, options, uid } = commandFor(spec, { label: scopeLabelFor(paths.lock) })
-    const hasShim = needsStatus(spec.restart)
+    const { file, args, options, uid } = buildSpawnCommand(spec, {
+      label: computeScopeLabel(paths.lock),
+    })
+    const hasShim = needsExitStatus(spec.restart)
     // Check the program first, because the wrappers around it would only exit with status 127. Skip
     // this if the service has a `user`, because root must not read that user's files.
     if (spec.user === undefined) await assertCanRun(spec, options.env['PATH'])
@@ -114,13 +116,13 @@ export async function launch(spec: ServiceSpec, paths: ServicePaths, clock: Cloc
     while (fd !== undefined && stdio.length < fd) stdio.push('ignore')
     // This may renumber the FIFO and the lock, whose descriptor numbers don't matter.
     if (fd !== undefined) stdio.splice(fd, 0, open(paths.ready, 'w'))
-    const [program = file, ...words] = [
+    const [program = file, ...programArgs] = [
       ...(hasShim ? shimCommand(paths.status) : []),
-      ...(spec.keepWhenChanged === true || getsScope(spec) ? [] : withMark(paths.lock)),
+      ...(spec.keepWhenChanged === true || runsInScope(spec) ? [] : withMark(paths.lock)),
       file,
       ...args,
     ]
-    const child = spawn(program, words, { ...options, stdio })
+    const child = spawn(program, programArgs, { ...options, stdio })
     if (child.pid === undefined) throw (await once(child, 'error'))[0] // `spawn` failed.
     // This works even if the process has exited, because it is still a zombie.
     const stat = readProcess(child.pid)
@@ -135,7 +137,9 @@ export async function launch(spec: ServiceSpec, paths: ServicePaths, clock: Cloc
   } catch (cause) {
     if (cause instanceof LaunchError) throw cause
     const directory = spec.cwd === undefined ? '' : ` (in ${spec.cwd})`
-    throw new LaunchError(`cannot start ${argvOf(spec)[0]}${directory}: ${messageOf(cause)}`, { cause })
+    throw new LaunchError(`cannot start ${buildArgv(spec)[0]}${directory}: ${messageOf(cause)}`, {
+      cause,
+    })
   } finally {
     for (const fd of opened) closeSync(fd) // The child process has its own copies.
   }
@@ -154,13 +158,15 @@ export function stdoutPath({ stdoutLog }: ServiceSpec, { log }: ServicePaths): s
  * clearer message than the kernel, which reports "no such file" in both cases.
  */
 async function assertCanRun(spec: ServiceSpec, searchPath = '/usr/bin:/bin'): Promise<void> {
-  const [name] = argvOf(spec)
+  const [name] = buildArgv(spec)
   const cwd = spec.cwd ?? '.'
-  const folders = name.includes('/') ? [''] : searchPath.split(':')
-  const found = folders.map(folder => resolve(cwd, folder, name)).filter(path => existsSync(path))
-  const [program] = found
+  const directories = name.includes('/') ? [''] : searchPath.split(':')
+  const candidates = directories
+    .map(directory => resolve(cwd, directory, name))
+    .filter(path => existsSync(path))
+  const [program] = candidates
   if (program === undefined) throw new Error('there is no such program (ENOENT)')
-  if (found.length > 1) return // Skip the checks, because the first executable match will be used.
+  if (candidates.length > 1) return // Skip the checks, because the first executable match will be used.
   accessSync(program, constants.X_OK)
   const text = await readRegularFile(program, SCRIPT_BYTES_MAX).catch(() => '')
   const [, interpreter] = /^#![ \t]*([^ \t\n]{1,255})/.exec(text) ?? []
@@ -181,7 +187,7 @@ async function makeFifo(path: string): Promise<void> {
 async function takeLock(path: string, clock: Clock): Promise<FileLock> {
   const lock = await waitForLock(path, LOCK_WAIT_MS, clock)
   if (lock !== undefined) return lock
-  const holders = lockHolders(path).join(', ') || 'a process owned by another user'
+  const holders = findLockHolders(path).join(', ') || 'a process owned by another user'
   throw new LaunchError(
     `the service is already running: ${holders} holds the lock ${path}. Stop that process, and the agent will start the service`,
   )

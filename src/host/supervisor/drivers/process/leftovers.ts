@@ -10,13 +10,13 @@ import { createHash } from 'node:crypto'
 import { closeSync, constants, existsSync, openSync, readFileSync, readSync, statSync } from 'node:fs'
 import { basename } from 'node:path'
 import {
-  identify,
+  identifyProcess,
   isWorkingPrefix,
-  lockHolders,
+  findLockHolders,
   processIds,
-  readProc,
+  tryProcAccess,
   signalProcess,
-  systemProgram,
+  findSystemProgram,
 } from '../../../../base/tools/index.ts'
 import type { ServiceSpec } from '../../spec.ts'
 import { findScopes, hasSlices, killScopes } from './slices.ts'
@@ -28,7 +28,7 @@ const SEARCHES_MAX = 10
  * Returns the label for the systemd scopes of the service that has this lock file. It includes a hash
  * of the path, so that two agents on one host use different labels.
  */
-export function scopeLabelFor(lockPath: string): string {
+export function computeScopeLabel(lockPath: string): string {
   return `${basename(lockPath, '.lock')}-${createHash('sha256').update(lockPath).digest('hex').slice(0, 6)}`
 }
 
@@ -36,7 +36,7 @@ export function scopeLabelFor(lockPath: string): string {
  * Returns the RLIMIT_LOCKS value that marks the processes of the service that has this lock file, or
  * undefined if the file is missing. The value stays the same across restarts of the agent.
  */
-export function markFor(lockPath: string): number | undefined {
+export function computeProcessMark(lockPath: string): number | undefined {
   const file = statSync(lockPath, { throwIfNoEntry: false })
   if (file === undefined) return undefined
   return createHash('sha256').update(`${file.dev} ${file.ino} ${lockPath}`).digest().readUIntBE(0, 6)
@@ -47,7 +47,7 @@ export function markFor(lockPath: string): number | undefined {
  * empty if `prlimit` doesn't work on this host.
  */
 export function withMark(lockPath: string): string[] {
-  const prefix = [systemProgram('prlimit'), `--locks=${markFor(lockPath)}:`, '--']
+  const prefix = [findSystemProgram('prlimit'), `--locks=${computeProcessMark(lockPath)}:`, '--']
   return isWorkingPrefix(prefix) ? prefix : []
 }
 
@@ -55,8 +55,8 @@ export function withMark(lockPath: string): string[] {
  * Returns a process's soft RLIMIT_LOCKS value, which identifies its service. Returns undefined if the
  * limit is unlimited or the process is gone.
  */
-export function markOf(pid: number): number | undefined {
-  const limits = readProc('', () => readFileSync(`/proc/${pid}/limits`, 'utf8'))
+export function readProcessMark(pid: number): number | undefined {
+  const limits = tryProcAccess('', () => readFileSync(`/proc/${pid}/limits`, 'utf8'))
   const digits = /^Max file locks +(\d+)/m.exec(limits)?.[1]
   return digits === undefined ? undefined : Number(digits)
 }
@@ -66,8 +66,8 @@ export function killLeftovers(
   { application }: ServiceSpec,
   paths: { readonly lock: string; readonly fifo: string },
 ): void {
-  killScopes(findScopes({ application, label: scopeLabelFor(paths.lock) }))
-  if (application === undefined || !hasSlices()) killMarked(markFor(paths.lock))
+  killScopes(findScopes({ application, label: computeScopeLabel(paths.lock) }))
+  if (application === undefined || !hasSlices()) killMarked(computeProcessMark(paths.lock))
   // `su` and `sudo` can reset the limit that serves as the mark.
   if (existsSync(paths.lock)) killLockHolders(paths)
 }
@@ -80,7 +80,7 @@ function killMarked(mark: number | undefined): void {
   if (mark === undefined) return
   const killed = new Set<number>()
   for (let search = 0; search < SEARCHES_MAX; search++) {
-    const found = processIds().filter(pid => !killed.has(pid) && markOf(pid) === mark)
+    const found = processIds().filter(pid => !killed.has(pid) && readProcessMark(pid) === mark)
     if (found.length === 0) break
     for (const pid of found) killed.add(pid)
     kill(found)
@@ -93,18 +93,18 @@ function killMarked(mark: number | undefined): void {
 export function killLockHolders(paths: { readonly lock: string; readonly fifo: string }): number[] {
   // Searching for lock holders reads every open file on the host, so skip it if the FIFO has no writer.
   // A process that inherited the lock also inherited the FIFO.
-  const pids = hasWriter(paths.fifo) ? lockHolders(paths.lock) : []
+  const pids = mayHaveWriter(paths.fifo) ? findLockHolders(paths.lock) : []
   kill(pids)
   return pids
 }
 
 function kill(pids: readonly number[]): void {
-  for (const identity of pids.map(identify))
+  for (const identity of pids.map(identifyProcess))
     if (identity !== undefined) signalProcess(identity, 'SIGKILL')
 }
 
 /** Returns true unless the FIFO is known to have no writer. */
-function hasWriter(fifo: string): boolean {
+function mayHaveWriter(fifo: string): boolean {
   try {
     const fd = openSync(fifo, constants.O_RDONLY | constants.O_NONBLOCK)
     using _ = { [Symbol.dispose]: () => closeSync(fd) }

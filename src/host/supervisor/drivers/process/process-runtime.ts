@@ -4,10 +4,10 @@ import { join } from 'node:path'
 import {
   bootId,
   type Deps,
-  identify,
+  identifyProcess,
   isAlive,
   lockFile,
-  lockHolders,
+  findLockHolders,
   messageOf,
   type ProcessIdentity,
   readProcess,
@@ -16,7 +16,7 @@ import {
   signalGroup,
   type Timer,
 } from '../../../../base/tools/index.ts'
-import { needsStatus } from '../../ends.ts'
+import { needsExitStatus } from '../../ends.ts'
 import { StateDirError } from '../../errors.ts'
 import type { ServiceReason } from '../../reason.ts'
 import type {
@@ -31,12 +31,18 @@ import type { Owner, ServiceSpec } from '../../spec.ts'
 import { runBefore } from './before.ts'
 import { DeathWatch } from './death-watch.ts'
 import { runFinish } from './finish.ts'
-import { killLeftovers, killLockHolders, markFor } from './leftovers.ts'
-import { reasonFromShim, takeStatus } from './shim.ts'
+import { killLeftovers, killLockHolders, computeProcessMark } from './leftovers.ts'
+import { reasonFromShim, consumeExitStatus } from './shim.ts'
 import { launch, type ServicePaths, stdoutPath } from './launch.ts'
 import { LogTail } from '../../../logs/index.ts'
 import { makeRoomForLog } from './ballast.ts'
-import { outdatedSpecOf, type ProcessRecord, readRecord, RecordFile, recordOf } from './record.ts'
+import {
+  findOutdatedSpec,
+  type ProcessRecord,
+  readRecord,
+  RecordFile,
+  createProcessRecord,
+} from './record.ts'
 import { StopSignal } from './stop-signal.ts'
 
 /**
@@ -57,8 +63,8 @@ const LEFTOVERS_WAIT_MS = 100
  */
 const launches = new JobQueue(2)
 const READY_BYTES_MAX = 2 ** 20
-const END = '.ended'
-const ENGINE_TIME = '.log.engine-time'
+const END_FILE_SUFFIX = '.ended'
+const DOCKER_TIME_SUFFIX = '.log.engine-time'
 
 /**
  * Runs one service as a process that outlives the agent. The next agent finds the process through its
@@ -120,17 +126,17 @@ export class ProcessRuntime implements Runtime {
     // If the recorded process has exited, any process that holds the lock is a leftover child, unless
     // it is a new HAProxy process.
     const mayBeUnrecorded = record === undefined || this.#spec.keepWhenChanged === true
-    const holder = mayBeUnrecorded ? await this.#lockHolder() : undefined
+    const holder = mayBeUnrecorded ? await this.#findLockHolder() : undefined
     if (holder !== undefined) return this.#adopt(holder)
     this.#mayHaveLeftovers = this.#spec.keepWhenChanged !== true
-    this.missedEnd = record && this.#missedEndOf(record)
+    this.missedEnd = record && this.#readMissedExit(record)
     // The recorded process is dead, but its children may still use the service's port.
     if (record !== undefined) signalGroup(record, 'SIGKILL')
     this.#killLeftovers()
     const { runningPid } = this.#spec
-    const identity = runningPid === undefined ? undefined : identify(runningPid)
+    const identity = runningPid === undefined ? undefined : identifyProcess(runningPid)
     if (identity === undefined) return undefined
-    return this.#adopt({ ...recordOf(this.#spec, identity), ready: true })
+    return this.#adopt({ ...createProcessRecord(this.#spec, identity), ready: true })
   }
 
   async start(spec: ServiceSpec, signal: AbortSignal): Promise<Instance> {
@@ -143,13 +149,13 @@ export class ProcessRuntime implements Runtime {
     const { child, identity, shim } = await (spec.keepWhenChanged ? start() : launches.run(start))
     this.#child = child
     this.#stopSignal = undefined
-    this.#process = { ...recordOf(spec, identity), shim }
+    this.#process = { ...createProcessRecord(spec, identity), shim }
     child.once('exit', (status, signal) => {
-      if (shim !== undefined) this.#onShimEnd(identity, status ?? undefined)
+      if (shim !== undefined) this.#onShimExit(identity, status ?? undefined)
       else if (signal === null) this.#onExit({ code: 'exited', status: status ?? undefined })
       else this.#onExit({ code: 'killed', signal })
     })
-    return this.#instanceOf(identity)
+    return this.#toInstance(identity)
   }
 
   async readyProblem(): Promise<string | undefined> {
@@ -167,7 +173,7 @@ export class ProcessRuntime implements Runtime {
     if (this.#process === undefined) return false
     // Clear the status file, so that the next agent doesn't mistake this stop for the service finishing
     // by itself.
-    if (this.#process.shim !== undefined) takeStatus(this.#paths.status)
+    if (this.#process.shim !== undefined) consumeExitStatus(this.#paths.status)
     this.#stopSignal = new StopSignal(this.#process, signal, to)
     return this.#stopSignal.send()
   }
@@ -214,27 +220,31 @@ export class ProcessRuntime implements Runtime {
    * Finds the main process by the lock file that it holds. This is needed if the previous agent was
    * killed before it saved the record.
    */
-  async #lockHolder(): Promise<ProcessRecord | undefined> {
+  async #findLockHolder(): Promise<ProcessRecord | undefined> {
     if (!existsSync(this.#paths.lock)) return undefined
     using lock = await lockFile(this.#paths.lock)
     if (lock !== undefined) return undefined // The lock was free, so no process is running.
-    const leaders = lockHolders(this.#paths.lock)
+    const leaders = findLockHolders(this.#paths.lock)
       .flatMap(pid => readProcess(pid) ?? [])
       .filter(({ pid, session }) => session === pid)
     const first = leaders.find(({ parent }) => leaders.every(({ pid }) => pid !== parent))
-    const child = leaders.find(({ parent }) => needsStatus(this.#spec.restart) && parent === first?.pid)
-    const [main, shim] = [child ?? first, child && first].map(found => found && identify(found.pid))
-    return main && { ...recordOf(this.#spec, main), shim }
+    const child = leaders.find(
+      ({ parent }) => needsExitStatus(this.#spec.restart) && parent === first?.pid,
+    )
+    const [main, shim] = [child ?? first, child && first].map(
+      found => found && identifyProcess(found.pid),
+    )
+    return main && { ...createProcessRecord(this.#spec, main), shim }
   }
 
   /**
    * Returns how a process exited while no agent was running, if its shim recorded the exit status.
    * Returns undefined if that status is out of date, for example after a reboot.
    */
-  #missedEndOf(record: ProcessRecord): ServiceReason | undefined {
-    const status = takeStatus(this.#paths.status)
+  #readMissedExit(record: ProcessRecord): ServiceReason | undefined {
+    const status = consumeExitStatus(this.#paths.status)
     const isCurrent = record.shim?.bootId === bootId() && record.mustRestart !== true
-    const isOutdated = this.#spec.isRun !== true && outdatedSpecOf(this.#spec, record) !== undefined
+    const isOutdated = this.#spec.isRun !== true && findOutdatedSpec(this.#spec, record) !== undefined
     if (status === undefined || !isCurrent || isOutdated) return undefined
     return reasonFromShim(status, this.#spec)
   }
@@ -244,12 +254,12 @@ export class ProcessRuntime implements Runtime {
     this.#process = record
     if (record.shim === undefined) this.#watchWithoutStatus(record)
     else {
-      const onDeath = () => this.#onShimEnd(record, undefined)
+      const onDeath = () => this.#onShimExit(record, undefined)
       this.#watch = new DeathWatch(record.shim, this.#paths.fifo, this.#deps.clock, onDeath)
     }
-    const outdatedSpec = outdatedSpecOf(this.#spec, record)
+    const outdatedSpec = findOutdatedSpec(this.#spec, record)
     const { ready: wasReady, port, mustRestart = false } = record
-    return { instance: this.#instanceOf(record), wasReady, outdatedSpec, port, mustRestart }
+    return { instance: this.#toInstance(record), wasReady, outdatedSpec, port, mustRestart }
   }
 
   /**
@@ -266,8 +276,8 @@ export class ProcessRuntime implements Runtime {
    * @param shimStatus the shim's exit status, which is a copy of the service's. Undefined if the shim
    *   was adopted or killed
    */
-  #onShimEnd(identity: ProcessIdentity, shimStatus: number | undefined): void {
-    const status = takeStatus(this.#paths.status) ?? shimStatus
+  #onShimExit(identity: ProcessIdentity, shimStatus: number | undefined): void {
+    const status = consumeExitStatus(this.#paths.status) ?? shimStatus
     if (isAlive(identity)) this.#watchWithoutStatus(identity)
     else this.#onExit(reasonFromShim(status, this.#spec, this.#stopSignal !== undefined))
   }
@@ -279,33 +289,33 @@ export class ProcessRuntime implements Runtime {
    */
   #onExit(reason: ServiceReason): void {
     try {
-      if (!this.#isReleased && this.#stopSignal?.passOn(reason) === true) {
+      if (!this.#isReleased && this.#stopSignal?.signalOrphans(reason) === true) {
         this.#childrenTimer = this.#deps.clock.after(CHILDREN_POLL_MS, () => this.#onExit(reason))
         return
       }
     } catch {
-      // `#end` sends a signal again, and logs the error if that fails too.
+      // `#cleanUpAfterExit` sends a signal again, and logs the error if that fails too.
     }
-    this.#end(reason)
+    this.#cleanUpAfterExit(reason)
   }
 
   /**
    * Kills the remaining child processes, because they may still be using the port, and then reports the
    * exit.
    */
-  #end(reason: ServiceReason): void {
-    const ended = this.#process
-    if (ended === undefined || this.#isReleased) return
+  #cleanUpAfterExit(reason: ServiceReason): void {
+    const exited = this.#process
+    if (exited === undefined || this.#isReleased) return
     this.#process = undefined
     this.#child = undefined
     // The load balancer manages HAProxy's processes itself.
     this.#mayHaveLeftovers = this.#spec.keepWhenChanged !== true
     let cause = reason
     try {
-      if (this.#stopSignal === undefined) cause = this.#withBackground(reason)
-      signalGroup(ended, 'SIGKILL')
+      if (this.#stopSignal === undefined) cause = this.#killBackgroundProcesses(reason)
+      signalGroup(exited, 'SIGKILL')
     } catch (failure) {
-      const fields = { pid: ended.pid, error: messageOf(failure) }
+      const fields = { pid: exited.pid, error: messageOf(failure) }
       this.#deps.log.warn(fields, "cannot kill a service's child processes")
     }
     this.#childrenTimer = this.#deps.clock.after(LEFTOVERS_WAIT_MS, () => this.#killLeftovers())
@@ -318,7 +328,7 @@ export class ProcessRuntime implements Runtime {
    * If the command has exited with status 0, kills any processes that it left in the background, and
    * adds their pids to the reason.
    */
-  #withBackground(reason: ServiceReason): ServiceReason {
+  #killBackgroundProcesses(reason: ServiceReason): ServiceReason {
     if (reason.code !== 'exited' || reason.status !== 0) return reason
     const background = killLockHolders(this.#paths)
     return background.length === 0 ? reason : { ...reason, background }
@@ -339,8 +349,8 @@ export class ProcessRuntime implements Runtime {
     }
   }
 
-  #instanceOf({ pid, startTime }: ProcessIdentity): Instance {
-    return { id: `${pid}-${startTime}`, pid, mark: markFor(this.#paths.lock) }
+  #toInstance({ pid, startTime }: ProcessIdentity): Instance {
+    return { id: `${pid}-${startTime}`, pid, mark: computeProcessMark(this.#paths.lock) }
   }
 }
 
@@ -348,7 +358,7 @@ export class ProcessRuntime implements Runtime {
  * Returns a map from the key of each recorded service to its owner, including services that have
  * exited. The owner is undefined if the record is damaged.
  */
-export function recordedOwners(stateDir: string): Map<string, Owner | undefined> {
+export function readRecordedOwners(stateDir: string): Map<string, Owner | undefined> {
   const files = readdirSync(stateDir)
   const keysWith = (suffix: string) =>
     files.filter(file => file.endsWith(suffix)).map(file => file.slice(0, -suffix.length))
@@ -357,7 +367,7 @@ export function recordedOwners(stateDir: string): Map<string, Owner | undefined>
   )
   // Some services have no record file: those that have exited, and containers whose agent was killed
   // before it could save the record.
-  for (const key of [...keysWith(ENGINE_TIME), ...keysWith(END)])
+  for (const key of [...keysWith(DOCKER_TIME_SUFFIX), ...keysWith(END_FILE_SUFFIX)])
     owners.set(key, owners.get(key) ?? 'configuration')
   return owners
 }
@@ -366,7 +376,7 @@ export function recordedOwners(stateDir: string): Map<string, Owner | undefined>
  * Returns the paths of all files that belong to the instance with this key.
  * @throws StateDirError if the FIFO's path would be too long
  */
-export function pathsOf(key: string, stateDir: string, runDir: string): ServicePaths {
+export function buildServicePaths(key: string, stateDir: string, runDir: string): ServicePaths {
   const fifo = join(runDir, `${key}.fifo`)
   if (Buffer.byteLength(fifo) > PATH_BYTES_MAX)
     throw new StateDirError(
@@ -377,11 +387,11 @@ export function pathsOf(key: string, stateDir: string, runDir: string): ServiceP
     record: `${stem}.json`,
     lock: `${stem}.lock`,
     stepLock: `${stem}.step-lock`,
-    end: `${stem}${END}`,
+    end: `${stem}${END_FILE_SUFFIX}`,
     log: `${stem}.log`,
     fifo,
     ready: join(runDir, `${key}.ready`),
     status: join(runDir, `${key}.status`),
-    engineTime: `${stem}${ENGINE_TIME}`,
+    engineTime: `${stem}${DOCKER_TIME_SUFFIX}`,
   }
 }

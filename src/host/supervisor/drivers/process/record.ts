@@ -11,13 +11,13 @@ import {
   writeFileAtomic,
 } from '../../../../base/tools/index.ts'
 import {
-  endpointOf,
-  hashOf,
+  toServiceEndpoint,
+  computeSpecHash,
   type Owner,
   placeholderSpec,
   type ServiceEndpoint,
   type ServiceSpec,
-  writtenVolumesOf,
+  listWritableVolumes,
 } from '../../spec.ts'
 import type { PublishedPort } from '../../container-schema.ts'
 import type { RuntimeDeps } from '../../runtime.ts'
@@ -146,13 +146,13 @@ export function readRecord(path: string): ProcessRecord | undefined {
   }
 }
 
-export function recordOf(spec: ServiceSpec, identity: ProcessIdentity): ProcessRecord {
+export function createProcessRecord(spec: ServiceSpec, identity: ProcessIdentity): ProcessRecord {
   const { signal: stopSignal, timeout: stopTimeoutMs } = spec.stop
-  const serves = endpointOf(spec) ?? null
+  const serves = toServiceEndpoint(spec) ?? null
   return {
     version: 1,
     ...identity,
-    specHash: hashOf(spec),
+    specHash: computeSpecHash(spec),
     ready: false,
     stopSignal,
     stopTimeoutMs,
@@ -160,7 +160,7 @@ export function recordOf(spec: ServiceSpec, identity: ProcessIdentity): ProcessR
     port: spec.hasAutoPort ? spec.port : undefined,
     registeredPort: spec.register && spec.port,
     published: spec.published,
-    volumes: writtenVolumesOf(spec),
+    volumes: listWritableVolumes(spec),
     ephemeral: spec.ephemeral,
   }
 }
@@ -169,13 +169,13 @@ export function recordOf(spec: ServiceSpec, identity: ProcessIdentity): ProcessR
  * Returns undefined if the recorded process was started with `spec`. Otherwise the process is outdated,
  * and this returns as much of its old spec as can be reconstructed from the record.
  */
-export function outdatedSpecOf(spec: ServiceSpec, record: ProcessRecord): ServiceSpec | undefined {
+export function findOutdatedSpec(spec: ServiceSpec, record: ProcessRecord): ServiceSpec | undefined {
   const { specHash, stopSignal, stopTimeoutMs, serves, port, registeredPort } = record
   // Compare the port separately, because the spec's hash doesn't include it.
   const isSamePort = spec.hasAutoPort
     ? port !== undefined
-    : serves?.port === endpointOf(spec)?.port && (registeredPort ?? spec.port) === spec.port
-  if (specHash === hashOf(spec) && isSamePort) return undefined
+    : serves?.port === toServiceEndpoint(spec)?.port && (registeredPort ?? spec.port) === spec.port
+  if (specHash === computeSpecHash(spec) && isSamePort) return undefined
   const placeholder = placeholderSpec(spec.name)
   const stop = { ...placeholder.stop, signal: stopSignal, timeout: stopTimeoutMs }
   return {

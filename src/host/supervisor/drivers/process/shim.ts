@@ -9,8 +9,12 @@ import { once } from 'node:events'
 import { readFileSync, rmSync } from 'node:fs'
 import type { Socket } from 'node:net'
 import { constants } from 'node:os'
-import { identify, type ProcessIdentity, systemProgram } from '../../../../base/tools/index.ts'
-import { isSuccess } from '../../ends.ts'
+import {
+  identifyProcess,
+  type ProcessIdentity,
+  findSystemProgram,
+} from '../../../../base/tools/index.ts'
+import { isSuccessfulExit } from '../../ends.ts'
 import type { ServiceReason } from '../../reason.ts'
 import type { ServiceSpec } from '../../spec.ts'
 
@@ -19,24 +23,34 @@ import type { ServiceSpec } from '../../spec.ts'
  * matches the shim, whose command line contains the service's command. The shim catches these signals
  * rather than ignoring them, because the service would inherit an ignored signal.
  */
-const SURVIVE = 'trap : HUP INT QUIT ABRT USR1 USR2 PIPE ALRM TERM'
+const TRAP_SIGNALS = 'trap : HUP INT QUIT ABRT USR1 USR2 PIPE ALRM TERM'
 /**
  * The shim's script. It runs the command, and writes the exit status to the status file, but only if
  * that file still exists. The shell's own messages, such as "Killed", are kept out of the log.
  */
-const SHIM = `${SURVIVE}; exec <&2 2>/dev/null; (exec "$@" 2>&1); s=$?; [ -e "$0" ] && echo $s >"$0"; exit $s`
+const SHIM = `${TRAP_SIGNALS}; exec <&2 2>/dev/null; (exec "$@" 2>&1); s=$?; [ -e "$0" ] && echo $s >"$0"; exit $s`
 /**
  * The script of the shim's child. It sends its pid to the agent, and waits for a response before it
  * runs the program. This lets the agent identify even a program that exits immediately.
  */
-const GREET = 'echo $$ >&0 && (read -r go) && exec "$@" </dev/null'
+const HANDSHAKE = 'echo $$ >&0 && (read -r go) && exec "$@" </dev/null'
 
 /**
  * Returns a command prefix that runs the following arguments under a shim. The shim's file descriptor 2
  * must be a socket.
  */
 export function shimCommand(statusPath: string): string[] {
-  return ['/bin/sh', '-c', SHIM, statusPath, systemProgram('setsid'), '/bin/sh', '-c', GREET, 'muster']
+  return [
+    '/bin/sh',
+    '-c',
+    SHIM,
+    statusPath,
+    findSystemProgram('setsid'),
+    '/bin/sh',
+    '-c',
+    HANDSHAKE,
+    'muster',
+  ]
 }
 
 /**
@@ -49,7 +63,7 @@ export async function startUnderShim(shim: ChildProcess): Promise<ProcessIdentit
   const greeting = await new Promise<unknown>(resolve => {
     socket.once('data', resolve).once('close', resolve).on('error', resolve).resume()
   })
-  const identity = Buffer.isBuffer(greeting) ? identify(Number(String(greeting))) : undefined
+  const identity = Buffer.isBuffer(greeting) ? identifyProcess(Number(String(greeting))) : undefined
   if (identity !== undefined) {
     socket.write('\n', () => socket.destroy())
     return identity
@@ -63,7 +77,7 @@ export async function startUnderShim(shim: ChildProcess): Promise<ProcessIdentit
  * Reads the exit status from the shim's status file, and deletes the file. Returns undefined if the
  * file is missing or has no status.
  */
-export function takeStatus(path: string): number | undefined {
+export function consumeExitStatus(path: string): number | undefined {
   try {
     const text = readFileSync(path, 'utf8')
     rmSync(path)
@@ -90,6 +104,6 @@ export function reasonFromShim(
   if (status === undefined || signal === undefined || listed.includes(status))
     return { code: 'exited', status }
   const killed = { code: 'killed', signal } as const
-  const isInDoubt = !wasSignalled && !listed.includes(signal) && isSuccess(restart, killed)
-  return isInDoubt ? { code: 'exited', status, orSignal: signal } : killed
+  const isAmbiguous = !wasSignalled && !listed.includes(signal) && isSuccessfulExit(restart, killed)
+  return isAmbiguous ? { code: 'exited', status, orSignal: signal } : killed
 }

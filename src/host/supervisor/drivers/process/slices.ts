@@ -7,29 +7,35 @@ import { spawnSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { basename } from 'node:path'
-import { hasCode, isRoot, readProc, sumOf, systemProgram } from '../../../../base/tools/index.ts'
+import {
+  hasCode,
+  isRoot,
+  tryProcAccess,
+  sumOf,
+  findSystemProgram,
+} from '../../../../base/tools/index.ts'
 import { hasLimits, type ServiceSpec } from '../../spec.ts'
 
 const CGROUPS = '/sys/fs/cgroup'
-const ALL = 'muster.slice'
+const ROOT_SLICE = 'muster.slice'
 /**
  * The pseudo application name for the slice of services that are defined in the agent's configuration
  * and have a resource limit. No real application can have this name.
  */
-const OF_HOST = '_host'
+const HOST_APPLICATION = '_host'
 /**
  * The default task limit of a scope, as a share of the host's maximum. It amounts to about 1,100 tasks
  * per GB of memory. This is systemd's default, so containers get the same limit.
  */
 const TASKS_MAX = '15%'
-const SYSTEMD_MS = 10_000
+const SYSTEMCTL_TIMEOUT_MS = 10_000
 
 /**
  * Returns true if this process can create systemd scopes, which requires that it runs as root, that
  * systemd is running, and that Muster's units are installed.
  */
 export function hasSlices(): boolean {
-  const isInstalled = (folder: string) => existsSync(`${folder}/systemd/system/${ALL}`)
+  const isInstalled = (directory: string) => existsSync(`${directory}/systemd/system/${ROOT_SLICE}`)
   return isRoot() && existsSync('/run/systemd/system') && ['/usr/lib', '/etc'].some(isInstalled)
 }
 
@@ -37,11 +43,11 @@ export function hasSlices(): boolean {
  * Returns the name of an application's slice. Hyphens are replaced, because systemd uses them to nest
  * slices, so `shop-staging` would end up inside `shop`.
  */
-export function sliceOf(application: string): string {
+export function toSliceName(application: string): string {
   return `muster-${application.replaceAll('-', '_')}.slice`
 }
 
-export function getsScope(spec: ServiceSpec): boolean {
+export function runsInScope(spec: ServiceSpec): boolean {
   return hasLimits(spec) && hasSlices()
 }
 
@@ -52,15 +58,15 @@ export function getsScope(spec: ServiceSpec): boolean {
  * @param cpuWeight the scope's CPU share relative to the application's other scopes, which have a
  *   weight of 100
  */
-export function inScope(spec: ServiceSpec, label: string, cpuWeight?: number): string[] {
-  if (!getsScope(spec)) return []
-  const { application = OF_HOST, name, cpus, pids_limit = TASKS_MAX } = spec
+export function buildScopePrefix(spec: ServiceSpec, label: string, cpuWeight?: number): string[] {
+  if (!runsInScope(spec)) return []
+  const { application = HOST_APPLICATION, name, cpus, pids_limit = TASKS_MAX } = spec
   return [
-    systemProgram('systemd-run'),
+    findSystemProgram('systemd-run'),
     '--scope',
     '--quiet',
     ...withoutExpansion(),
-    `--slice=${sliceOf(application)}`,
+    `--slice=${toSliceName(application)}`,
     `--unit=muster-${label}-${randomBytes(4).toString('hex')}.scope`,
     `--description=${name}`, // The default would expose the command line to every user.
     `--property=TasksMax=${pids_limit}`,
@@ -71,16 +77,19 @@ export function inScope(spec: ServiceSpec, label: string, cpuWeight?: number): s
 }
 
 /**
- * Returns the paths of the matching scopes that `inScope` created, such as
+ * Returns the paths of the matching scopes that `buildScopePrefix` created, such as
  * `muster.slice/muster-shop.slice/NAME.scope`. The scopes of containers aren't included.
  */
 export function findScopes(wanted: { application?: string | undefined; label?: string }): string[] {
   if (!hasSlices()) return []
   const { application, label } = wanted
-  const slices = application === undefined ? groupsIn(ALL) : [`${ALL}/${sliceOf(application)}`]
-  return slices.flatMap(groupsIn).filter(scope => {
-    const own = /^muster-(.+)-\w+\.scope$/.exec(basename(scope))?.[1]
-    return own !== undefined && own === (label ?? own)
+  const slices =
+    application === undefined
+      ? listChildCgroups(ROOT_SLICE)
+      : [`${ROOT_SLICE}/${toSliceName(application)}`]
+  return slices.flatMap(listChildCgroups).filter(scope => {
+    const scopeLabel = /^muster-(.+)-\w+\.scope$/.exec(basename(scope))?.[1]
+    return scopeLabel !== undefined && scopeLabel === (label ?? scopeLabel)
   })
 }
 
@@ -89,14 +98,19 @@ export function findScopes(wanted: { application?: string | undefined; label?: s
  * @returns false if the scopes had no processes
  */
 export function killScopes(scopes: readonly string[]): boolean {
-  const units = scopes.filter(scope => pidsOf(scope).length > 0).map(scope => basename(scope))
+  const units = scopes.filter(scope => readScopePids(scope).length > 0).map(scope => basename(scope))
   if (units.length === 0) return false
-  const options = { timeout: SYSTEMD_MS, env: {} }
-  const { status } = spawnSync(systemProgram('systemctl'), ['kill', '--signal=KILL', ...units], options)
+  const options = { timeout: SYSTEMCTL_TIMEOUT_MS, env: {} }
+  const { status } = spawnSync(
+    findSystemProgram('systemctl'),
+    ['kill', '--signal=KILL', ...units],
+    options,
+  )
   // `systemctl` fails if a scope has just ended or systemd is restarting, so kill the processes
   // directly.
   if (status !== 0)
-    for (const pid of scopes.flatMap(pidsOf)) readProc(false, () => process.kill(pid, 'SIGKILL'))
+    for (const pid of scopes.flatMap(readScopePids))
+      tryProcAccess(false, () => process.kill(pid, 'SIGKILL'))
   return true
 }
 
@@ -106,8 +120,8 @@ export function killScopes(scopes: readonly string[]): boolean {
  */
 export function setFrozen(scopes: readonly string[], isFrozen: boolean): void {
   for (const scope of scopes)
-    whileThere(undefined, () =>
-      writeFileSync(`${treeOf()}/${scope}/cgroup.freeze`, isFrozen ? '1' : '0', { flag: 'r+' }),
+    ignoreDeletedCgroup(undefined, () =>
+      writeFileSync(`${findCgroupRoot()}/${scope}/cgroup.freeze`, isFrozen ? '1' : '0', { flag: 'r+' }),
     )
 }
 
@@ -115,45 +129,48 @@ export function setFrozen(scopes: readonly string[], isFrozen: boolean): void {
  * Returns the scope that a process or container runs in, or undefined if it isn't in one of Muster's
  * slices.
  */
-export function scopeOf(pid: number): string | undefined {
+export function readProcessScope(pid: number): string | undefined {
   return /:\/(muster\.slice\/[^/\n]+\/[^/\n]+\.scope)$/m.exec(readText(`/proc/${pid}/cgroup`))?.[1]
 }
 
-export function pidsOf(scope: string): number[] {
-  return (readText(`${treeOf()}/${scope}/cgroup.procs`).match(/^[1-9]\d*/gm) ?? []).map(Number)
+export function readScopePids(scope: string): number[] {
+  return (readText(`${findCgroupRoot()}/${scope}/cgroup.procs`).match(/^[1-9]\d*/gm) ?? []).map(Number)
 }
 
 /**
  * Returns the bytes of memory that a scope uses and that the kernel can't reclaim, including tmpfs and
  * swap. Returns undefined if the kernel doesn't track the scope's memory.
  */
-export function memoryOf(scope: string): number | undefined {
-  const read = (file: string) => readText(`${treeOf('memory')}/${scope}/memory.${file}`)
+export function readScopeMemory(scope: string): number | undefined {
+  const read = (file: string) => readText(`${findCgroupRoot('memory')}/${scope}/memory.${file}`)
   const stat = read('stat')
   if (stat === '') return undefined
-  const bytesOf = (key: string) => Number(new RegExp(`^${key} (\\d+)`, 'm').exec(stat)?.[1] ?? 0)
-  const ofKernel = Math.max(0, bytesOf('kernel') - bytesOf('slab_reclaimable')) + bytesOf('sock')
-  const inSwap = bytesOf('swap') + Number(read('swap.current'))
-  return bytesOf('(?:anon|rss)') + bytesOf('shmem') + ofKernel + inSwap
+  const parseBytes = (key: string) => Number(new RegExp(`^${key} (\\d+)`, 'm').exec(stat)?.[1] ?? 0)
+  const kernelBytes =
+    Math.max(0, parseBytes('kernel') - parseBytes('slab_reclaimable')) + parseBytes('sock')
+  const swapBytes = parseBytes('swap') + Number(read('swap.current'))
+  return parseBytes('(?:anon|rss)') + parseBytes('shmem') + kernelBytes + swapBytes
 }
 
 /**
  * Returns the total CPU time that an application's slice has used, and its current memory usage. Both
  * are undefined if the application has no slice.
- * @param bytesOf measures the memory of the given processes. It is the fallback if the kernel doesn't
+ * @param measureBytes measures the memory of the given processes. It is the fallback if the kernel doesn't
  *   track a scope's memory
  */
 export function readSliceUsage(
   application: string,
-  bytesOf: (pids: readonly number[]) => number,
+  measureBytes: (pids: readonly number[]) => number,
 ): {
   cpuMs: number | undefined
   memoryBytes: number | undefined
 } {
-  const slice = `${ALL}/${sliceOf(application)}`
-  const micros = /^usage_usec (\d+)/.exec(readText(`${treeOf()}/${slice}/cpu.stat`))?.[1]
+  const slice = `${ROOT_SLICE}/${toSliceName(application)}`
+  const micros = /^usage_usec (\d+)/.exec(readText(`${findCgroupRoot()}/${slice}/cpu.stat`))?.[1]
   const nanos = readText(`${CGROUPS}/cpuacct/${slice}/cpuacct.usage`)
-  const sizes = groupsIn(slice).map(scope => memoryOf(scope) ?? bytesOf(pidsOf(scope)))
+  const sizes = listChildCgroups(slice).map(
+    scope => readScopeMemory(scope) ?? measureBytes(readScopePids(scope)),
+  )
   return {
     cpuMs: micros ? Number(micros) / 1e3 : nanos ? Number(nanos) / 1e6 : undefined,
     memoryBytes: sizes.length === 0 ? undefined : sumOf(sizes, bytes => bytes),
@@ -164,8 +181,8 @@ export function readSliceUsage(
  * Counts the processes and threads in a slice or scope. Returns undefined if the kernel doesn't count
  * them, in which case it doesn't limit them either.
  */
-export function tasksOf(group: string): number | undefined {
-  const text = readText(`${treeOf('pids')}/${group}/pids.current`)
+export function countTasks(group: string): number | undefined {
+  const text = readText(`${findCgroupRoot('pids')}/${group}/pids.current`)
   return text === '' ? undefined : Number(text)
 }
 
@@ -174,8 +191,10 @@ export function tasksOf(group: string): number | undefined {
  * room for a build.
  */
 export function isSliceFull(application: string): boolean {
-  const slice = `${ALL}/${sliceOf(application)}`
-  return (tasksOf(slice) ?? 0) > 0.9 * Number(readText(`${treeOf('pids')}/${slice}/pids.max`))
+  const slice = `${ROOT_SLICE}/${toSliceName(application)}`
+  return (
+    (countTasks(slice) ?? 0) > 0.9 * Number(readText(`${findCgroupRoot('pids')}/${slice}/pids.max`))
+  )
 }
 
 /**
@@ -183,12 +202,18 @@ export function isSliceFull(application: string): boolean {
  * often. Before Linux 6.11, and with cgroups v1, only the scope keeps this count, so it is lost when
  * the scope is removed.
  */
-export function readRefusals(): { group: string; application: string | undefined; count: number }[] {
-  return groupsIn(ALL).flatMap(slice => {
+export function readForkRefusals(): {
+  group: string
+  application: string | undefined
+  count: number
+}[] {
+  return listChildCgroups(ROOT_SLICE).flatMap(slice => {
     const name = basename(slice, '.slice').slice('muster-'.length)
-    const application = name === OF_HOST ? undefined : name.replaceAll('_', '-')
-    return [slice, ...groupsIn(slice)].flatMap(group => {
-      const count = Number(/^max (\d+)/.exec(readText(`${treeOf('pids')}/${group}/pids.events`))?.[1])
+    const application = name === HOST_APPLICATION ? undefined : name.replaceAll('_', '-')
+    return [slice, ...listChildCgroups(slice)].flatMap(group => {
+      const count = Number(
+        /^max (\d+)/.exec(readText(`${findCgroupRoot('pids')}/${group}/pids.events`))?.[1],
+      )
       return count > 0 ? { group, application, count } : []
     })
   })
@@ -203,7 +228,7 @@ let expansionOptions: string[] | undefined
 function withoutExpansion(): string[] {
   if (expansionOptions !== undefined) return expansionOptions
   const option = '--expand-environment=no'
-  const { status, error } = spawnSync(systemProgram('systemd-run'), [option, '--version'])
+  const { status, error } = spawnSync(findSystemProgram('systemd-run'), [option, '--version'])
   if (status === null) throw error ?? new Error('systemd-run was killed')
   return (expansionOptions = status === 0 ? [option] : [])
 }
@@ -213,28 +238,28 @@ function withoutExpansion(): string[] {
  * With v1, each controller has its own, and the default is the hierarchy in which systemd tracks
  * processes.
  */
-function treeOf(controller?: 'pids' | 'memory'): string {
+function findCgroupRoot(controller?: 'pids' | 'memory'): string {
   if (existsSync(`${CGROUPS}/cgroup.controllers`)) return CGROUPS
   return `${CGROUPS}/${controller ?? (existsSync(`${CGROUPS}/unified`) ? 'unified' : 'systemd')}`
 }
 
-function groupsIn(group: string): string[] {
-  return whileThere([], () => readdirSync(`${treeOf()}/${group}`))
+function listChildCgroups(group: string): string[] {
+  return ignoreDeletedCgroup([], () => readdirSync(`${findCgroupRoot()}/${group}`))
     .filter(name => /\.(slice|scope)$/.test(name))
     .map(name => `${group}/${name}`)
 }
 
 function readText(path: string): string {
-  return whileThere('', () => readFileSync(path, 'utf8'))
+  return ignoreDeletedCgroup('', () => readFileSync(path, 'utf8'))
 }
 
 /**
  * Calls `use`, and returns `fallback` if the cgroup no longer exists. systemd can delete an empty
  * cgroup at any time, after which its open files fail with ENODEV.
  */
-function whileThere<T>(fallback: T, use: () => T): T {
+function ignoreDeletedCgroup<T>(fallback: T, use: () => T): T {
   try {
-    return readProc(fallback, use)
+    return tryProcAccess(fallback, use)
   } catch (failure) {
     if (hasCode(failure, 'ENODEV')) return fallback
     throw failure

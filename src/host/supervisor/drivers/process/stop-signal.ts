@@ -1,10 +1,10 @@
 import { readFileSync } from 'node:fs'
 import { constants } from 'node:os'
 import {
-  groupMembers,
+  listProcessGroup,
   type ProcessIdentity,
   type ProcessStat,
-  readProc,
+  tryProcAccess,
   signalGroup,
   signalProcess,
 } from '../../../../base/tools/index.ts'
@@ -34,8 +34,8 @@ export class StopSignal {
   /** Sends the signal. Returns false if the service isn't running. */
   send(): boolean {
     if (this.#isForAll) return signalGroup(this.#main, this.#signal)
-    const members = this.#isBehindShell ? groupMembers(this.#main.pid) : []
-    const programs = this.#behind(this.#main.pid, members)
+    const members = this.#isBehindShell ? listProcessGroup(this.#main.pid) : []
+    const programs = this.#listShellChildren(this.#main.pid, members)
     // Signal the shell first, because it would otherwise continue with its next command.
     if (!signalProcess(this.#main, this.#signal)) return false
     for (const program of programs) this.#sendOnce(program)
@@ -47,16 +47,17 @@ export class StopSignal {
    * has exited.
    * @returns true if some processes remain and should get more time to exit
    */
-  passOn(end: ServiceReason): boolean {
+  signalOrphans(end: ServiceReason): boolean {
     const hasHandledIt = end.code === 'exited' && end.status !== undefined && end.status < 128
     if (this.#signal === 'SIGKILL' || (hasHandledIt && !this.#isBehindShell && !this.#isForAll))
       return false
-    const members = groupMembers(this.#main.pid)
+    const members = listProcessGroup(this.#main.pid)
     // The pid has been reused by another process.
     if (members.some(({ pid }) => pid === this.#main.pid)) return false
     const orphans = members.filter(({ parent }) => !members.some(({ pid }) => pid === parent))
     for (const orphan of this.#isForAll ? [] : orphans)
-      for (const member of [orphan, ...this.#behind(orphan.pid, members)]) this.#sendOnce(member)
+      for (const member of [orphan, ...this.#listShellChildren(orphan.pid, members)])
+        this.#sendOnce(member)
     return members.length > 0
   }
 
@@ -64,12 +65,12 @@ export class StopSignal {
    * If `pid` is a shell that will not forward the signal, returns its children, and recursively those of
    * nested shells. Otherwise returns an empty list.
    */
-  #behind(pid: number, members: readonly ProcessStat[]): ProcessStat[] {
+  #listShellChildren(pid: number, members: readonly ProcessStat[]): ProcessStat[] {
     // A shell catches SIGINT even without a `trap`, but doesn't forward it, because it assumes that the
     // terminal also sent the signal to its child.
-    if (!isShell(pid) || (this.#signal !== 'SIGINT' && catches(pid, this.#signal))) return []
+    if (!isShell(pid) || (this.#signal !== 'SIGINT' && catchesSignal(pid, this.#signal))) return []
     const children = members.filter(({ parent }) => parent === pid)
-    return children.flatMap(child => [child, ...this.#behind(child.pid, members)])
+    return children.flatMap(child => [child, ...this.#listShellChildren(child.pid, members)])
   }
 
   #sendOnce({ pid, startTime }: ProcessStat): void {
@@ -80,11 +81,11 @@ export class StopSignal {
 }
 
 function isShell(pid: number): boolean {
-  return SHELL.test(readProc('', () => readFileSync(`/proc/${pid}/cmdline`, 'utf8')))
+  return SHELL.test(tryProcAccess('', () => readFileSync(`/proc/${pid}/cmdline`, 'utf8')))
 }
 
-function catches(pid: number, signal: NodeJS.Signals): boolean {
-  const status = readProc('', () => readFileSync(`/proc/${pid}/status`, 'utf8'))
+function catchesSignal(pid: number, signal: NodeJS.Signals): boolean {
+  const status = tryProcAccess('', () => readFileSync(`/proc/${pid}/status`, 'utf8'))
   const mask = BigInt(`0x${/^SigCgt:\s*(\w+)/m.exec(status)?.[1] ?? 0}`)
   return ((mask >> BigInt(constants.signals[signal] - 1)) & 1n) === 1n
 }

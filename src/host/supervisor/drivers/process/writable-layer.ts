@@ -24,7 +24,7 @@ import {
   statSync,
 } from 'node:fs'
 import { basename, dirname, resolve } from 'node:path'
-import { shellQuote, systemProgram } from '../../../../base/tools/index.ts'
+import { shellQuote, findSystemProgram } from '../../../../base/tools/index.ts'
 
 /**
  * The range of group IDs for writable layers. These groups have no names, and Debian doesn't allocate
@@ -34,13 +34,13 @@ import { shellQuote, systemProgram } from '../../../../base/tools/index.ts'
 export const LAYER_GIDS = { first: 60_400, firstWithoutMetadata: 60_578, last: 61_183 }
 
 /** The host directories that every user can write to. */
-const TEMPORARY = ['/tmp', '/var/tmp', '/run/lock']
+const TEMPORARY_DIRECTORIES = ['/tmp', '/var/tmp', '/run/lock']
 /**
  * The D-Bus directory is hidden because systemd exposes the command lines of all processes over D-Bus.
  * Both systemd and cron could also be used to start a process outside the layer.
  */
 const DBUS = '/run/dbus'
-const HIDDEN = ['/home', '/root', '/run/user', '/dev/mqueue', '/var/spool/cron', DBUS]
+const HIDDEN_DIRECTORIES = ['/home', '/root', '/run/user', '/dev/mqueue', '/var/spool/cron', DBUS]
 const PHP_SESSIONS = '/var/lib/php/sessions'
 /**
  * The size of /dev/shm, as a share of the host's memory. Docker's default of 64 MB is too small for
@@ -79,19 +79,28 @@ interface EnteredLayer {
  * @throws any error from `mountLayer`
  */
 export function enterLayer(path: string, user: LayerUser): EnteredLayer {
-  const [layer, folder] = [realpathSync(path), resolve(path, '../..')]
+  const [layer, applicationDirectory] = [realpathSync(path), resolve(path, '../..')]
   mountLayer(layer)
   const mounts = [
-    ['--rbind', `${layer}/current`, `${folder}/current`],
-    ['--rbind', `${existsSync(`${layer}/data`) ? layer : folder}/data`, `${folder}/data`],
-    ...hidingMounts(layer, user),
+    ['--rbind', `${layer}/current`, `${applicationDirectory}/current`],
+    [
+      '--rbind',
+      `${existsSync(`${layer}/data`) ? layer : applicationDirectory}/data`,
+      `${applicationDirectory}/data`,
+    ],
+    ...buildIsolationMounts(layer, user),
   ]
-  const lines = mounts.map(words => [systemProgram('mount'), '-n', ...words].map(shellQuote).join(' '))
-  const unshare = [systemProgram('unshare'), '--mount', '--ipc', '--propagation=slave']
+  const lines = mounts.map(words =>
+    [findSystemProgram('mount'), '-n', ...words].map(shellQuote).join(' '),
+  )
+  const unshare = [findSystemProgram('unshare'), '--mount', '--ipc', '--propagation=slave']
   return {
     command: [...unshare, '/bin/sh', '-ec', [...lines, 'exec "$@"'].join('\n'), 'muster'],
     gid: statSync(layer).gid,
-    env: { HOME: `${folder}/current/home`, TMPDIR: `${folder}/current/tmp` },
+    env: {
+      HOME: `${applicationDirectory}/current/home`,
+      TMPDIR: `${applicationDirectory}/current/tmp`,
+    },
   }
 }
 
@@ -107,10 +116,10 @@ export function mountLayer(layer: string): void {
   const args = ['--target=1', '--mount', 'flock', layer, 'sh', '-c', MOUNT, layer]
   try {
     const env = { PATH: '/usr/bin:/bin:/usr/sbin:/sbin' }
-    execFileSync(systemProgram('nsenter'), args, { env, stdio: 'pipe', timeout: MOUNT_MS })
+    execFileSync(findSystemProgram('nsenter'), args, { env, stdio: 'pipe', timeout: MOUNT_MS })
   } catch (cause) {
-    const words = String((cause as { stderr?: Buffer }).stderr ?? cause).trim()
-    throw new Error(`cannot mount ${layer}: ${words}`, { cause })
+    const errorOutput = String((cause as { stderr?: Buffer }).stderr ?? cause).trim()
+    throw new Error(`cannot mount ${layer}: ${errorOutput}`, { cause })
   }
 }
 
@@ -118,11 +127,11 @@ export function mountLayer(layer: string): void {
  * Returns the /dev/shm usage of a process in a layer. Returns undefined if the process has exited, or
  * if it shares the host's /dev/shm.
  */
-export function sharedMemoryOf(pid: number): { usedBytes: number; isFull: boolean } | undefined {
+export function readSharedMemoryUsage(pid: number): { usedBytes: number; isFull: boolean } | undefined {
   try {
-    const folder = `/proc/${pid}/root/dev/shm`
-    if (statSync(folder).dev === statSync('/dev/shm').dev) return undefined
-    const { blocks, bfree, bsize } = statfsSync(folder)
+    const directory = `/proc/${pid}/root/dev/shm`
+    if (statSync(directory).dev === statSync('/dev/shm').dev) return undefined
+    const { blocks, bfree, bsize } = statfsSync(directory)
     return { usedBytes: (blocks - bfree) * bsize, isFull: bfree < blocks / 100 }
   } catch {
     return undefined
@@ -134,49 +143,55 @@ export function sharedMemoryOf(pid: number): { usedBytes: number; isFull: boolea
  * necessary. The sessions survive a deploy, and Debian's timer deletes the expired ones. Returns
  * undefined if PHP isn't installed, or if another user has already created the parent directory.
  */
-export function sessionsFolderOf(application: string): string | undefined {
-  const all = `${PHP_SESSIONS}/muster`
+export function resolvePhpSessionsDirectory(application: string): string | undefined {
+  const parent = `${PHP_SESSIONS}/muster`
   if (!existsSync(PHP_SESSIONS)) return undefined
-  makeFolder(all, 0o700)
-  const found = lstatSync(all, { throwIfNoEntry: false })
-  return found?.isDirectory() && found.uid === 0 ? `${all}/${application}` : undefined
+  tryCreateDirectory(parent, 0o700)
+  const stats = lstatSync(parent, { throwIfNoEntry: false })
+  return stats?.isDirectory() && stats.uid === 0 ? `${parent}/${application}` : undefined
 }
 
 /**
  * Returns the arguments for the `mount` commands that hide the host and other applications from a
  * process. A directory that contains the layer itself isn't hidden.
  */
-function hidingMounts(layer: string, { uid, noNewPrivileges }: LayerUser): string[][] {
-  makeFolder(DBUS, 0o755) // Create it so it can be hidden, in case apt installs D-Bus later.
-  const present = (...folders: string[]) =>
-    folders.filter(folder => existsSync(folder) && !layer.startsWith(`${realpathSync(folder)}/`))
+function buildIsolationMounts(layer: string, { uid, noNewPrivileges }: LayerUser): string[][] {
+  tryCreateDirectory(DBUS, 0o755) // Create it so it can be hidden, in case apt installs D-Bus later.
+  const present = (...directories: string[]) =>
+    directories.filter(
+      directory => existsSync(directory) && !layer.startsWith(`${realpathSync(directory)}/`),
+    )
   const tmp = `${layer}/current/tmp`
   const fresh = (type: string, options: string) => ['-t', type, '-o', `nosuid,nodev,${options}`, type]
   return [
     [...fresh('proc', 'noexec,hidepid=invisible'), '/proc'],
-    ...present('/dev/shm').map(folder => [...fresh('tmpfs', `size=${SHM_SIZE}`), folder]),
-    ...present(...HIDDEN).map(folder => [...fresh('tmpfs', 'ro,mode=755'), folder]),
-    ...present(...TEMPORARY).map(folder => ['--bind', tmp, folder]),
-    ...present(PHP_SESSIONS).map(folder => ['--bind', ownSessions(layer, uid) ?? tmp, folder]),
+    ...present('/dev/shm').map(directory => [...fresh('tmpfs', `size=${SHM_SIZE}`), directory]),
+    ...present(...HIDDEN_DIRECTORIES).map(directory => [...fresh('tmpfs', 'ro,mode=755'), directory]),
+    ...present(...TEMPORARY_DIRECTORIES).map(directory => ['--bind', tmp, directory]),
+    ...present(PHP_SESSIONS).map(directory => [
+      '--bind',
+      prepareSessionsDirectory(layer, uid) ?? tmp,
+      directory,
+    ]),
     // The read-only remount only affects the root mount, so a disk that the operator has mounted for
     // the application stays writable.
     ...(noNewPrivileges ? [['-o', 'remount,bind,ro', '/']] : []),
   ]
 }
 
-function ownSessions(layer: string, uid: number): string | undefined {
+function prepareSessionsDirectory(layer: string, uid: number): string | undefined {
   if (existsSync(`${layer}/data`)) return undefined // Builds don't get access to the application's data.
-  const folder = sessionsFolderOf(basename(dirname(dirname(layer))))
-  if (folder === undefined || !makeFolder(folder, 0o700)) return undefined
-  chownSync(folder, uid, 0)
-  return folder
+  const directory = resolvePhpSessionsDirectory(basename(dirname(dirname(layer))))
+  if (directory === undefined || !tryCreateDirectory(directory, 0o700)) return undefined
+  chownSync(directory, uid, 0)
+  return directory
 }
 
 /**
  * Creates a directory, and returns false if that fails. It doesn't throw, because a full disk must not
  * prevent a service from starting.
  */
-function makeFolder(path: string, mode: number): boolean {
+function tryCreateDirectory(path: string, mode: number): boolean {
   try {
     mkdirSync(path, { recursive: true, mode })
     return true

@@ -10,22 +10,24 @@ type ServerCase = CaseWith<'server'>
  */
 const FAILURES = {
   status: about =>
-    say`${request(about)} answered ${response(about)}${howOften(about)}${ifKnown`; last body ${quoteLine(about.server.probe?.body)}`}`,
+    say`${requestText(about)} answered ${responseText(about)}${failureCountText(about)}${ifKnown`; last body ${quoteLine(about.server.probe?.body)}`}`,
   refused: about =>
-    say`nothing is listening on ${about.server.address}: connection refused${howOften(about)}${loopbackHint(about)}`,
+    say`nothing is listening on ${about.server.address}: connection refused${failureCountText(about)}${loopbackHint(about)}`,
   timeout: about =>
-    say`${request(about)} timed out${howOften(about)}: the process is frozen or overloaded, or its host is down or unreachable`,
+    say`${requestText(about)} timed out${failureCountText(about)}: the process is frozen or overloaded, or its host is down or unreachable`,
   unreachable: about =>
-    say`cannot connect to ${about.server.address}${haproxyWords(about)}${howOften(about)}; its host may be down or disconnected, or the network may be dropping packets`,
-  tls: about => say`TLS fails${haproxyWords(about)}${howOften(about)}`,
-  socket: about => say`HAProxy cannot open a connection${haproxyWords(about)}${howOften(about)}`,
+    say`cannot connect to ${about.server.address}${haproxyMessageText(about)}${failureCountText(about)}; its host may be down or disconnected, or the network may be dropping packets`,
+  tls: about => say`TLS fails${haproxyMessageText(about)}${failureCountText(about)}`,
+  socket: about =>
+    say`HAProxy cannot open a connection${haproxyMessageText(about)}${failureCountText(about)}`,
   response: about => {
     const { server, facts } = about
     const expected = facts.pools.find(({ name }) => name === server.pool)?.expects
     if (expected)
-      return say`${server.address} is not returning the response that the check expects (${expected})${howOften(about)}`
-    if (server.check?.words) return say`HAProxy reports${haproxyWords(about)}${howOften(about)}`
-    return say`${request(about)}: ${server.probe?.problem ?? server.check?.status}`
+      return say`${server.address} is not returning the response that the check expects (${expected})${failureCountText(about)}`
+    if (server.check?.words)
+      return say`HAProxy reports${haproxyMessageText(about)}${failureCountText(about)}`
+    return say`${requestText(about)}: ${server.probe?.problem ?? server.check?.status}`
   },
 } satisfies Record<string, (about: ServerCase) => string>
 type CheckFailure = keyof typeof FAILURES
@@ -48,7 +50,7 @@ const BY_CHECK_STATUS: ReadonlyMap<string, CheckFailure> = new Map([
  * Translates HAProxy's generic check messages into plain English. HAProxy uses them when it has no
  * specific message, such as `Connection refused`.
  */
-const PLAIN_WORDS: ReadonlyMap<string, string> = new Map([
+const PLAIN_CHECK_MESSAGES: ReadonlyMap<string, string> = new Map([
   ['Layer4 timeout', 'the connection attempt timed out'],
   ['Layer4 connection problem', 'the connection failed'],
   ['Layer6 timeout', 'the TLS handshake got no response'],
@@ -64,7 +66,7 @@ const NOT_FAILED = /^$|^UNK$|^INI$|OKC?$/
  * Returns the way in which HAProxy's health check fails. If that check isn't failing, returns the way
  * in which the agent's probe failed, or undefined if neither is failing.
  */
-export function checkFailureOf({ server, facts }: ServerCase): CheckFailure | undefined {
+export function classifyCheckFailure({ server, facts }: ServerCase): CheckFailure | undefined {
   const { check, probe } = server
   if (check !== undefined && !NOT_FAILED.test(check.status)) {
     const code = BY_CHECK_STATUS.get(check.status) ?? 'response'
@@ -86,21 +88,21 @@ export function checkFailureOf({ server, facts }: ServerCase): CheckFailure | un
 /** Describes how the server's check fails. Returns undefined if the check isn't failing. */
 export function checkFailureText(about: Case): string | undefined {
   if (!hasPart(about, 'server')) return undefined
-  const failure = checkFailureOf(about)
+  const failure = classifyCheckFailure(about)
   return failure && FAILURES[failure](about)
 }
 
-function request({ server }: ServerCase): string {
+function requestText({ server }: ServerCase): string {
   return server.probe?.request ?? 'the check'
 }
 
-function response({ server }: ServerCase): string | number {
+function responseText({ server }: ServerCase): string | number {
   return server.probe?.code || server.check?.code || 'with an error'
 }
 
-function haproxyWords({ server }: ServerCase): string {
+function haproxyMessageText({ server }: ServerCase): string {
   const words = server.check?.words
-  return ifKnown`: ${PLAIN_WORDS.get(words ?? '') ?? words}`
+  return ifKnown`: ${PLAIN_CHECK_MESSAGES.get(words ?? '') ?? words}`
 }
 
 /**
@@ -108,13 +110,13 @@ function haproxyWords({ server }: ServerCase): string {
  * the load balancer's probe. Otherwise returns an empty string.
  */
 function loopbackHint({ server, service }: ServerCase): string {
-  const answersAtHome = service?.probe !== undefined && service.probe.problem === undefined
-  return answersAtHome && server.probe?.failure === 'refused'
+  const respondsLocally = service?.probe !== undefined && service.probe.problem === undefined
+  return respondsLocally && server.probe?.failure === 'refused'
     ? "; the service only answers local connections, so make it listen on 0.0.0.0. If it already does, add the source address of this load balancer to firewall.allow on the service's host"
     : ''
 }
 
-function howOften({ server }: ServerCase): string {
+function failureCountText({ server }: ServerCase): string {
   const failed = server.check?.failed ?? 0
   return failed > 1 ? ` (${failed} checks failed)` : ''
 }

@@ -6,12 +6,12 @@ import {
   quoteLine,
   say,
   shell,
-  textsOf,
+  renderAlertTexts,
 } from '../../../../base/tools/index.ts'
 import { type ContainerReason, ROUTE_ALERTS } from '../../../../balancer/routes/sentences.ts'
 import { type CaseWith, poolText } from '../cases.ts'
 import { toSentence } from '../to-sentence.ts'
-import { nameIn, serverText } from './parts.ts'
+import { subjectName, serverText } from './parts.ts'
 
 type ContainerCase = CaseWith<'labeled'>
 
@@ -23,7 +23,7 @@ export type ContainerAlert = ContainerCase & {
  * The reasons that mean that a container needs to be repaired, even if another replica is serving its
  * requests.
  */
-const BROKEN: readonly string[] = [
+const NEEDS_REPAIR_CODES: readonly string[] = [
   'container-no-address',
   'container-unhealthy',
   'container-check-broken',
@@ -35,7 +35,7 @@ const REFUSED = {
   code: 'refused',
   topic: 'container',
   severity: 'warning',
-  subject: nameIn,
+  subject: subjectName,
   summary: (about: ContainerCase) => say`The load balancer refuses ${serverText(about)}`,
 } as const
 
@@ -43,10 +43,10 @@ export const CONTAINER_ALERTS: AlertTypes<ContainerAlert> = {
   'container-out': {
     topic: 'container',
     severity: ({ labeled }) =>
-      BROKEN.includes(labeled.reason?.code ?? '') || labeled.isBlocked ? 'warning' : 'info',
-    subject: nameIn,
+      NEEDS_REPAIR_CODES.includes(labeled.reason?.code ?? '') || labeled.isBlocked ? 'warning' : 'info',
+    subject: subjectName,
     summary: about => say`Container ${serverText(about)} gets no requests`,
-    description: containerState,
+    description: describeContainerState,
     next: ({ labeled: { pool, container, unlistedHost } }) => {
       if (unlistedHost !== undefined)
         return say`Also add ${quoteLine(unlistedHost)} to balancer.labels.hosts. Until then, this load balancer treats that domain like any unknown domain`
@@ -59,13 +59,13 @@ export const CONTAINER_ALERTS: AlertTypes<ContainerAlert> = {
   },
   'admission-refused': {
     ...REFUSED,
-    description: about => refusalOf(about).description,
-    next: about => refusalOf(about).next.advice,
+    description: about => describeRefusal(about).description,
+    next: about => describeRefusal(about).next.advice,
   },
   'container-unknown': {
     ...REFUSED,
     description: about =>
-      say`${containerText(about)} gets no requests for ${wantedText(about)}, because ${about.facts.pools[0]?.balancer} has not accepted its route labels`,
+      say`${containerText(about)} gets no requests for ${requestedRoutesText(about)}, because ${about.facts.pools[0]?.balancer} has not accepted its route labels`,
     next: ['To see why, run this on that load balancer', 'muster doctor'],
   },
 }
@@ -82,15 +82,18 @@ export function containerRule(about: ContainerCase): ContainerAlert | undefined 
 }
 
 /** Describes the container's state: either that it is ready, or why it gets no requests. */
-export function containerState(about: ContainerCase): string {
+export function describeContainerState(about: ContainerCase): string {
   const { reason } = about.labeled
   return reason === undefined
-    ? say`${containerText(about)} is ready for ${wantedText(about)}. To see whether it gets requests, run \`muster why\` on a load balancer`
-    : say`${containerText(about)} gets no requests${ifKnown` for ${wantedText(about)}`}: ${toSentence(reason)}`
+    ? say`${containerText(about)} is ready for ${requestedRoutesText(about)}. To see whether it gets requests, run \`muster why\` on a load balancer`
+    : say`${containerText(about)} gets no requests${ifKnown` for ${requestedRoutesText(about)}`}: ${toSentence(reason)}`
 }
 
-function refusalOf({ labeled: { reason } }: ContainerCase) {
-  return textsOf(ROUTE_ALERTS[reason?.code as keyof typeof ROUTE_ALERTS] as AlertType<unknown>, reason)
+function describeRefusal({ labeled: { reason } }: ContainerCase) {
+  return renderAlertTexts(
+    ROUTE_ALERTS[reason?.code as keyof typeof ROUTE_ALERTS] as AlertType<unknown>,
+    reason,
+  )
 }
 
 export function containerText({ labeled }: ContainerCase): string {
@@ -98,6 +101,6 @@ export function containerText({ labeled }: ContainerCase): string {
   return say`${kind} ${labeled.container.name} on ${labeled.container.host}`
 }
 
-function wantedText({ labeled, facts }: ContainerCase) {
+function requestedRoutesText({ labeled, facts }: ContainerCase) {
   return labeled.routes.length ? labeled.routes : poolText(facts, labeled.pool)
 }

@@ -8,21 +8,26 @@ import {
   parseHostPort,
   say,
   shell,
-  USUAL_START_MS,
+  NORMAL_START_MS,
 } from '../../../../base/tools/index.ts'
-import { applicationOf, hasLease, isBalancer, poolsIn } from '../../../../cluster/tags/index.ts'
+import {
+  getApplicationPrefix,
+  hasLease,
+  isBalancer,
+  listAnnouncedPools,
+} from '../../../../cluster/tags/index.ts'
 import {
   type Case,
   type CaseWith,
   FLAPS_MIN,
   isServing,
-  poolsOf,
-  recentFailures,
-  unreadyPool,
+  listCasePools,
+  countRecentFailures,
+  findUnreadyPool,
 } from '../cases.ts'
-import { sharedBy } from '../replicas.ts'
+import { listScaledServicesOnMember } from '../replicas.ts'
 import { checkFailureText } from './checks.ts'
-import { nameAndTraffic, nameIn, trafficState } from './parts.ts'
+import { nameAndRotationText, subjectName, describeRotationState } from './parts.ts'
 
 type MemberCase = CaseWith<'member'>
 
@@ -53,15 +58,15 @@ export const MEMBER_ALERTS: AlertTypes<MemberAlert> = {
     description: about => {
       const { member, server, facts } = about
       const start = say`failed${ifKnown` ${age(member.statusAgeMs)} ago`} (its agent or host is not responding)`
-      if (sharedBy(about).length > 0 || poolsIn(member).length > 1)
-        return say`${member.name} ${start}${ifKnown`; ${replacement(about)}`}`
+      if (listScaledServicesOnMember(about).length > 0 || listAnnouncedPools(member).length > 1)
+        return say`${member.name} ${start}${ifKnown`; ${describeRemainingCapacity(about)}`}`
       if (server === undefined) return say`${member.name} ${start}`
       const checks = ifKnown`, and HAProxy's health checks fail: ${checkFailureText(about)}`
       const probes =
         server.why === 'failed-silent'
           ? say`, and the server is not responding to probes from ${facts.node}`
           : ''
-      return say`${about.name} ${trafficState(about)}: its cluster member ${start}${checks}${probes}`
+      return say`${about.name} ${describeRotationState(about)}: its cluster member ${start}${checks}${probes}`
     },
     next: ({ member, facts }) => {
       const check = `Check that host${facts.cluster.hasTunnel ? ", and check that the tunnel's UDP port is open in both directions" : ''}. If it does not come back`
@@ -82,8 +87,8 @@ export const MEMBER_ALERTS: AlertTypes<MemberAlert> = {
     summary: ({ member }) => say`The agent on ${member.name} is not responding`,
     description: about =>
       about.member.status === 'failed'
-        ? say`${nameAndTraffic(about)}: ${about.server?.reason}${ifKnown`; its agent has not responded for ${age(about.member.statusAgeMs)}`}`
-        : say`${nameAndTraffic(about)}, but the agent on ${about.member.name} is not responding. The agent is frozen, disconnected or shutting down, or a firewall blocks the port that other agents connect to (api.peer_port)`,
+        ? say`${nameAndRotationText(about)}: ${about.server?.reason}${ifKnown`; its agent has not responded for ${age(about.member.statusAgeMs)}`}`
+        : say`${nameAndRotationText(about)}, but the agent on ${about.member.name} is not responding. The agent is frozen, disconnected or shutting down, or a firewall blocks the port that other agents connect to (api.peer_port)`,
     next: ({ member }) =>
       say`Restart the agent on ${member.name}. The services on that host keep running`,
   },
@@ -93,8 +98,8 @@ export const MEMBER_ALERTS: AlertTypes<MemberAlert> = {
     summary: ({ member }) => say`${member.name} keeps failing`,
     description: about =>
       about.member.isUnstable
-        ? say`${nameAndTraffic(about)}: the cluster recently detected ${count(about.member.failures, 'failure')} of its host, so the host is treated as failed until it is stable`
-        : say`${nameAndTraffic(about)}, but it is flapping: its host dropped out of the cluster and came back ${recentFailures(about)} times in 10 minutes`,
+        ? say`${nameAndRotationText(about)}: the cluster recently detected ${count(about.member.failures, 'failure')} of its host, so the host is treated as failed until it is stable`
+        : say`${nameAndRotationText(about)}, but it is flapping: its host dropped out of the cluster and came back ${countRecentFailures(about)} times in 10 minutes`,
     next: ({ member }) => [
       'Check the load and the network on that host. To see when the host failed',
       shell`muster history ${member.name}`,
@@ -108,7 +113,7 @@ export const MEMBER_ALERTS: AlertTypes<MemberAlert> = {
       const { refused, rival } = about.member
       return refused.length > 0
         ? say`${about.name} is not in any pool, because the load balancers refuse its announcement: ${refused[0]}`
-        : say`${nameAndTraffic(about)}: ${rival?.name} already uses ${rival?.endpoint}, so one of the two members announces the wrong address or port`
+        : say`${nameAndRotationText(about)}: ${rival?.name} already uses ${rival?.endpoint}, so one of the two members announces the wrong address or port`
     },
     next: 'Correct its address, name or tags',
   },
@@ -126,28 +131,28 @@ export const MEMBER_ALERTS: AlertTypes<MemberAlert> = {
   withdrawn: {
     ...MEMBER,
     code: 'not-ready',
-    forMs: USUAL_START_MS,
-    subject: nameIn,
+    forMs: NORMAL_START_MS,
+    subject: subjectName,
     summary: ({ name }) => say`${name} is not ready`,
     description: about =>
-      say`${about.name} is not in pool ${unreadyPool(about)}: its service is not ready, so it gets no traffic`,
+      say`${about.name} is not in pool ${findUnreadyPool(about)}: its service is not ready, so it gets no traffic`,
     next: ({ member }) => [say`For details, run this on ${member.name}`, 'muster doctor'],
   },
   'no-route': {
     topic: 'pool',
-    severity: about => (unroutedApplication(about) === undefined ? 'warning' : 'critical'),
-    forMs: USUAL_START_MS,
+    severity: about => (findUnroutedApplication(about) === undefined ? 'warning' : 'critical'),
+    forMs: NORMAL_START_MS,
     subject: ({ pool }) => pool,
     summary: about =>
-      say`${unroutedApplication(about) ?? `Pool ${about.pool}`} has no route on ${balancerOf(about)}`,
+      say`${findUnroutedApplication(about) ?? `Pool ${about.pool}`} has no route on ${getBalancerName(about)}`,
     description: about => {
       const known = [...new Set(about.facts.pools.map(({ name }) => name))]
-      return say`${about.member.name} gets no requests for pool ${about.pool}, because ${balancerOf(about)} does not have that pool${ifKnown`; its pools are ${known}`}`
+      return say`${about.member.name} gets no requests for pool ${about.pool}, because ${getBalancerName(about)} does not have that pool${ifKnown`; its pools are ${known}`}`
     },
     // Don't suggest a command, because a host can't know whether `muster deploy` needs `--file`.
     next: ({ facts, pool }) =>
-      facts.cluster.applications.includes(applicationOf(pool))
-        ? say`Deploy ${applicationOf(pool)} again with that load balancer listed in its muster.yaml, so that the load balancer gets its routes and certificates`
+      facts.cluster.applications.includes(getApplicationPrefix(pool))
+        ? say`Deploy ${getApplicationPrefix(pool)} again with that load balancer listed in its muster.yaml, so that the load balancer gets its routes and certificates`
         : "Add the pool to balancer.pools, or correct the service's pool setting",
   },
 }
@@ -179,7 +184,7 @@ export function tagsRule(about: MemberCase): MemberAlert | undefined {
  * rotation.
  */
 export function agentRule(about: MemberCase): MemberAlert | undefined {
-  if (recentFailures(about) >= FLAPS_MIN) return { ...about, code: 'member-flaps' }
+  if (countRecentFailures(about) >= FLAPS_MIN) return { ...about, code: 'member-flaps' }
   return about.facts.silent.includes(about.member.name) ? { ...about, code: 'agent-silent' } : undefined
 }
 
@@ -192,21 +197,28 @@ export function routeRule(about: MemberCase): MemberAlert[] {
   if (member.status !== 'alive' || (facts.balancer === undefined && facts.pools.length === 0)) return []
   return member.endpoints
     .filter(({ isLabeled, state }) => !isLabeled && state !== 'draining') // Containers have separate alerts.
-    .filter(({ pool }) => !poolNamesIn(facts.pools).has(pool))
-    .filter(({ pool }) => !hasLease(member, applicationOf(pool)))
+    .filter(({ pool }) => !collectPoolNames(facts.pools).has(pool))
+    .filter(({ pool }) => !hasLease(member, getApplicationPrefix(pool)))
     .filter(({ pool }) => !facts.isAboutService || service?.pool === pool)
     .map(({ pool }) => ({ ...about, code: 'no-route', pool }))
 }
 
-const poolNamesIn = memoize((pools: Case['facts']['pools']) => new Set(pools.map(({ name }) => name)))
+const collectPoolNames = memoize(
+  (pools: Case['facts']['pools']) => new Set(pools.map(({ name }) => name)),
+)
 
 /** Returns the name of the pool's application if no live load balancer has that application. */
-function unroutedApplication({ facts, pool }: MemberAlert & { code: 'no-route' }): string | undefined {
+function findUnroutedApplication({
+  facts,
+  pool,
+}: MemberAlert & { code: 'no-route' }): string | undefined {
   const { applications, routedApplications } = facts.cluster
-  return applications.find(name => name === applicationOf(pool) && !routedApplications.includes(name))
+  return applications.find(
+    name => name === getApplicationPrefix(pool) && !routedApplications.includes(name),
+  )
 }
 
-function balancerOf({ facts }: Case): string {
+function getBalancerName({ facts }: Case): string {
   return facts.pools[0]?.balancer ?? facts.node
 }
 
@@ -219,25 +231,26 @@ function lacksBalancer({ facts, member, service }: MemberCase): boolean {
 /** Returns true if a live member announces no endpoints because its service is not ready. */
 function isWithdrawn(about: MemberCase): boolean {
   const { member, service } = about
-  if (service !== undefined || member.status !== 'alive' || isBetweenReplicas(about)) return false
-  return member.endpoints.length === 0 && unreadyPool(about) !== undefined
+  if (service !== undefined || member.status !== 'alive' || servesOnlyScaledPools(about)) return false
+  return member.endpoints.length === 0 && findUnreadyPool(about) !== undefined
 }
 
 /**
  * Returns true if the member hosts a service with a `scale` setting, and serves only the pools of such
  * services. Replicas come and go, so it is normal for such a member to run none at times.
  */
-export function isBetweenReplicas(c: Case): boolean {
-  const shared = sharedBy(c).map(({ pool }) => pool)
-  return shared.length > 0 && poolsOf(c).every(pool => shared.includes(pool))
+export function servesOnlyScaledPools(about: Case): boolean {
+  const scaledPools = listScaledServicesOnMember(about).map(({ pool }) => pool)
+  return scaledPools.length > 0 && listCasePools(about).every(pool => scaledPools.includes(pool))
 }
 
 /** Describes how many replicas and servers remain after a member has failed. */
-function replacement(about: MemberCase): string {
+function describeRemainingCapacity(about: MemberCase): string {
   const { facts, member } = about
-  const scaled = sharedBy(about).filter(({ desired }) => desired > 0)
+  const scaled = listScaledServicesOnMember(about).filter(({ desired }) => desired > 0)
   const unscaled = facts.pools.filter(
-    ({ name }) => poolsIn(member).includes(name) && !facts.scaled.some(({ pool }) => pool === name),
+    ({ name }) =>
+      listAnnouncedPools(member).includes(name) && !facts.scaled.some(({ pool }) => pool === name),
   )
   const states = [
     ...scaled.map(

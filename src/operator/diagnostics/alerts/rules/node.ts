@@ -7,15 +7,15 @@ import {
   say,
   shell,
   UNWRITABLE_DISK,
-  USUAL_START_MS,
+  NORMAL_START_MS,
 } from '../../../../base/tools/index.ts'
 import { isBalancer } from '../../../../cluster/tags/index.ts'
 import type { MissingSetting } from '../../../../balancer/haproxy/index.ts'
-import { lostMembers, RECENT_MS } from '../cases.ts'
+import { listUndrainedFailedMembers, RECENT_MS } from '../cases.ts'
 import type { BalancerFacts, ConditionFacts, Facts, RaisedAlert, ServerFacts } from '../facts.ts'
-import { isCurrent } from '../host-conditions.ts'
+import { isConditionCurrent } from '../host-conditions.ts'
 import { toSentence } from '../to-sentence.ts'
-import { checkFailureOf } from './checks.ts'
+import { classifyCheckFailure } from './checks.ts'
 
 export type NodeAlert =
   | Extract<RaisedAlert, { code: 'haproxy-down' | 'partitioned' }>
@@ -54,7 +54,7 @@ export const NODE_ALERTS: AlertTypes<NodeAlert> = {
   alone: {
     topic: 'member',
     severity: 'warning',
-    forMs: USUAL_START_MS,
+    forMs: NORMAL_START_MS,
     summary: ({ node }) => say`${node} has not joined a cluster`,
     description: ({ node }) =>
       say`${node} has not joined a cluster, because none of the addresses in its join list answered`,
@@ -131,9 +131,10 @@ export const NODE_ALERTS: AlertTypes<NodeAlert> = {
 function* conditionAlerts({ cluster: { conditions = [] }, drains }: Facts): Generator<NodeAlert> {
   for (const host of conditions) {
     const { name, condition, status, applications } = host
-    if (condition === 'overloaded' && isCurrent(host)) yield { ...host, code: 'host-overloaded' }
+    if (condition === 'overloaded' && isConditionCurrent(host))
+      yield { ...host, code: 'host-overloaded' }
     const isExpected = applications.length > 0 && drains.every(({ server }) => server !== name)
-    if (condition === 'stopping' && status === 'left' && !isCurrent(host) && isExpected)
+    if (condition === 'stopping' && status === 'left' && !isConditionCurrent(host) && isExpected)
       yield { ...host, code: 'host-absent' }
   }
 }
@@ -143,7 +144,9 @@ export function nodeRule(facts: Facts): NodeAlert[] {
   const hasOtherKey = facts.raised.some(({ code }) => code === 'key-mismatch')
   const drift = balancer?.drifts.at(-1)
   const left = facts.members.filter(({ status, tags }) => status === 'left' && isBalancer(tags))
-  const alone = facts.addresses.filter(({ balancers }) => balancers.every(({ name }) => name === node))
+  const addressesWithoutStandby = facts.addresses.filter(({ balancers }) =>
+    balancers.every(({ name }) => name === node),
+  )
   const alerts: NodeAlert[] = [...conditionAlerts(facts)]
   if (balancer !== undefined && isHaproxyDown(facts)) {
     const state = say`${balancer.haproxy}${ifKnown`: ${balancer.problem?.message}`}`
@@ -160,10 +163,10 @@ export function nodeRule(facts: Facts): NodeAlert[] {
     alerts.push({ code: 'balancers-down', balancers: balancers.map(({ name }) => name) })
   if (problem !== undefined) alerts.push({ code: 'event-log', problem })
   if (drift !== undefined && drift.agoMs <= RECENT_MS) alerts.push({ code: 'drift', drift })
-  if (alone.length > 0 && left.length > 0)
+  if (addressesWithoutStandby.length > 0 && left.length > 0)
     alerts.push({
       code: 'vip-no-standby',
-      ips: alone.map(({ ip }) => ip),
+      ips: addressesWithoutStandby.map(({ ip }) => ip),
       left: left.map(({ name }) => name),
     })
   if (balancer?.missingSettings.length)
@@ -183,21 +186,23 @@ export function isHaproxyDown({ balancer }: Facts): boolean {
  */
 export function isPartition(facts: Facts): boolean {
   const { failedTogether, alive } = facts.cluster
-  if (failedTogether < 2 || alive > 1 || lostMembers({ facts }).length < 2) return false
-  return !checksOfOtherHosts(facts).includes('refused')
+  if (failedTogether < 2 || alive > 1 || listUndrainedFailedMembers({ facts }).length < 2) return false
+  return !listRemoteCheckFailures(facts).includes('refused')
 }
 
 /** Returns true if this load balancer has servers on other hosts and can't connect to any of them. */
 export function reachesNoServer(facts: Facts): boolean {
-  const checks = checksOfOtherHosts(facts)
+  const checks = listRemoteCheckFailures(facts)
   return checks.length > 0 && checks.every(code => code === 'unreachable')
 }
 
-function checksOfOtherHosts(facts: Facts) {
-  const own = facts.members.find(({ name }) => name === facts.node)?.address.replace(/\d+$/, '')
+function listRemoteCheckFailures(facts: Facts) {
+  const localAddressPrefix = facts.members
+    .find(({ name }) => name === facts.node)
+    ?.address.replace(/\d+$/, '')
   const isRemote = ({ address }: ServerFacts) =>
-    !/^127\.|^\[::1]/.test(address) && !address.startsWith(own ?? ' ')
+    !/^127\.|^\[::1]/.test(address) && !address.startsWith(localAddressPrefix ?? ' ')
   return facts.servers
     .filter(server => server.balancer === facts.node && isRemote(server))
-    .map(server => checkFailureOf({ facts, name: server.name, server }))
+    .map(server => classifyCheckFailure({ facts, name: server.name, server }))
 }

@@ -1,20 +1,27 @@
 /** Message fragments that are shared by the alerts in this module. */
 import { age, ifKnown, type NextStep, say, shell } from '../../../../base/tools/index.ts'
 import type { Detection } from '../../../../balancer/pool/index.ts'
-import { type Case, hostOf, type Named, poolsOf, poolText, titleOf } from '../cases.ts'
+import {
+  type Case,
+  findHostToMention,
+  type AlertSubject,
+  listCasePools,
+  poolText,
+  getPoolTitle,
+} from '../cases.ts'
 import type { Facts } from '../facts.ts'
 import { toSentence } from '../to-sentence.ts'
 
 /** Returns the `subject` for an alert about a `Case`, which is the case's name. */
-export function nameIn({ name }: Named): string {
+export function subjectName({ name }: AlertSubject): string {
   return name
 }
 
 /**
  * Builds a next step from `advice` and the `muster why` command that shows the details of the subject.
  */
-export function withWhy(advice: string, { name, facts }: Named): NextStep {
-  return [`${advice}. For details`, shell`muster why ${titleOf(facts, name)}`]
+export function withWhyCommand(advice: string, { name, facts }: AlertSubject): NextStep {
+  return [`${advice}. For details`, shell`muster why ${getPoolTitle(facts, name)}`]
 }
 
 /**
@@ -30,25 +37,25 @@ export function serverText(about: Case): string {
 
 /** Describes what outlier detection is currently doing about a server. */
 export function detectionSentence(detection: Detection, facts: Facts): string {
-  return toSentence({ ...detection, pool: titleOf(facts, detection.pool) })
+  return toSentence({ ...detection, pool: getPoolTitle(facts, detection.pool) })
 }
 
 /**
  * Returns the server's name and rotation state, which is how most descriptions begin:
  * `web-2 has been out of pool web for 42 s`.
  */
-export function nameAndTraffic(about: Case): string {
-  return say`${about.name}${ifKnown` on ${hostOf(about)}`}${ifKnown` ${trafficState(about)}`}`
+export function nameAndRotationText(about: Case): string {
+  return say`${about.name}${ifKnown` on ${findHostToMention(about)}`}${ifKnown` ${describeRotationState(about)}`}`
 }
 
 /**
  * Describes whether a server is in rotation, as in `is in rotation in pool web`. Returns undefined if
  * that is not known.
  */
-export function trafficState(about: Case): string | undefined {
+export function describeRotationState(about: Case): string | undefined {
   const { facts, server, service } = about
   if (server === undefined) {
-    const [pool] = poolsOf(about)
+    const [pool] = listCasePools(about)
     // A running service may be in the pool on another load balancer, so don't claim that it is not in
     // the pool.
     const mayServe = service?.state === 'ready' || service?.state === 'stopping'
@@ -67,6 +74,6 @@ export function trafficState(about: Case): string | undefined {
  * Formats how long ago `time` was, as in `3 m ago`.
  * @param time an ISO 8601 timestamp
  */
-export function ago({ facts }: Case, time: string | undefined): string | undefined {
+export function formatTimeAgo({ facts }: Case, time: string | undefined): string | undefined {
   return ifKnown`${age(facts.nowMs - Date.parse(time ?? ''))} ago` || undefined
 }

@@ -5,15 +5,15 @@ import {
   count,
   ifKnown,
   say,
-  USUAL_START_MS,
+  NORMAL_START_MS,
 } from '../../../../base/tools/index.ts'
-import { applicationOf } from '../../../../cluster/tags/index.ts'
-import { type Named, poolText, titleOf } from '../cases.ts'
+import { getApplicationPrefix } from '../../../../cluster/tags/index.ts'
+import { type AlertSubject, poolText, getPoolTitle } from '../cases.ts'
 import type { PoolFacts } from '../facts.ts'
-import { maySleep } from '../replicas.ts'
-import { nameIn, withWhy } from './parts.ts'
+import { isPoolAllowedToBeEmpty } from '../replicas.ts'
+import { subjectName, withWhyCommand } from './parts.ts'
 
-export interface PoolCase extends Named {
+export interface PoolCase extends AlertSubject {
   readonly counts: PoolFacts
   /** True if the pool has a member, even if the member is not ready. */
   readonly hasMembers: boolean
@@ -28,8 +28,8 @@ export const POOL_ALERTS: AlertTypes<PoolAlert> = {
     topic: 'pool',
     severity: 'critical',
     forMs: 5_000, // Requests are held in the meantime, and most restarts finish sooner than this.
-    subject: nameIn,
-    summary: ({ facts, name }) => say`Pool ${titleOf(facts, name)} has no server`,
+    subject: subjectName,
+    summary: ({ facts, name }) => say`Pool ${getPoolTitle(facts, name)} has no server`,
     description: about => {
       const { backup, holdMs, servers } = about.counts
       const requests =
@@ -38,17 +38,17 @@ export const POOL_ALERTS: AlertTypes<PoolAlert> = {
       const cause = !about.hasMembers && servers === 0 ? ': no member announces it' : ''
       return say`${poolText(about.facts, about.name)} has no server in rotation${onOtherBalancer(about)}${requests}${cause}`
     },
-    next: about => withWhy(about.hasFault ? 'Fix its servers' : 'Start a server', about),
+    next: about => withWhyCommand(about.hasFault ? 'Fix its servers' : 'Start a server', about),
   },
   'too-few-servers': {
     topic: 'pool',
     severity: 'warning',
-    forMs: USUAL_START_MS,
-    subject: nameIn,
-    summary: ({ facts, name }) => say`Pool ${titleOf(facts, name)} has too few servers`,
+    forMs: NORMAL_START_MS,
+    subject: subjectName,
+    summary: ({ facts, name }) => say`Pool ${getPoolTitle(facts, name)} has too few servers`,
     description: about =>
       say`${poolSummary(about)}, but should have at least ${about.counts.minServers} (min_servers)`,
-    next: about => withWhy('Start another server', about),
+    next: about => withWhyCommand('Start another server', about),
   },
 }
 
@@ -57,19 +57,21 @@ export function poolRule(about: PoolCase): PoolAlert | undefined {
   if (ready >= Math.max(1, minServers) || isInFirstDeploy(about)) return undefined
   if (ready > 0) return { ...about, code: 'too-few-servers' }
   const isUnused = isDisabled || about.facts.unusedPools?.includes(about.name)
-  return isUnused || (maySleep(about) && !about.hasFault) ? undefined : { ...about, code: 'pool-empty' }
+  return isUnused || (isPoolAllowedToBeEmpty(about) && !about.hasFault)
+    ? undefined
+    : { ...about, code: 'pool-empty' }
 }
 
-function isInFirstDeploy({ facts, name }: Named): boolean {
-  return facts.undeployed?.includes(applicationOf(name)) ?? false
+function isInFirstDeploy({ facts, name }: AlertSubject): boolean {
+  return facts.undeployed?.includes(getApplicationPrefix(name)) ?? false
 }
 
 /** Summarizes a pool, as in `pool web has 1 of 2 servers in rotation`. */
-export function poolSummary(about: Named & Pick<PoolCase, 'counts'>): string {
+export function poolSummary(about: AlertSubject & Pick<PoolCase, 'counts'>): string {
   const { name, counts } = about
   return say`${poolText(about.facts, name)} has ${counts.ready} of ${count(counts.servers, 'server')} in rotation${onOtherBalancer(about)}`
 }
 
-function onOtherBalancer({ counts, facts }: Named & Pick<PoolCase, 'counts'>): string {
+function onOtherBalancer({ counts, facts }: AlertSubject & Pick<PoolCase, 'counts'>): string {
   return counts.balancer === facts.node ? '' : ifKnown` on ${counts.balancer}`
 }

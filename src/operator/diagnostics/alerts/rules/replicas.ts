@@ -1,33 +1,39 @@
 /** Alerts about a service or pool that has a `scale` setting. */
 import { type AlertTypes, count, groupBy, ifKnown, say, shell } from '../../../../base/tools/index.ts'
-import { applicationOf } from '../../../../cluster/tags/index.ts'
+import { getApplicationPrefix } from '../../../../cluster/tags/index.ts'
 import type { UnschedulableReason } from '../../../../cluster/tags/local-replicas.ts'
 import type { ReplicaHost, Replicas } from '../../../../replicas/autoscaler/index.ts'
-import { deployAgain } from '../../../../replicas/applications/sentences.ts'
+import { deployAgainText } from '../../../../replicas/applications/sentences.ts'
 import type { ReplicasCase } from '../cases.ts'
-import { hasDemandAlert, hostsWith, isBlocked, isSetByHand, stuckHosts } from '../replicas.ts'
-import { nameIn } from './parts.ts'
+import {
+  hasDemandAlert,
+  findUnschedulableHosts,
+  isScaleUpBlocked,
+  isScaledManually,
+  findStuckDrainedHosts,
+} from '../replicas.ts'
+import { subjectName } from './parts.ts'
 
 /** The condition of each alert. Causes come before their symptoms. */
 const CONDITIONS = {
-  'starts-fail': c => hostsWith(c, 'starts-fail').length > 0,
-  'no-image': c => hostsWith(c, 'no-image').length > 0,
+  'starts-fail': c => findUnschedulableHosts(c, 'starts-fail').length > 0,
+  'no-image': c => findUnschedulableHosts(c, 'no-image').length > 0,
   'missed-deploy': c => outdatedHosts(c).length > 0,
-  'too-few-replicas': c => isBlocked(c.replicas),
-  'no-other-place': c => stuckHosts(c.replicas).length > 0,
+  'too-few-replicas': c => isScaleUpBlocked(c.replicas),
+  'no-other-place': c => findStuckDrainedHosts(c.replicas).length > 0,
   'at-max': c => hasDemandAlert(c, 'at-max'),
   'needs-concurrency': c => hasDemandAlert(c, 'needs-concurrency'),
   'replicas-no-help': c => hasDemandAlert(c, 'no-help'),
   'hosts-busy': c => hasDemandAlert(c, 'hosts-busy'),
   'number-stays': c =>
     c.replicas.why.code === 'scale-unwatched' && c.facts.cluster.balancers.length === 0,
-  'scale-differs': c => new Set(c.replicas.hosts.map(limitsOf)).size > 1,
-  'scale-overridden': c => isSetByHand(c.replicas),
+  'scale-differs': c => new Set(c.replicas.hosts.map(formatScaleLimits)).size > 1,
+  'scale-overridden': c => isScaledManually(c.replicas),
 } satisfies Record<string, (about: ReplicasCase) => boolean>
 
 export type ReplicaAlert = ReplicasCase & { readonly code: keyof typeof CONDITIONS }
 
-const REPLICAS = { topic: 'replicas', severity: 'warning', subject: nameIn } as const
+const REPLICAS = { topic: 'replicas', severity: 'warning', subject: subjectName } as const
 const OVERLOADED = {
   ...REPLICAS,
   code: 'overloaded',
@@ -40,16 +46,16 @@ export const REPLICA_ALERTS: AlertTypes<ReplicaAlert> = {
     code: 'crashed',
     summary: about => say`Replicas of ${about.name} keep failing on ${failingHosts(about)}`,
     description: about =>
-      say`replicas of ${about.name} keep failing on ${failingHosts(about)}${detailOf(hostsWith(about, 'starts-fail'))}; Muster keeps retrying`,
+      say`replicas of ${about.name} keep failing on ${failingHosts(about)}${formatFirstDetail(findUnschedulableHosts(about, 'starts-fail'))}; Muster keeps retrying`,
     next: ({ name }) => ['To see the output', shell`muster logs ${name} --all-hosts`],
   },
   'no-image': {
     ...REPLICAS,
     summary: about =>
-      say`The image of ${about.name} is missing on ${namesOf(hostsWith(about, 'no-image'))}`,
+      say`The image of ${about.name} is missing on ${namesOf(findUnschedulableHosts(about, 'no-image'))}`,
     description: about => {
-      const hosts = hostsWith(about, 'no-image')
-      return say`${namesOf(hosts)} cannot get the image of ${about.name}, so no replica can start there${detailOf(hosts)}`
+      const hosts = findUnschedulableHosts(about, 'no-image')
+      return say`${namesOf(hosts)} cannot get the image of ${about.name}, so no replica can start there${formatFirstDetail(hosts)}`
     },
     next: ({ name }) =>
       say`Check services.${name}.image, and check Docker and its registry login on the affected hosts`,
@@ -60,29 +66,29 @@ export const REPLICA_ALERTS: AlertTypes<ReplicaAlert> = {
     summary: about => say`${outdatedHosts(about)} missed a deploy of ${about.name}`,
     description: about =>
       say`${outdatedHosts(about)} missed a deploy of ${about.name}, so no replica will start there as long as another host is serving the application`,
-    next: ({ name }) => deployAgain(applicationOf(name)),
+    next: ({ name }) => deployAgainText(getApplicationPrefix(name)),
   },
   'too-few-replicas': {
     ...REPLICAS,
     summary: ({ name }) => say`${name} has too few replicas`,
     description: about =>
-      say`${about.name} has ${about.replicas.serving} of ${count(about.replicas.desired, 'replica')}: ${whyNoCapacity(about)}`,
-    next: wayOut,
+      say`${about.name} has ${about.replicas.serving} of ${count(about.replicas.desired, 'replica')}: ${explainNoCapacity(about)}`,
+    next: suggestMoreCapacity,
   },
   'no-other-place': {
     ...REPLICAS,
     code: 'drain-held-back',
     summary: ({ name }) => say`No other host can run ${name}`,
     description: about =>
-      say`no other host can run ${about.name}, so its replicas stay on ${namesOf(stuckHosts(about.replicas))} despite the drain: ${whyNoCapacity(about)}`,
-    next: wayOut,
+      say`no other host can run ${about.name}, so its replicas stay on ${namesOf(findStuckDrainedHosts(about.replicas))} despite the drain: ${explainNoCapacity(about)}`,
+    next: suggestMoreCapacity,
   },
-  'at-max': { ...OVERLOADED, description: atMaximum, next: raiseIt },
+  'at-max': { ...OVERLOADED, description: describeAtMaximum, next: suggestHigherMaximum },
   'needs-concurrency': {
     ...OVERLOADED,
     description: ({ name }) =>
       say`requests for ${name} are queuing while its CPUs are idle, so Muster does not add replicas`,
-    next: addConcurrency,
+    next: suggestConcurrencySetting,
   },
   'replicas-no-help': {
     ...OVERLOADED,
@@ -114,9 +120,9 @@ export const REPLICA_ALERTS: AlertTypes<ReplicaAlert> = {
     severity: 'info',
     summary: ({ name }) => say`The hosts of ${name} have different scale settings`,
     description: ({ name, replicas }) => {
-      const groups = [...groupBy(replicas.hosts, limitsOf)].slice(0, GROUPS_MAX)
+      const groups = [...groupBy(replicas.hosts, formatScaleLimits)].slice(0, GROUPS_MAX)
       const settings = groups.map(([limits, hosts]) => say`${limits} on ${namesOf(hosts)}`).join('; ')
-      return say`services.${name}.scale differs between hosts (${settings}). The highest limits apply: ${limitsOf(replicas)}`
+      return say`services.${name}.scale differs between hosts (${settings}). The highest limits apply: ${formatScaleLimits(replicas)}`
     },
     next: 'Use the same setting on all hosts',
   },
@@ -146,7 +152,11 @@ const UNSCHEDULABLE_NOTES: Readonly<Record<UnschedulableReason, string>> = {
 }
 
 /** Returns a short note on why a host can't take more replicas, or an empty string if it can. */
-export function hostNote({ isDrained, isOutdated, unschedulable }: ReplicaHost): string {
+export function describeUnschedulableHost({
+  isDrained,
+  isOutdated,
+  unschedulable,
+}: ReplicaHost): string {
   if (isDrained) return 'drained'
   if (isOutdated) return 'missed a deploy'
   return unschedulable === undefined ? '' : UNSCHEDULABLE_NOTES[unschedulable]
@@ -156,40 +166,40 @@ export function hostNote({ isDrained, isOutdated, unschedulable }: ReplicaHost):
  * Explains why no host can start a replica, as in `no more replicas can start on web-1 and web-2 (not
  * enough memory), web-3 (lost)`.
  */
-function whyNoCapacity({ replicas }: ReplicasCase): string {
+function explainNoCapacity({ replicas }: ReplicasCase): string {
   const { hosts, lostHosts } = replicas
   const groups = [
-    ...groupBy(hosts, hostNote),
+    ...groupBy(hosts, describeUnschedulableHost),
     ...(lostHosts.length > 0 ? [['lost', lostHosts] as const] : []),
   ]
   return `no more replicas can start on ${groups.map(([note, same]) => say`${namesOf(same)} (${note})`).join(', ')}`
 }
 
-function wayOut(about: ReplicasCase): string {
+function suggestMoreCapacity(about: ReplicasCase): string {
   const { name, replicas } = about
   if (failsEverywhere(about) && replicas.hosts.length) return 'Fix the service'
-  const lower = isSetByHand(replicas)
+  const lower = isScaledManually(replicas)
     ? say`run ${shell`muster scale ${name}`} with a lower number`
     : replicas.desired === replicas.min && say`lower services.${name}.scale`
-  const ways = [
-    hostsWith(about, 'no-memory').length > 0 && 'free some memory',
-    hostsWith(about, 'full').length > 0 &&
+  const suggestions = [
+    findUnschedulableHosts(about, 'no-memory').length > 0 && 'free some memory',
+    findUnschedulableHosts(about, 'full').length > 0 &&
       say`allow more replicas per host (\`port: auto\`, scale.max_per_host)`,
     lower,
   ].filter(Boolean)
-  return ['Add a host', ...ways].join(', or ')
+  return ['Add a host', ...suggestions].join(', or ')
 }
 
 function failsEverywhere(about: ReplicasCase): boolean {
-  return hostsWith(about, 'starts-fail').length === about.replicas.hosts.length
+  return findUnschedulableHosts(about, 'starts-fail').length === about.replicas.hosts.length
 }
 
 function failingHosts(about: ReplicasCase): string | string[] {
-  const hosts = hostsWith(about, 'starts-fail')
+  const hosts = findUnschedulableHosts(about, 'starts-fail')
   return failsEverywhere(about) && hosts.length > 1 ? 'every host' : namesOf(hosts)
 }
 
-function detailOf(hosts: readonly ReplicaHost[]): string {
+function formatFirstDetail(hosts: readonly ReplicaHost[]): string {
   return ifKnown`: ${hosts.find(({ detail }) => detail !== undefined)?.detail}`
 }
 
@@ -197,26 +207,26 @@ function outdatedHosts({ replicas }: ReplicasCase): string[] {
   return namesOf(replicas.hosts.filter(({ isOutdated }) => isOutdated))
 }
 
-function limitsOf({ min, max }: Pick<Replicas, 'min' | 'max'>): string {
+function formatScaleLimits({ min, max }: Pick<Replicas, 'min' | 'max'>): string {
   return min === max ? String(min) : `${min} to ${max}`
 }
 
-function atMaximum({ name, replicas }: ReplicasCase): string {
-  const limit = isSetByHand(replicas) ? 'was manually set to' : 'is at its maximum of'
+function describeAtMaximum({ name, replicas }: ReplicasCase): string {
+  const limit = isScaledManually(replicas) ? 'was manually set to' : 'is at its maximum of'
   return say`${name} ${limit} ${count(replicas.desired, 'replica')}, and requests are queuing`
 }
 
-function raiseIt(about: ReplicasCase): string {
-  return isSetByHand(about.replicas)
+function suggestHigherMaximum(about: ReplicasCase): string {
+  return isScaledManually(about.replicas)
     ? 'Set a higher number with muster scale'
-    : say`Raise ${settingOf(about)}.max`
+    : say`Raise ${formatScaleSettingPath(about)}.max`
 }
 
-function addConcurrency(about: ReplicasCase): string {
-  return say`Add \`concurrency: N\` to ${settingOf(about)}, where N is the number of workers × threads in one replica`
+function suggestConcurrencySetting(about: ReplicasCase): string {
+  return say`Add \`concurrency: N\` to ${formatScaleSettingPath(about)}, where N is the number of workers × threads in one replica`
 }
 
-function settingOf({ name, replicas }: ReplicasCase): string {
+function formatScaleSettingPath({ name, replicas }: ReplicasCase): string {
   return say`${replicas.hosts.length === 0 ? 'balancer.pools' : 'services'}.${name}.scale`
 }
 

@@ -9,14 +9,14 @@ import {
   count,
   ifKnown,
   type NextStep,
-  OF_POOL,
+  POOL_ALERT,
   quoteLine,
   say,
   shell,
-  valueFor,
+  resolveByFields,
 } from '../../../../base/tools/index.ts'
 import { LIMITED_MINUTES } from '../../../../balancer/haproxy/index.ts'
-import { checksOnlyPort, poolText, titleOf } from '../cases.ts'
+import { checksOnlyPort, poolText, getPoolTitle } from '../cases.ts'
 import type { Facts } from '../facts.ts'
 import type { RequestAlert, RequestCause } from '../request-alert.ts'
 
@@ -27,22 +27,22 @@ const CAUSES: Readonly<Record<RequestCause['code'], Pick<AlertType<Cause>, 'desc
   'request-crashes': {
     description: ({ requests, pool }) =>
       say`${requests} may be crashing the servers of pool ${pool}: on two occasions, a server closed the connection without responding. Muster will not retry such requests for ten minutes`,
-    next: lookAtRequests,
+    next: suggestInspectingRequests,
   },
   'request-timed-out': {
     description: ({ requests, tookMs }) =>
       say`${requests} got no response within ${age(tookMs)}, so the client got a 504`,
-    next: raiseTimeout,
+    next: suggestLongerTimeout,
   },
   'response-timed-out': {
     description: ({ requests, tookMs }) =>
       say`${requests} was aborted after ${age(tookMs)}, because the server stalled in the middle of its response`,
-    next: raiseTimeout,
+    next: suggestLongerTimeout,
   },
   'upload-timed-out': {
     description: ({ requests, tookMs }) =>
       say`${requests} got a 504 after ${age(tookMs)}: the client stopped sending its upload, or the server did not answer`,
-    next: raiseTimeout,
+    next: suggestLongerTimeout,
   },
   'response-refused': {
     description: ({ requests }) => say`${requests} got a 502, because HAProxy refused the response`,
@@ -51,7 +51,7 @@ const CAUSES: Readonly<Record<RequestCause['code'], Pick<AlertType<Cause>, 'desc
   },
   'response-broken': {
     description: ({ requests }) => say`The server aborted its response to ${requests}`,
-    next: lookAtRequests,
+    next: suggestInspectingRequests,
   },
   'call-failed': {
     description: ({ requests }) => say`The server answered ${requests} with a gRPC error`,
@@ -60,7 +60,7 @@ const CAUSES: Readonly<Record<RequestCause['code'], Pick<AlertType<Cause>, 'desc
   'request-abandoned': {
     description: ({ requests, tookMs }) =>
       say`Clients gave up on ${requests} after ${age(tookMs)} without a response. The application is hanging or too slow`,
-    next: lookAtRequests,
+    next: suggestInspectingRequests,
   },
   'error-response': {
     description: ({ requests, facts, pool }) => {
@@ -70,33 +70,36 @@ const CAUSES: Readonly<Record<RequestCause['code'], Pick<AlertType<Cause>, 'desc
       const line = ifKnown`. The last error in its log on ${logged?.node} is ${quoteLine(logged?.loggedError)}`
       return say`The application answers ${requests} with an error${line}${isUnchecked ? '. The health check only tests the port' : ''}`
     },
-    next: lookAtRequests,
+    next: suggestInspectingRequests,
   },
 }
 
 /** These alerts remain after the requests have stopped failing, so their severity is only `info`. */
-const LASTING = { ...OF_POOL, severity: 'info' } as const
+const LASTING = { ...POOL_ALERT, severity: 'info' } as const
 const TIMED_OUT = {
   ...LASTING,
   code: 'request-timed-out',
-  summary: ({ facts, pool }: Cause) => say`Requests for ${titleOf(facts, pool)} timed out`,
+  summary: ({ facts, pool }: Cause) => say`Requests for ${getPoolTitle(facts, pool)} timed out`,
 } as const
 
 export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }> = {
   'requests-fail': {
-    ...OF_POOL,
+    ...POOL_ALERT,
     severity: ({ isWidespread }) => (isWidespread ? 'critical' : 'warning'),
     forMs: 5_000,
-    summary: ({ facts, pool }) => say`Requests for ${titleOf(facts, pool)} are failing`,
+    summary: ({ facts, pool }) => say`Requests for ${getPoolTitle(facts, pool)} are failing`,
     description: ({ facts, pool, failed, requests, cause }) =>
-      say`${failed} of the last ${count(requests, 'request')} for ${poolText(facts, pool)} failed on the load balancer ${facts.node}${ifKnown`. ${cause && valueFor(CAUSES[cause.code].description, { ...cause, facts })}`}`,
+      say`${failed} of the last ${count(requests, 'request')} for ${poolText(facts, pool)} failed on the load balancer ${facts.node}${ifKnown`. ${cause && resolveByFields(CAUSES[cause.code].description, { ...cause, facts })}`}`,
     next: ({ cause, facts, pool }) =>
-      cause ? valueFor(CAUSES[cause.code].next, { ...cause, facts }) : lookAtRequests({ facts, pool }),
+      cause
+        ? resolveByFields(CAUSES[cause.code].next, { ...cause, facts })
+        : suggestInspectingRequests({ facts, pool }),
   },
   'request-crashes': {
     ...LASTING,
     ...CAUSES['request-crashes'],
-    summary: ({ facts, pool }) => say`A request may be crashing the servers of ${titleOf(facts, pool)}`,
+    summary: ({ facts, pool }) =>
+      say`A request may be crashing the servers of ${getPoolTitle(facts, pool)}`,
   },
   'request-timed-out': { ...TIMED_OUT, ...CAUSES['request-timed-out'] },
   'upload-timed-out': { ...TIMED_OUT, ...CAUSES['upload-timed-out'] },
@@ -104,14 +107,14 @@ export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }
   'response-refused': {
     ...LASTING,
     ...CAUSES['response-refused'],
-    summary: ({ facts, pool }) => say`HAProxy refused responses from ${titleOf(facts, pool)}`,
+    summary: ({ facts, pool }) => say`HAProxy refused responses from ${getPoolTitle(facts, pool)}`,
   },
   'requests-queue': {
-    ...OF_POOL,
+    ...POOL_ALERT,
     code: 'overloaded',
     severity: 'warning',
     forMs: 3_000, // Wait before firing, because every short traffic peak creates a queue.
-    summary: ({ facts, pool }) => say`Pool ${titleOf(facts, pool)} is overloaded`,
+    summary: ({ facts, pool }) => say`Pool ${getPoolTitle(facts, pool)} is overloaded`,
     description: ({ facts, pool, queued }) =>
       say`all servers of ${poolText(facts, pool)} are at their connection limit, and the pool's queue holds ${count(queued, 'request')}`,
     next: 'Add servers. If the existing servers can handle more requests, raise max_connections or concurrency',
@@ -168,13 +171,13 @@ export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }
   },
 }
 
-function lookAtRequests({ facts, pool }: Pick<Cause, 'facts' | 'pool'>): NextStep {
+function suggestInspectingRequests({ facts, pool }: Pick<Cause, 'facts' | 'pool'>): NextStep {
   const service = facts.services.find(found => found.pool === pool)?.name.replace(/\.\d+$/, '')
   return service === undefined
-    ? ['To see which requests fail', shell`muster why ${titleOf(facts, pool)}`]
+    ? ['To see which requests fail', shell`muster why ${getPoolTitle(facts, pool)}`]
     : ["To read the application's log", shell`muster logs ${service} --all-hosts`]
 }
 
-function raiseTimeout({ pool }: Cause): string {
+function suggestLongerTimeout({ pool }: Cause): string {
   return say`If the application needs longer, raise balancer.pools.${pool}.timeouts.server`
 }

@@ -13,7 +13,7 @@ import {
   say,
   shell,
   sumOf,
-  USUAL_START_MS,
+  NORMAL_START_MS,
 } from '../../../../base/tools/index.ts'
 import { RECENT_REQUESTS_MIN } from '../../../../balancer/metrics/index.ts'
 import { type Detection, failsMoreOften } from '../../../../balancer/pool/index.ts'
@@ -23,17 +23,24 @@ import {
   type CaseWith,
   checksOnlyPort,
   FLAPS_MIN,
-  haproxyState,
-  isOff,
+  toHaproxyState,
+  isMemberGone,
   isServing,
   poolText,
   RECENT_MS,
-  titleOf,
+  getPoolTitle,
 } from '../cases.ts'
 import type { Facts } from '../facts.ts'
-import { sharedBy } from '../replicas.ts'
-import { checkFailureOf, checkFailureText } from './checks.ts'
-import { ago, detectionSentence, nameAndTraffic, nameIn, serverText, withWhy } from './parts.ts'
+import { listScaledServicesOnMember } from '../replicas.ts'
+import { classifyCheckFailure, checkFailureText } from './checks.ts'
+import {
+  formatTimeAgo,
+  detectionSentence,
+  nameAndRotationText,
+  subjectName,
+  serverText,
+  withWhyCommand,
+} from './parts.ts'
 
 type ServerCase = CaseWith<'server'>
 
@@ -56,7 +63,7 @@ export type ServerAlert =
 
 const ERROR_SHARE_MIN = 0.1
 
-const SERVER = { topic: 'server', severity: 'warning', subject: nameIn } as const
+const SERVER = { topic: 'server', severity: 'warning', subject: subjectName } as const
 
 export const SERVER_ALERTS: AlertTypes<ServerAlert> = {
   drained: {
@@ -66,12 +73,12 @@ export const SERVER_ALERTS: AlertTypes<ServerAlert> = {
     summary: ({ drain }) => say`${drain.server} is drained`,
     description: about => {
       const { sessions, silent, addresses } = about.drain
-      if (isOff(about)) return say`${wasDrained(about)} and is off`
+      if (isMemberGone(about)) return say`${describeDrain(about)} and is off`
       const left =
         addresses && about.server === undefined
           ? addressUseText(addresses)
           : count(sessions, 'open session')
-      return say`${wasDrained(about)}: ${left}${ifKnown`, no response from ${silent}`}`
+      return say`${describeDrain(about)}: ${left}${ifKnown`, no response from ${silent}`}`
     },
     next: ({ drain: { server, pool } }) => [
       'To undo',
@@ -82,35 +89,35 @@ export const SERVER_ALERTS: AlertTypes<ServerAlert> = {
     ...SERVER,
     summary: ({ name }) => say`${name} is drained, but still needed`,
     description: about =>
-      say`${wasDrained(about)}, but still gets traffic, because ${poolText(about.facts, about.drain.heldBack)} has no other live server`,
+      say`${describeDrain(about)}, but still gets traffic, because ${poolText(about.facts, about.drain.heldBack)} has no other live server`,
     next: 'Start another server',
   },
   'check-fails': {
     ...SERVER,
     summary: about => say`${serverText(about)} fails its health check`,
     description: about =>
-      say`${nameAndTraffic(about)}: ${(isLostByList(about) ? undefined : checkFailureText(about)) ?? about.server.reason}`,
+      say`${nameAndRotationText(about)}: ${(isDownAndMissingFromList(about) ? undefined : checkFailureText(about)) ?? about.server.reason}`,
     next: about =>
-      checkFailureOf(about) === 'unreachable'
-        ? withWhy('Check that its host is running and reachable', about)
-        : withWhy('Fix or restart the application, or correct its health check', about),
+      classifyCheckFailure(about) === 'unreachable'
+        ? withWhyCommand('Check that its host is running and reachable', about)
+        : withWhyCommand('Fix or restart the application, or correct its health check', about),
   },
   entering: {
     ...SERVER,
     code: 'not-ready',
-    forMs: USUAL_START_MS,
+    forMs: NORMAL_START_MS,
     summary: about => say`${serverText(about)} is not ready`,
     description: enteringText,
-    next: about => withWhy('If this persists, check the application', about),
+    next: about => withWhyCommand('If this persists, check the application', about),
   },
   unclaimed: {
     ...SERVER,
     code: 'agent-silent',
-    forMs: USUAL_START_MS,
+    forMs: NORMAL_START_MS,
     summary: ({ name }) => say`No agent was found for ${name}`,
     description: about =>
-      say`${nameAndTraffic(about)}, but no member announces it: ${about.server.reason}`,
-    next: about => withWhy('Start the agent on that host', about),
+      say`${nameAndRotationText(about)}, but no member announces it: ${about.server.reason}`,
+    next: about => withWhyCommand('Start the agent on that host', about),
   },
   flapping: {
     ...SERVER,
@@ -119,18 +126,18 @@ export const SERVER_ALERTS: AlertTypes<ServerAlert> = {
       const { name, server, facts } = about
       return server.state === 'drain'
         ? say`${name} is kept out of ${poolText(facts, server.pool)}: ${server.reason}${ifKnown`; now ${checkFailureText(about)}`}`
-        : say`${nameAndTraffic(about)}, but it is flapping: HAProxy's health checks failed and recovered ${server.downs} times, most recently ${age(server.statusAgeMs)} ago`
+        : say`${nameAndRotationText(about)}, but it is flapping: HAProxy's health checks failed and recovered ${server.downs} times, most recently ${age(server.statusAgeMs)} ago`
     },
-    next: about => withWhy('Check the application and its host', about),
+    next: about => withWhyCommand('Check the application and its host', about),
   },
   outlier: {
     ...SERVER,
-    summary: about => say`${serverText(about)} ${outlierWords(about)}`,
+    summary: about => say`${serverText(about)} ${outlierSymptomText(about)}`,
     description: outlierText,
     next: about =>
       about.detection?.detector === 'slow server'
-        ? withWhy("Check the server's host, and the data that the server works with", about)
-        : withWhy(
+        ? withWhyCommand("Check the server's host, and the data that the server works with", about)
+        : withWhyCommand(
             'If Muster runs this service, it replaces the instance automatically. Otherwise, restart the server yourself',
             about,
           ),
@@ -141,26 +148,26 @@ export const SERVER_ALERTS: AlertTypes<ServerAlert> = {
     summary: about => say`${serverText(about)} answers with errors`,
     description: about => {
       const { errors5xx, requests, connectErrors } = about.server.traffic ?? {}
-      return say`${nameAndTraffic(about)} and ${checksOnlyPort(about.server, about.facts) ? 'its port is open' : 'its health checks pass'}, but it answered ${errors5xx} of ${requests} requests with 5xx, and ${count(connectErrors, 'connection')} failed. These counts cover the time since the server or the load balancer's agent last started`
+      return say`${nameAndRotationText(about)} and ${checksOnlyPort(about.server, about.facts) ? 'its port is open' : 'its health checks pass'}, but it answered ${errors5xx} of ${requests} requests with 5xx, and ${count(connectErrors, 'connection')} failed. These counts cover the time since the server or the load balancer's agent last started`
     },
     next: about =>
       checksOnlyPort(about.server, about.facts)
         ? say`The health check only tests the port; to test a page, set balancer.pools.${about.server.pool}.check.http`
-        : withWhy('Check the failing requests', about),
+        : withWhyCommand('Check the failing requests', about),
   },
   'changed-by-hand': {
     ...SERVER,
     code: 'drift',
-    severity: about => (isOutByHand(about) ? 'warning' : 'info'),
+    severity: about => (isManuallyOutOfRotation(about) ? 'warning' : 'info'),
     summary: about => say`${serverText(about)} was changed manually in HAProxy`,
-    description: byHandText,
+    description: manualChangeText,
     next: ['Change muster.yaml or the template instead. To undo the manual change', 'muster apply'],
   },
   'pool-silent': {
     topic: 'pool',
     severity: ({ silence }) => (silence.hasOpenRequests ? 'critical' : 'warning'),
     subject: ({ server }) => server.pool,
-    summary: ({ facts, server }) => say`No server of ${titleOf(facts, server.pool)} is responding`,
+    summary: ({ facts, server }) => say`No server of ${getPoolTitle(facts, server.pool)} is responding`,
     description: ({ facts, silence }) => detectionSentence(silence, facts),
     next: silenceAdvice,
   },
@@ -168,7 +175,7 @@ export const SERVER_ALERTS: AlertTypes<ServerAlert> = {
 
 export function drainRule(about: CaseWith<'drain'>): ServerAlert {
   // A drained server still gets traffic if its pool has no other live server.
-  const isHeldBack = about.drain.heldBack !== undefined && (!isOff(about) || isServing(about))
+  const isHeldBack = about.drain.heldBack !== undefined && (!isMemberGone(about) || isServing(about))
   return { ...about, code: isHeldBack ? 'drain-held-back' : 'drained' }
 }
 
@@ -179,20 +186,21 @@ export function serverRule(about: ServerCase): ServerAlert | undefined {
     .find(({ pool }) => pool === server.pool)
   if (silence !== undefined && server.state === 'ready')
     return { ...about, code: 'pool-silent', silence }
-  const code = codeOf(about)
+  const code = chooseServerAlertCode(about)
   return code && { ...about, code }
 }
 
-function codeOf(about: ServerCase) {
+function chooseServerAlertCode(about: ServerCase) {
   const { server, detection } = about
   const { state, why = '', drift, downs = 0, statusAgeMs = RECENT_MS } = server
-  if (isOutByHand(about)) return 'changed-by-hand'
+  if (isManuallyOutOfRotation(about)) return 'changed-by-hand'
   if (detection?.detector === 'outlier' || why === 'ejected') return 'outlier'
   if (state === 'drain' && why === 'ejected-flapping') return 'flapping'
   // Skip `unclaimed-unread`, because a separate alert reports that the pool's server list has not been
   // read yet.
   if (why.startsWith('unclaimed') && why !== 'unclaimed-unread') return 'unclaimed'
-  if (isLostByList(about) || (state === 'down' && checkFailureOf(about))) return 'check-fails'
+  if (isDownAndMissingFromList(about) || (state === 'down' && classifyCheckFailure(about)))
+    return 'check-fails'
   if (isEntering(about)) return 'entering'
   if (detection?.detector === 'slow server') return 'outlier'
   if (downs >= FLAPS_MIN && statusAgeMs < RECENT_MS) return 'flapping'
@@ -204,17 +212,17 @@ function codeOf(about: ServerCase) {
  * Returns true if the server is out of rotation on purpose, because it is new in its server list, a
  * backup server, or disabled.
  */
-export function standsBy({ server }: ServerCase): boolean {
+export function isOutOfRotationOnPurpose({ server }: ServerCase): boolean {
   return ['list-new', 'backup', 'disabled'].includes(server.why ?? '')
 }
 
-function isLostByList({ server }: ServerCase): boolean {
+function isDownAndMissingFromList({ server }: ServerCase): boolean {
   return server.why === 'list-lost-down' || server.why === 'list-unknown-down'
 }
 
 /** Returns true if the server exists in HAProxy and is not in maintenance mode. */
-function isPlaced({ server }: ServerCase): boolean {
-  return server.status !== undefined && haproxyState(server) !== 'maint'
+function isEnabledInHaproxy({ server }: ServerCase): boolean {
+  return server.status !== undefined && toHaproxyState(server) !== 'maint'
 }
 
 /**
@@ -224,40 +232,45 @@ function isPlaced({ server }: ServerCase): boolean {
 function isEntering(about: ServerCase): boolean {
   const { server, member } = about
   if (server.state !== 'entering' && server.state !== 'down') return false
-  if (server.state === 'down' && isPlaced(about)) return haproxyState(server) !== 'up'
-  const hosts = sharedBy(about).flatMap(({ pool, hosts }) => (pool === server.pool ? hosts : []))
-  return !standsBy(about) && !hosts.some(({ name, starting }) => name === member?.name && starting > 0)
+  if (server.state === 'down' && isEnabledInHaproxy(about)) return toHaproxyState(server) !== 'up'
+  const hosts = listScaledServicesOnMember(about).flatMap(({ pool, hosts }) =>
+    pool === server.pool ? hosts : [],
+  )
+  return (
+    !isOutOfRotationOnPurpose(about) &&
+    !hosts.some(({ name, starting }) => name === member?.name && starting > 0)
+  )
 }
 
 function enteringText(about: ServerCase): string {
   const { name, server, facts } = about
   if (server.state === 'entering')
     return (
-      ifKnown`${nameAndTraffic(about)}: it is ${ifKnown`listed in ${server.source?.list}` || 'announced'}, but its first probe is failing: ${checkFailureText(about)}` ||
-      say`${nameAndTraffic(about)}: ${server.reason}`
+      ifKnown`${nameAndRotationText(about)}: it is ${ifKnown`listed in ${server.source?.list}` || 'announced'}, but its first probe is failing: ${checkFailureText(about)}` ||
+      say`${nameAndRotationText(about)}: ${server.reason}`
     )
-  return isPlaced(about)
-    ? say`${nameAndTraffic(about)}: it is answering again, and will get traffic once it passes HAProxy's next health checks`
+  return isEnabledInHaproxy(about)
+    ? say`${nameAndRotationText(about)}: it is answering again, and will get traffic once it passes HAProxy's next health checks`
     : say`${name} has not been added to ${poolText(facts, server.pool)} in HAProxy yet: ${facts.balancer?.problem?.message || server.reason}`
 }
 
 /** Returns true if someone manually took the server out of rotation, and Muster has not restored it. */
-function isOutByHand({ server }: ServerCase): boolean {
+function isManuallyOutOfRotation({ server }: ServerCase): boolean {
   if (server.state === 'ready' && server.weight > 0 && server.haproxyWeight === 0) return true
   // Ignore new servers, which are briefly in maintenance mode or drained until Muster's next command
   // enables them.
   if (server.state === 'maint' || server.state === 'entering' || server.drift === undefined)
     return false
-  const inHaproxy = haproxyState(server)
+  const inHaproxy = toHaproxyState(server)
   return inHaproxy === 'maint' || (inHaproxy === 'drain' && server.state !== 'drain')
 }
 
-function byHandText(about: ServerCase): string {
+function manualChangeText(about: ServerCase): string {
   const { name, server, facts } = about
   const when = ifKnown` ${age(server.drift?.agoMs)} ago (${server.drift?.outcome})`
-  if (!isOutByHand(about))
-    return say`${nameAndTraffic(about)}: someone manually changed it in HAProxy${when}`
-  const what = haproxyState(server) === 'maint' ? 'disabled it' : 'drained it'
+  if (!isManuallyOutOfRotation(about))
+    return say`${nameAndRotationText(about)}: someone manually changed it in HAProxy${when}`
+  const what = toHaproxyState(server) === 'maint' ? 'disabled it' : 'drained it'
   return say`${name} gets no traffic in ${poolText(facts, server.pool)}: someone manually ${what} in HAProxy${when}`
 }
 
@@ -266,11 +279,11 @@ function byHandText(about: ServerCase): string {
  * pool. The failure rate is computed from recent requests, because the total counters also include old
  * errors.
  */
-function hasErrors(c: Case): boolean {
-  const { errors5xx = 0, connectErrors = 0 } = c.server?.traffic ?? {}
-  const { requests = 0, failed = 0 } = c.server?.recent ?? {}
+function hasErrors(about: Case): boolean {
+  const { errors5xx = 0, connectErrors = 0 } = about.server?.traffic ?? {}
+  const { requests = 0, failed = 0 } = about.server?.recent ?? {}
   const isOften = requests >= RECENT_REQUESTS_MIN && failed / requests >= ERROR_SHARE_MIN
-  return isServing(c) && errors5xx + connectErrors > 0 && isOften && isWorseThanOthers(c)
+  return isServing(about) && errors5xx + connectErrors > 0 && isOften && isWorseThanOthers(about)
 }
 
 /**
@@ -279,7 +292,7 @@ function hasErrors(c: Case): boolean {
  */
 function isWorseThanOthers({ server, facts }: Case): boolean {
   const { requests = 0, failed = 0 } = server?.recent ?? {}
-  const pool = recentOfPools(facts).get(`${server?.balancer} ${server?.pool}`)
+  const pool = sumRecentRequestsByPool(facts).get(`${server?.balancer} ${server?.pool}`)
   if (pool === undefined || pool.requests === requests) return true
   const peersBad = pool.failed - failed
   const peersGood = pool.requests - requests - peersBad
@@ -290,7 +303,7 @@ function isWorseThanOthers({ server, facts }: Case): boolean {
  * Adds up the recent requests of each pool. The result is memoized, because 5,000 failing servers would
  * otherwise take 25 million steps.
  */
-const recentOfPools = memoize((facts: Facts) => {
+const sumRecentRequestsByPool = memoize((facts: Facts) => {
   const serving = facts.servers.filter(({ state }) => state === 'ready')
   const sums = [...groupBy(serving, ({ balancer, pool }) => `${balancer} ${pool}`)].map(
     ([key, servers]) => {
@@ -301,12 +314,12 @@ const recentOfPools = memoize((facts: Facts) => {
   return new Map(sums)
 })
 
-function wasDrained(about: CaseWith<'drain'>): string {
+function describeDrain(about: CaseWith<'drain'>): string {
   const { by, since, reason } = about.drain
-  return say`${about.name} was drained by ${by} ${ago(about, since)}${ifKnown` (${quoteLine(reason)})`}`
+  return say`${about.name} was drained by ${by} ${formatTimeAgo(about, since)}${ifKnown` (${quoteLine(reason)})`}`
 }
 
-function outlierWords({ detection }: ServerCase): string {
+function outlierSymptomText({ detection }: ServerCase): string {
   if (detection?.detector === 'slow server') return 'is slow'
   if (detection?.detector !== 'outlier') return 'is ejected'
   return detection.cause === 'hung' ? 'hangs' : 'answers with errors'
@@ -320,7 +333,7 @@ function outlierText(about: ServerCase): string {
   const { detection, server, service } = about
   const fault =
     detection === undefined
-      ? say`${nameAndTraffic(about)}: ${server.reason}`
+      ? say`${nameAndRotationText(about)}: ${server.reason}`
       : detectionSentence(detection, about.facts)
   return say`${fault}${ifKnown`; ${service?.name} ${service?.replacement}`}`
 }

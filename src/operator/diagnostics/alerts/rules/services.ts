@@ -8,7 +8,7 @@ import {
   quoteLine,
   say,
   shell,
-  USUAL_START_MS,
+  NORMAL_START_MS,
 } from '../../../../base/tools/index.ts'
 import {
   type Case,
@@ -18,8 +18,8 @@ import {
   RECENT_MS,
 } from '../cases.ts'
 import type { EnvironmentDifference } from '../environments.ts'
-import { replicasOfInstance } from '../replicas.ts'
-import { nameAndTraffic, nameIn, trafficState } from './parts.ts'
+import { findReplicasForInstance } from '../replicas.ts'
+import { nameAndRotationText, subjectName, describeRotationState } from './parts.ts'
 
 type ServiceCase = CaseWith<'service'>
 
@@ -43,30 +43,32 @@ const CRASHES_MIN = 2
  * crash again right away.
  */
 const SETTLE_MS = 5_000
-const CALM_MS_MIN = 30_000
+const RECOVERY_PERIOD_MS_MIN = 30_000
 
-const SERVICE = { topic: 'service', severity: 'warning', subject: nameIn } as const
+const SERVICE = { topic: 'service', severity: 'warning', subject: subjectName } as const
 
 export const SERVICE_ALERTS: AlertTypes<ServiceAlert> = {
   crashed: {
     ...SERVICE,
     severity: about => (hasRecovered(about) ? 'info' : 'warning'),
-    summary: about => onItsHost(about, crashWords(about)),
+    summary: about => formatServiceSummary(about, crashSummaryText(about)),
     description: about => {
       const { name, node, state } = about.service
       const isLoop = state === 'ready' && keepsCrashing(about)
-      const end = isLoop ? say`. This alert clears after ${age(calmMsOf(about))} without a crash` : ''
-      return say`service ${name} on ${node} ${restartText(about)}${ifKnown`; it ${trafficState(about)}`}${end}`
+      const end = isLoop
+        ? say`. This alert clears after ${age(computeRecoveryPeriodMs(about))} without a crash`
+        : ''
+      return say`service ${name} on ${node} ${restartText(about)}${ifKnown`; it ${describeRotationState(about)}`}${end}`
     },
     next: about =>
       isKilledSilently(about)
         ? [say`To read the system log, run this on ${about.service.node}`, 'sudo journalctl -e']
-        : readTheLog(about),
+        : suggestReadingLog(about),
   },
   exited: {
     ...SERVICE,
-    summary: about => onItsHost(about, 'is not running'),
-    description: endedText,
+    summary: about => formatServiceSummary(about, 'is not running'),
+    description: notRunningText,
     next: ({ service, facts }) => [
       "Check the service's log. To start the service",
       shell`muster restart ${service.name}` +
@@ -75,9 +77,9 @@ export const SERVICE_ALERTS: AlertTypes<ServiceAlert> = {
   },
   frozen: {
     ...SERVICE,
-    summary: about => onItsHost(about, 'is frozen'),
+    summary: about => formatServiceSummary(about, 'is frozen'),
     description: about =>
-      say`${nameAndTraffic(about)}: the process of ${serviceName(about)} (pid ${about.service.pid}) was suspended by a signal or a debugger`,
+      say`${nameAndRotationText(about)}: the process of ${serviceName(about)} (pid ${about.service.pid}) was suspended by a signal or a debugger`,
     next: ({ service }) => [
       say`To resume it, run this on ${service.node}`,
       shell`kill -CONT ${service.pid}`,
@@ -85,43 +87,43 @@ export const SERVICE_ALERTS: AlertTypes<ServiceAlert> = {
   },
   'not-ready': {
     ...SERVICE,
-    forMs: USUAL_START_MS,
-    summary: about => onItsHost(about, 'is not ready'),
+    forMs: NORMAL_START_MS,
+    summary: about => formatServiceSummary(about, 'is not ready'),
     description: about => {
       const { probe, stateAgeMs } = about.service
       // Quote the body only if the probe failed. A successful response arrived after the service's
       // reason was recorded, so it doesn't explain that reason.
       const body = probe?.problem ? ifKnown`, body ${quoteLine(probe.body)}` : ''
-      return say`${theService(about)} has been running for ${age(stateAgeMs)}, but is not ready${ifKnown`: ${whyNotReady(about)}`}${body}${lastOutput(about)}`
+      return say`${serverAndServiceText(about)} has been running for ${age(stateAgeMs)}, but is not ready${ifKnown`: ${whyNotReady(about)}`}${body}${lastOutput(about)}`
     },
     next: about => {
       const { probe, listens, port = 0 } = about.service
       return probe?.failure === 'refused' && listens?.includes(port)
         ? say`The service only accepts local connections on port ${port}. Make it listen on 0.0.0.0`
-        : readTheLog(about)
+        : suggestReadingLog(about)
     },
   },
   'wrong-port': {
     ...SERVICE,
-    summary: about => onItsHost(about, 'is listening on the wrong port'),
+    summary: about => formatServiceSummary(about, 'is listening on the wrong port'),
     description: about => {
       const { port, pid, listens } = about.service
-      return say`${theService(about)} is configured for port ${port}, but its process (pid ${pid}) listens on port ${listens}`
+      return say`${serverAndServiceText(about)} is configured for port ${port}, but its process (pid ${pid}) listens on port ${listens}`
     },
     next: 'Correct the port in the application, or in muster.yaml',
   },
   'memory-limit': {
     ...SERVICE,
-    summary: about => onItsHost(about, 'needs more than its mem_limit'),
+    summary: about => formatServiceSummary(about, 'needs more than its mem_limit'),
     description: ({ service }) => say`${service.name} on ${service.node} ${service.tooLarge}`,
-    next: readTheLog,
+    next: suggestReadingLog,
   },
   replaced: {
     ...SERVICE,
     severity: 'info',
-    summary: about => onItsHost(about, 'is being replaced'),
+    summary: about => formatServiceSummary(about, 'is being replaced'),
     description: ({ service }) => say`${service.name} on ${service.node} ${service.replacement}`,
-    next: readTheLog,
+    next: suggestReadingLog,
   },
   'env-differs': {
     topic: 'service',
@@ -140,16 +142,16 @@ export const SERVICE_ALERTS: AlertTypes<ServiceAlert> = {
 }
 
 export function serviceRule(about: ServiceCase): ServiceAlert | undefined {
-  const code = codeOf(about)
+  const code = chooseServiceAlertCode(about)
   return code && { ...about, code }
 }
 
-function codeOf(about: ServiceCase) {
+function chooseServiceAlertCode(about: ServiceCase) {
   const { state, failure, failureCode, pool, isFrozen, stateAgeMs, ...service } = about.service
   if (state === 'quarantined') return 'exited'
   // A service without a pool is allowed to exit, as long as it didn't fail.
   if (state === 'exited') return (failureCode ?? pool) === undefined ? undefined : 'exited'
-  if (state === 'stopped') return isStoppedByPlan(about) ? undefined : 'exited'
+  if (state === 'stopped') return isStoppedOnPurpose(about) ? undefined : 'exited'
   if (isFrozen) return 'frozen'
   if (state === 'backoff' || (state === 'starting' && failure !== undefined)) return 'crashed'
   if (isOnWrongPort(about)) return 'wrong-port'
@@ -162,15 +164,15 @@ function codeOf(about: ServiceCase) {
 
 function keepsCrashing(about: ServiceCase): boolean {
   const { restarts, state, stateAgeMs } = about.service
-  return restarts >= CRASHES_MIN && (state !== 'ready' || stateAgeMs < calmMsOf(about))
+  return restarts >= CRASHES_MIN && (state !== 'ready' || stateAgeMs < computeRecoveryPeriodMs(about))
 }
 
 /**
  * Returns how long a service must stay ready before its crash loop is considered over. The longer the
  * service ran before it crashed, the longer this period is.
  */
-function calmMsOf({ service: { ranMs = RECENT_MS } }: ServiceCase): number {
-  return Math.min(RECENT_MS, Math.max(CALM_MS_MIN, 3 * ranMs))
+function computeRecoveryPeriodMs({ service: { ranMs = RECENT_MS } }: ServiceCase): number {
+  return Math.min(RECENT_MS, Math.max(RECOVERY_PERIOD_MS_MIN, 3 * ranMs))
 }
 
 function hasRecovered(about: ServiceCase): boolean {
@@ -185,10 +187,10 @@ function hasRecovered(about: ServiceCase): boolean {
  * Returns true if the service is expected to be in the `stopped` state. That is the case before it
  * starts, while the host drains its servers before a reboot, and for replicas of a scaled service.
  */
-function isStoppedByPlan(about: ServiceCase): boolean {
+function isStoppedOnPurpose(about: ServiceCase): boolean {
   const { status, endpoints = [] } = about.member ?? {}
   const isHostDraining = status === 'leaving' || endpoints.some(({ state }) => state === 'draining')
-  return isWithinStartTime(about) || isHostDraining || replicasOfInstance(about) !== undefined
+  return isWithinStartTime(about) || isHostDraining || findReplicasForInstance(about) !== undefined
 }
 
 /**
@@ -196,7 +198,7 @@ function isStoppedByPlan(about: ServiceCase): boolean {
  * replica that starts slowly is a fault only while no other replica is serving.
  */
 function isPlannedStart(about: Case): boolean {
-  const replicas = replicasOfInstance(about)
+  const replicas = findReplicasForInstance(about)
   if (replicas === undefined) return hasOtherReadyInstance(about) && isWithinStartTime(about)
   return replicas.serving > 0 || isWithinStartTime(about)
 }
@@ -207,11 +209,11 @@ function isOnWrongPort({ service }: Case): boolean {
   return service.listens?.[0] !== undefined && !service.listens.includes(service.port)
 }
 
-function onItsHost({ service }: ServiceCase, words: string): string {
+function formatServiceSummary({ service }: ServiceCase, words: string): string {
   return say`${service.name} ${words} on ${service.node}`
 }
 
-function crashWords(about: ServiceCase): string {
+function crashSummaryText(about: ServiceCase): string {
   const { failureCode } = about.service
   if (failureCode === 'out-of-memory') return 'ran out of memory'
   if (failureCode === 'ready-timeout') return 'did not become ready'
@@ -222,8 +224,8 @@ function crashWords(about: ServiceCase): string {
  * Returns the beginning of a description that names the server and its service, such as
  * `web-2 is not in pool web: its service app`.
  */
-export function theService(about: ServiceCase): string {
-  return say`${nameAndTraffic(about)}: ${serviceName(about)}`
+export function serverAndServiceText(about: ServiceCase): string {
+  return say`${nameAndRotationText(about)}: ${serviceName(about)}`
 }
 
 function serviceName({ name, service }: ServiceCase): string {
@@ -238,13 +240,13 @@ function lastOutput({ service }: ServiceCase): string {
  * Describes a service that is not running. The message doesn't blame the `restart` setting, because
  * Muster also doesn't restart a job whose exit status is unknown and that may have succeeded.
  */
-export function endedText(about: ServiceCase): string {
+export function notRunningText(about: ServiceCase): string {
   const { name, state, pool, reason, restarts, stateAgeMs } = about.service
   if (state === 'quarantined')
-    return say`${theService(about)} was quarantined after ${count(restarts, 'restart')}${ifKnown`: ${reason}`}${lastOutput(about)}`
+    return say`${serverAndServiceText(about)} was quarantined after ${count(restarts, 'restart')}${ifKnown`: ${reason}`}${lastOutput(about)}`
   if (state === 'stopped')
-    return say`${theService(about)} has been stopped for ${age(stateAgeMs)}${ifKnown`: ${reason}`}`
-  return say`${pool === undefined ? name : theService(about)} exited ${age(stateAgeMs)} ago${ifKnown`: ${reason}`}; it will not be restarted automatically`
+    return say`${serverAndServiceText(about)} has been stopped for ${age(stateAgeMs)}${ifKnown`: ${reason}`}`
+  return say`${pool === undefined ? name : serverAndServiceText(about)} exited ${age(stateAgeMs)} ago${ifKnown`: ${reason}`}; it will not be restarted automatically`
 }
 
 function restartText(about: ServiceCase): string {
@@ -275,6 +277,6 @@ function isKilledSilently({ service }: ServiceCase): boolean {
   return service.failureCode === 'killed' && service.errorLine === undefined
 }
 
-function readTheLog({ service }: ServiceCase): NextStep {
+function suggestReadingLog({ service }: ServiceCase): NextStep {
   return ['To read its log', shell`muster logs ${service.name} --all-hosts`]
 }

@@ -12,22 +12,22 @@ export type SinkAlert = { readonly sink: string; readonly hosts: readonly string
   | { readonly code: 'sink-rejects'; readonly records: number; readonly problem: string | undefined }
 )
 
-interface OfSink {
+interface SinkFields {
   readonly sink: string
   readonly hosts: readonly string[]
 }
 
-const SINK = { topic: 'host', severity: 'warning', subject: ({ sink }: OfSink) => sink } as const
+const SINK = { topic: 'host', severity: 'warning', subject: ({ sink }: SinkFields) => sink } as const
 const FAILS = {
   ...SINK,
   code: 'sink-fails',
-  summary: ({ sink, hosts }: OfSink) => say`Log shipping to ${sink} is failing on ${hosts}`,
-  next: ({ sink }: OfSink) => say`Check the log sink and the setting log.ship.${sink}`,
+  summary: ({ sink, hosts }: SinkFields) => say`Log shipping to ${sink} is failing on ${hosts}`,
+  next: ({ sink }: SinkFields) => say`Check the log sink and the setting log.ship.${sink}`,
 } as const
 const BEHIND = {
   ...SINK,
   code: 'sink-behind',
-  summary: ({ sink, hosts }: OfSink) => say`Log shipping to ${sink} is falling behind on ${hosts}`,
+  summary: ({ sink, hosts }: SinkFields) => say`Log shipping to ${sink} is falling behind on ${hosts}`,
   next: 'Speed up the log sink, or make the services log less. To keep more lines, raise log.ship_max_bytes',
 } as const
 

@@ -41,7 +41,7 @@ const ID_PATTERN = /^[\x21-\x7e]{1,128}$/
 export function createApp(config: WebappConfig): Express {
   const app = express()
   const file = config.ledgerPath === undefined ? {} : { file: config.ledgerPath }
-  const ledger = openLedger({ ...file, idOf: request => idFrom(request as Request) })
+  const ledger = openLedger({ ...file, idOf: request => parseRequestId(request as Request) })
   let delayMs = 0
   app.disable('x-powered-by').disable('etag')
   app.use((_request, response, next) => {
@@ -58,7 +58,7 @@ export function createApp(config: WebappConfig): Express {
     express.text(),
   )
   app.post('/delay', (request, response) => {
-    const wanted = delayFrom(request)
+    const wanted = parseDelayMs(request)
     if (wanted === undefined) {
       response
         .status(400)
@@ -83,13 +83,13 @@ export function createApp(config: WebappConfig): Express {
     }),
   )
   app.use(ledger.middleware)
-  app.get('/', (request, response) => answer(config, request, response))
+  app.get('/', (request, response) => respond(config, request, response))
   app.post('/', (request, response) => {
-    if (idFrom(request) === undefined) {
+    if (parseRequestId(request) === undefined) {
       response.status(400).json({ error: 'a POST needs an id: ?id=, { "id": … } or x-ledger-id' })
       return
     }
-    answer(config, request, response)
+    respond(config, request, response)
   })
   app.use(
     (
@@ -108,7 +108,7 @@ export function createApp(config: WebappConfig): Express {
   return app
 }
 
-function answer(config: WebappConfig, request: Request, response: Response): void {
+function respond(config: WebappConfig, request: Request, response: Response): void {
   request.session.views = (request.session.views ?? 0) + 1
   response.json({
     hello: 'world',
@@ -116,7 +116,7 @@ function answer(config: WebappConfig, request: Request, response: Response): voi
     host: config.host,
     tag: config.tag,
     sessionViews: request.session.views,
-    id: idFrom(request) ?? randomUUID(),
+    id: parseRequestId(request) ?? randomUUID(),
   })
 }
 
@@ -124,7 +124,7 @@ function answer(config: WebappConfig, request: Request, response: Response): voi
  * Returns the ID that the client gave the request, or undefined if it is missing or invalid. The
  * response echoes the ID, so that a ledger can match requests to responses.
  */
-function idFrom(request: Request): string | undefined {
+function parseRequestId(request: Request): string | undefined {
   const body: unknown = request.body
   const inBody = typeof body === 'object' && body !== null && 'id' in body ? body.id : undefined
   const given = request.query['id'] ?? inBody ?? request.get('x-ledger-id')
@@ -132,7 +132,7 @@ function idFrom(request: Request): string | undefined {
   return typeof id === 'string' && ID_PATTERN.test(id) ? id : undefined
 }
 
-function delayFrom(request: Request): number | undefined {
+function parseDelayMs(request: Request): number | undefined {
   const body: unknown = request.body
   const fields = typeof body === 'object' && body !== null ? (body as Record<string, unknown>) : {}
   const given =
