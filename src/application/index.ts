@@ -73,4 +73,4 @@ export {
 export { type UnsetVariable, withSecrets } from './release/secrets.ts'
 export { listUnservedDirectories, HASHED_ASSET_PATTERN } from './release/servers.ts'
 export { chooseProcessPart, listSitePaths } from './release/sites.ts'
-export { findCurrentVolumes, withCurrentVolumes } from './release/volumes.ts'
+export { findCurrentVolumes, withCurrentVolumes } from './release/current-volumes.ts'

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import * as z from 'zod'
 import { messageOf } from '../base/tools/index.ts'
 import { lastGoodKeyringPath, parseSecretJson } from '../gossip/serf/index.ts'
-import type { HostAccess } from './drivers/world.ts'
+import type { HostAccess } from './drivers/host-access.ts'
 import type { ProblemReporter } from './problems.ts'
 import type { Settings } from './schema.ts'
 

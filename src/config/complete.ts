@@ -4,7 +4,7 @@ import { type Address, canonicalIp, isWildcard, messageOf } from '../base/tools/
 import { isBalancer, listPoolTags, poolTag, withBalancerRole } from '../cluster/tags/tags.ts'
 import { readEnvFiles, buildReplicaSpecs, type ServiceSpec } from '../host/supervisor/index.ts'
 import { parseHandler } from '../gossip/handlers/index.ts'
-import type { HostAccess } from './drivers/world.ts'
+import type { HostAccess } from './drivers/host-access.ts'
 import { readBalancerKey, readKeys, readTagsFile } from './cluster-files.ts'
 import type { ProblemReporter } from './problems.ts'
 import type { Settings } from './schema.ts'

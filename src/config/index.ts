@@ -6,7 +6,7 @@
 export { balancer as balancerSchema } from './balancer.ts'
 export { checkAgainstSchema } from './check.ts'
 export type { CompleteBalancerSettings } from './complete.ts'
-export type { HostAccess } from './drivers/world.ts'
+export type { HostAccess } from './drivers/host-access.ts'
 export type { ReleaseSets } from './release-sets.ts'
 export { loadLastGood, saveLastGood } from './last-good.ts'
 export {
@@ -21,7 +21,7 @@ export { type NamedPath, listSettingPaths, listSettingPrograms, resolvePaths } f
 export { facilityNumber } from './schema.ts'
 export { SETTINGS } from './settings.ts'
 export { flattenSettings, listSettingChanges } from './changes.ts'
-export { systemHostAccess } from './drivers/world.ts'
+export { systemHostAccess } from './drivers/host-access.ts'
 export { findTrustProblem } from './root-paths.ts'
 export { mergeSources, parseYamlSource } from './source.ts'
 export { EMPTY_SOURCE, type Path, type SettingsSource } from './text-file.ts'

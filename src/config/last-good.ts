@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { type Log, messageOf, writeFileAtomic } from '../base/tools/index.ts'
-import { type HostAccess, systemHostAccess } from './drivers/world.ts'
+import { type HostAccess, systemHostAccess } from './drivers/host-access.ts'
 import { type AgentConfig, type ConfigInput, loadConfig } from './load.ts'
 
 const FILE = 'last-good-files.json'

@@ -13,7 +13,7 @@ import {
   splitReleasedKeys,
 } from '../replicas/applications/index.ts'
 import { applicationPaths } from '../replicas/applications/schema.ts'
-import { findDomainConflicts } from './contested-names.ts'
+import { findDomainConflicts } from './domain-conflicts.ts'
 import { FileSchema } from './schema.ts'
 import { isRecord } from './settings.ts'
 import { isJoinedList } from './source.ts'

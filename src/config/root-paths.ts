@@ -1,7 +1,7 @@
 import type { ServiceSpec } from '../host/supervisor/index.ts'
 import { findCommandPaths, listRootStepPaths } from '../host/supervisor/schema.ts'
 import type { CompleteSettings } from './complete.ts'
-import type { HostAccess } from './drivers/world.ts'
+import type { HostAccess } from './drivers/host-access.ts'
 import type { ProblemReporter } from './problems.ts'
 import { S6_FILES } from './s6-service.ts'
 

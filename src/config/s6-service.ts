@@ -1,5 +1,5 @@
 import { SIGNALS } from '../host/supervisor/schema.ts'
-import type { FileStart, ScannedDirectory } from './drivers/world.ts'
+import type { FileStart, ScannedDirectory } from './drivers/host-access.ts'
 
 const OWN_FILES: readonly string[] = [
   'run',

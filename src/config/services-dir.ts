@@ -1,6 +1,6 @@
 import { messageOf } from '../base/tools/index.ts'
 import { checkAgainstSchema } from './check.ts'
-import type { HostAccess } from './drivers/world.ts'
+import type { HostAccess } from './drivers/host-access.ts'
 import { FileSchema } from './schema.ts'
 import { isRecord } from './settings.ts'
 import { S6_FILES, convertS6Directory } from './s6-service.ts'

@@ -30,5 +30,5 @@ export {
 } from './plan/sentences.ts'
 export { stepText } from './plan/step-text.ts'
 export { type Goal, type Plan, type Step, withoutInput } from './plan/steps.ts'
-export { findDataWithoutBackup } from './plan/written-files.ts'
+export { findDataWithoutBackup } from './plan/files-outside-volumes.ts'
 export { manualDirectory, readServerFiles } from './protocol/drivers/own-files.ts'

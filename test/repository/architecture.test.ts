@@ -278,13 +278,13 @@ test("only host/volumes knows the path of an application's files", () => {
     'deploy/host/drivers/deletions.ts', // a filter for Docker's list of containers
     'deploy/host/drivers/volume-copies.ts', // also a filter for Docker's list of containers
     'deploy/host/drivers/writable-layers.ts', // an argument of link-data.sh, which runs as the application's user
-    'deploy/host/drivers/written-files.ts', // compared with the targets of symlinks
+    'deploy/host/drivers/set-aside.ts', // compared with the targets of symlinks
     'replicas/applications/drivers/stored-volumes.ts', // printed by `muster volumes`
   ])
   expect(filesWith(/\}\/data\b/, NEAR_APPLICATIONS)).toEqual([
     'deploy/host/drivers/build.ts', // the empty directory that a build gets as DATA_DIR
     'host/supervisor/drivers/process/writable-layer.ts', // mounts DATA_DIR for a process
-    'host/volumes/drivers/volumes.ts',
+    'host/volumes/drivers/application-volumes.ts',
   ])
 })
 

@@ -12,7 +12,7 @@ import {
   type Step,
 } from '../../src/deploy/index.ts'
 import { type Facts, type HostFacts, labelsOf, type Source } from '../../src/deploy/plan/facts.ts'
-import { listNeighborsToQuery } from '../../src/deploy/plan/neighbours.ts'
+import { listNeighborsToQuery } from '../../src/deploy/plan/neighbors.ts'
 import { chooseHostsToDial } from '../../src/deploy/plan/network.ts'
 import { isRunningBalancer } from '../../src/deploy/plan/balancers.ts'
 import { findSecrets, mayReceive, type Request } from '../../src/deploy/plan/secrets.ts'
@@ -32,7 +32,7 @@ import {
 } from '../../src/replicas/applications/application.ts'
 import { resolveReleases } from '../../src/replicas/applications/release-set.ts'
 import type { Snapshot } from '../../src/replicas/backups/schema.ts'
-import { NO_VOLUMES, addDeployToVolumeTable } from '../../src/replicas/applications/volumes.ts'
+import { NO_VOLUMES, addDeployToVolumeTable } from '../../src/replicas/applications/volume-usage.ts'
 import { toFullName } from '../../src/cluster/tags/tags.ts'
 import { DATA_DIR, isBindMount, filterWritableMounts } from '../../src/host/volumes/index.ts'
 import type {

@@ -4,7 +4,7 @@ import { assertRunDir, type BalancerConfig } from '../../src/balancer/haproxy/co
 import { Layout } from '../../src/balancer/haproxy/plan/layout.ts'
 
 /** HAProxy needs these files to check a previewed one. */
-export { makeRunFiles } from '../../src/balancer/haproxy/drivers/files.ts'
+export { makeRunFiles } from '../../src/balancer/haproxy/drivers/config-files.ts'
 
 /** Enough file descriptors for each configuration. */
 const DESCRIPTORS = 1_048_576

@@ -24,7 +24,7 @@ import {
 } from './compose-model.ts'
 import { type Docker, type Draft, type Service, unlessEmpty, splitAnswer } from './draft.ts'
 import { inspectDockerfile } from './image.ts'
-import { askDomains } from './parts.ts'
+import { askDomains } from './repository-parts.ts'
 import type { Project } from './project.ts'
 import { toProductionValue } from './variables.ts'
 

@@ -8,7 +8,7 @@ import { type Draft, type ImageConfig, type Service, unlessEmpty } from './draft
 import type { Part } from './plan.ts'
 import { python } from './languages.ts'
 import { limitReplicas, askMigrationCommand, resolveNeeds } from './needs.ts'
-import { addWorkers, DATA_COMMENT, readProcfile } from './parts.ts'
+import { addWorkers, DATA_COMMENT, readProcfile } from './repository-parts.ts'
 import { extractInstructions } from './project.ts'
 
 interface Image {

@@ -11,7 +11,7 @@ import type { Draft } from './draft.ts'
 import { unknownPart } from './frameworks.ts'
 import { addImage, describeUncheckedSettings } from './image.ts'
 import { html } from './languages.ts'
-import { addParts, findParts } from './parts.ts'
+import { addParts, findParts } from './repository-parts.ts'
 import type { Part } from './plan.ts'
 import { extractInstructions, type Project } from './project.ts'
 

@@ -5,4 +5,4 @@
  * docs/decisions/0014 for the reasons.
  */
 export { Certificates, type CertificateStatus } from './drivers/certificates.ts'
-export { CertificateFiles, type HaproxyTexts } from './drivers/files.ts'
+export { CertificateFiles, type HaproxyTexts } from './drivers/certificate-files.ts'

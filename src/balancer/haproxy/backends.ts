@@ -13,7 +13,7 @@ import {
 } from './config/config.ts'
 import type { HaproxyControl } from './drivers/haproxy-control.ts'
 import { bindAddresses } from './file/config-structure.ts'
-import { isStatisticsPage } from './file/retries.ts'
+import { isStatisticsPage } from './file/missing-settings.ts'
 import { NO_SITE_POOL, poolOf } from '../pool/index.ts'
 import type { Layout } from './plan/layout.ts'
 

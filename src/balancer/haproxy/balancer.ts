@@ -11,14 +11,14 @@ import {
 } from './config/config.ts'
 import type { AttachedFiles } from './apply/attached-files.ts'
 import { type RequestQueue, listQueuedPools } from './drivers/request-queue.ts'
-import { writeIfChanged } from './drivers/files.ts'
+import { writeIfChanged } from './drivers/config-files.ts'
 import type { HaproxyControl } from './drivers/haproxy-control.ts'
 import { type HaproxyProblem, toHaproxyProblem, RuntimeSocketError } from './config/errors.ts'
 import { BASIC_LOG_FORMAT } from './file/access-log.ts'
 import { serverLines } from './file/config-structure.ts'
 import { hasSharedTables } from './file/peers.ts'
 import { hasProtectionLines, type MaintenancePages, maintenanceMap } from './file/protections.ts'
-import { logsToStdout, findMissingSettings } from './file/retries.ts'
+import { logsToStdout, findMissingSettings } from './file/missing-settings.ts'
 import {
   type DetectionChange,
   type MemberStates,

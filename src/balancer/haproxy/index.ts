@@ -48,7 +48,7 @@ export { BUILT_IN_TEMPLATES } from './file/built-in-templates.ts'
 export { linkTables, type TableLink } from './drivers/table-link.ts'
 export { isLuaNoise } from './file/lua.ts'
 export type { MaintenancePages } from './file/protections.ts'
-export { LIMITED_MINUTES } from './file/turns.ts'
+export { LIMITED_MINUTES } from './file/request-limits.ts'
 export { LINKS_MAX } from './file/peers.ts'
 export { exampleData } from './file/template.ts'
 export {
@@ -57,10 +57,10 @@ export {
   splitRawWords,
   unquote,
 } from './file/config-structure.ts'
-export type { MissingSetting } from './file/retries.ts'
+export type { MissingSetting } from './file/missing-settings.ts'
 export { checkConfig, checkFile, findHaproxy, findWorkerUser } from './drivers/haproxy-process.ts'
 export { assertStartable, renderPreviewFiles, buildHaproxySpec, startBalancer } from './start.ts'
 export type { RemainingRequests } from './runtime/remaining-requests.ts'
 export type { HaproxySpec, HaproxyProcess } from './drivers/supervised-process.ts'
-export { readTemplate } from './drivers/files.ts'
-export { PROBE_PATH } from './file/visitors.ts'
+export { readTemplate } from './drivers/config-files.ts'
+export { PROBE_PATH } from './file/client-protection.ts'

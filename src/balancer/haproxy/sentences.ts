@@ -13,7 +13,7 @@ import {
 import { CANNOT_ASK } from '../../cluster/node/sentences.ts'
 import type { DriftReport } from './apply/drift.ts'
 import type { HaproxyProblem } from './config/errors.ts'
-import type { MissingSetting } from './file/retries.ts'
+import type { MissingSetting } from './file/missing-settings.ts'
 
 /** The reason why the latest pools or configuration couldn't be applied to HAProxy. */
 export interface BalancerProblem {

@@ -13,7 +13,7 @@ import {
 } from './drivers/haproxy-process.ts'
 import { bindAddresses, parseStructure } from './file/config-structure.ts'
 import { findRunningHaproxy } from './drivers/lost-sockets.ts'
-import { makeDirectories, writeIfChanged } from './drivers/files.ts'
+import { makeDirectories, writeIfChanged } from './drivers/config-files.ts'
 import { assertBindable, hasIpv6 } from './drivers/test-bind.ts'
 import {
   ConfigRefusedError,

@@ -11,7 +11,7 @@ import type { OldWorker } from './drivers/haproxy-process.ts'
 import type { HaproxyControl } from './drivers/haproxy-control.ts'
 import type { HaproxyProblem } from './config/errors.ts'
 import { backendOf, serverLines } from './file/config-structure.ts'
-import { findExpectedResponse, type MissingSetting, usesQueue } from './file/retries.ts'
+import { findExpectedResponse, type MissingSetting, usesQueue } from './file/missing-settings.ts'
 import {
   type Detection,
   type Liveness,

@@ -13,7 +13,7 @@ import { curl, serversWith, SITE_IP, siteWith, STATUS } from '../../../test/supp
 import { until } from '../../../test/harness/wait.ts'
 import { systemClock } from '../../base/tools/index.ts'
 import { LIMITED_TABLE, socketPaths, TURNS_TABLE } from './config/config.ts'
-import { limitBlockingClients } from './drivers/blocking-visitors.ts'
+import { limitBlockingClients } from './drivers/blocking-clients.ts'
 import { type RuntimeSession, withSession } from './drivers/runtime-socket.ts'
 import { parseSessions } from './runtime/statistics.ts'
 

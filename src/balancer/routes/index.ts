@@ -24,7 +24,7 @@ export {
   formatLabelProblems,
   type ParsedLabels,
   refuseContainer,
-} from './labels/reading.ts'
+} from './labels/parsed-labels.ts'
 export { buildRouteGroups } from './labels/route-groups.ts'
 export { applyTraefikPriorities } from './labels/traefik-priority.ts'
 export { RouteClaims, SavedRoutes } from './route-claims.ts'

@@ -12,7 +12,7 @@ import type { LocalBalancer } from './local-balancer.ts'
 import type { OtherBalancer } from './report.ts'
 import { ReportedVrrp } from './reported-vrrp.ts'
 import { DNS } from './schema.ts'
-import type { PartitionFindings, Partition } from './split.ts'
+import type { PartitionFindings, Partition } from './partition.ts'
 import type { Arrival, HookAlert, MoveCause } from './status.ts'
 import type { AddressFacts, WantedVip } from './view.ts'
 

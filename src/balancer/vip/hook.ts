@@ -1,7 +1,7 @@
 /** Runs the `failover.hook` command, which directs client traffic to this load balancer. */
 import { backoffMs, type Clock, type Log, runHook } from '../../base/tools/index.ts'
 import { DNS } from './schema.ts'
-import { REJOIN_MS } from './split.ts'
+import { REJOIN_MS } from './partition.ts'
 
 /**
  * The action that the hook is asked to perform.

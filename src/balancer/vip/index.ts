@@ -19,7 +19,7 @@ export { PortChecks } from './port-checks.ts'
 export type { Report } from './report.ts'
 export type { AddressSettings } from './schema.ts'
 export type { PoolHosts } from './sides.ts'
-export { type ClusterHost, type Probes, PartitionDetector } from './split.ts'
+export { type ClusterHost, type Probes, PartitionDetector } from './partition.ts'
 export {
   type AddressProblem,
   type AddressStatus,

@@ -13,7 +13,7 @@ import {
   type BalancerState,
   type VipReport,
 } from './report.ts'
-import type { Partition } from './split.ts'
+import type { Partition } from './partition.ts'
 import type { AddressProblem, AddressStatus, Participant } from './status.ts'
 import type { AddressFacts, ElectionView, WantedVip } from './view.ts'
 

@@ -9,7 +9,7 @@
  */
 import type { OtherBalancers } from './other-balancers.ts'
 import type { PortReport, Report } from './report.ts'
-import type { PartitionDetectorDeps } from './split.ts'
+import type { PartitionDetectorDeps } from './partition.ts'
 
 const PAUSE_MS = { open: 30_000, failing: 3_000 }
 const FAILURES_MIN = 3

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { Election } from './election.ts'
-import { keepalivedText } from './files.ts'
+import { keepalivedText } from './config-text.ts'
 import { type HealthFacts, HealthMeter } from './health.ts'
 import { chooseInterface, assignRouterIds } from './place.ts'
 import { ACTIVE } from './priority.ts'

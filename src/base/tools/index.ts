@@ -84,7 +84,7 @@ export { JobQueue } from './job-queue.ts'
 export { Listeners } from './listeners.ts'
 export { type Log, type LogFields, componentLog, silentLog } from './log.ts'
 export { memoize } from './memoize.ts'
-export { formatSpellingHint, findClosestMatch } from './nearest.ts'
+export { formatSpellingHint, findClosestMatch } from './closest-match.ts'
 export { poll } from './poll.ts'
 export { Quota } from './quota.ts'
 export { type Random, seededRandom, shuffle, systemRandom } from './random.ts'
@@ -101,7 +101,7 @@ export {
   utc,
   removeRedundantSentences,
 } from './sentences.ts'
-export { createSentenceFormatter, type Sentences } from './sentence-maker.ts'
+export { createSentenceFormatter, type Sentences } from './sentence-formatter.ts'
 export { Scope } from './scope.ts'
 export {
   hideSecrets,
@@ -124,7 +124,7 @@ export {
   listNonRootWritableEntries,
   type PathEntry,
   findSystemProgram,
-} from './drivers/account.ts'
+} from './drivers/user-accounts.ts'
 export {
   makeDirectory,
   removeLeftoverTemporaries,

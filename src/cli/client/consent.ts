@@ -6,7 +6,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { isMap, parseDocument } from 'yaml'
 import { APPLICATION_FILE, type ApplicationSpec } from '../../application/index.ts'
 import { choiceText, type Refusal } from '../../deploy/index.ts'
-import { askForConfirmation } from '../output/agrees.ts'
+import { askForConfirmation } from '../output/confirmation.ts'
 import { ask, hasTerminal } from '../output/ask.ts'
 import { printMessage } from '../output/output.ts'
 

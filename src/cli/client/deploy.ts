@@ -54,7 +54,7 @@ import {
 } from '../options/application-files.ts'
 import { Terminal } from '../output/terminal.ts'
 import { askForConsent, canPromptAbout, findImpliedTokens, offerToPinHosts } from './consent.ts'
-import { canOfferToKeepFiles, isAboutWrittenFiles, offerToKeepFiles } from './written-files.ts'
+import { canOfferToKeepFiles, isAboutWrittenFiles, offerToKeepFiles } from './keep-files-prompt.ts'
 
 export const IGNORE_ERRORS = option(
   '--ignore-errors',

@@ -22,7 +22,7 @@ import {
 } from '../../base/tools/index.ts'
 import { toShellExitCode } from '../output/exit.ts'
 import { createLog, type ProcessLog } from '../host/log.ts'
-import { extractMusterEnv } from '../host/own-variables.ts'
+import { extractMusterEnv } from '../host/muster-env.ts'
 import { prepareReadyNotification } from '../host/ready-notification.ts'
 import { Signals } from '../host/signals.ts'
 import { Syslog } from '../host/syslog.ts'

@@ -4,7 +4,7 @@ import { shell, commandSucceeds, UsageError } from '../../base/tools/index.ts'
 import { manualDirectory } from '../../deploy/index.ts'
 import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
 import { DEPLOY_OPTIONS, deploy, IGNORE_ERRORS } from '../client/deploy.ts'
-import type { InitialConfigOptions } from '../client/first-file.ts'
+import type { InitialConfigOptions } from '../client/initial-config.ts'
 
 export const command: CommandSpec = {
   options: [
@@ -48,7 +48,7 @@ The exit status is 0 if every host that you didn't skip is running this release.
         shell`${VARIABLES_FILE} is tracked by git, so anyone who can read this repository can read its secrets. Nothing was changed.\nRun: git rm --cached ${VARIABLES_FILE}\nThen add it to .gitignore, and replace the secrets with new values. If you didn't create this file, delete it`,
       )
     if (!existsSync(APPLICATION_FILE) && !options.remove) {
-      const { generateInitialConfig: writeFirstFile } = await import('../client/first-file.ts')
+      const { generateInitialConfig: writeFirstFile } = await import('../client/initial-config.ts')
       const written = await writeFirstFile(options)
       if (written === undefined) return
       isFirst = written.isFirst

@@ -11,7 +11,7 @@ export const command: CommandSpec = {
   connection: 'api',
   remote: {
     runHere: async (application, options) =>
-      (await import('../client/outside.ts')).showChecks(application, options),
+      (await import('../client/application-status.ts')).showChecks(application, options),
   },
   run: async options => printChecks(await fetchChecks(resolveSocketPath(options)), options),
 }

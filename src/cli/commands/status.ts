@@ -37,7 +37,7 @@ export const command: CommandSpec = {
   remote: {
     takesApplication: true,
     runHere: async (application, options) =>
-      (await import('../client/outside.ts')).showStatus(application, options),
+      (await import('../client/application-status.ts')).showStatus(application, options),
   },
   run: (options, [name]) =>
     name === undefined ? runStatus(options) : runApplicationStatus(name, options),

@@ -1,6 +1,6 @@
 import { UsageError } from '../../base/tools/index.ts'
 import { apiRequest } from '../../cluster/api/index.ts'
-import type { VolumesOptions } from '../client/volumes.ts'
+import type { VolumesOptions } from '../client/volume-actions.ts'
 import { resolveSocketPath } from '../options/api-options.ts'
 import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
 import { volumesText } from '../output/data-text.ts'
@@ -41,12 +41,15 @@ Write APPLICATION/VOLUME for a volume of another application, for example after 
     actions: {
       names: ACTIONS,
       run: async (application, options, args) =>
-        (await import('../client/volumes.ts')).runVolumeAction(application, options, args),
+        (await import('../client/volume-actions.ts')).runVolumeAction(application, options, args),
     },
   },
   async run(options: VolumesOptions, [application, ...args]) {
     if (application === 'delete' && args.length === 1)
-      return await (await import('../client/volumes.ts')).deleteLocalVolume(args[0] ?? '', options)
+      return await (await import('../client/volume-actions.ts')).deleteLocalVolume(
+        args[0] ?? '',
+        options,
+      )
     if (application === undefined)
       throw new UsageError(
         "run this command in your application's directory. On a host, name the application, as in: muster volumes shop",

@@ -1,6 +1,6 @@
 import { messageOf, type ProcessIdentity, signalProcess, sleep } from '../../base/tools/index.ts'
 import { get, readExecutablePath, type SandboxServer, listWorkerPids } from '../../sandbox/index.ts'
-import { saveReloadCount, type World } from './world.ts'
+import { saveReloadCount, type World } from './scenario-world.ts'
 
 /**
  * One action of a scenario, such as killing a server, that is performed on the sandbox while it is

@@ -3,7 +3,7 @@ import { withDeadline } from '../../sandbox/index.ts'
 import { type Act, ACTS, type ActKind, SERVERS_MAX } from './acts.ts'
 import type { ScenarioName } from './options.ts'
 import type { ActResult } from './report.ts'
-import type { World } from './world.ts'
+import type { World } from './scenario-world.ts'
 
 /**
  * An entry in a scenario's script. `change` stands for changing the template if the scenario uses a

@@ -6,7 +6,7 @@ import { findProgram, startSandbox, listWorkerPids } from '../../sandbox/index.t
 import { performScript, SCRIPTS } from './director.ts'
 import type { ScenarioOptions } from './options.ts'
 import { type ActResult, printFindings, showProgress } from './report.ts'
-import { findHaproxyProblems, createWorld, countTotalReloads, type World } from './world.ts'
+import { findHaproxyProblems, createWorld, countTotalReloads, type World } from './scenario-world.ts'
 
 const SERVERS = 4
 const LEAD_MS = 1000

@@ -28,10 +28,10 @@ import { Session } from './session.ts'
 import { collectSource, openProject } from './source.ts'
 import { Connection } from './ssh.ts'
 import { type Pace, runSwitch } from './switch.ts'
-import { stageAll, stageEarly } from './transfers.ts'
+import { stageAll, stageEarly } from './volume-staging.ts'
 import { type TreesByHost, Trees } from './trees.ts'
-import { checkSiteFromOutside } from './visit.ts'
-import { tryPorts } from './visitor.ts'
+import { checkSiteFromOutside } from './site-check.ts'
+import { tryPorts } from './outside-probes.ts'
 import { callHost, runOnEachHost, type Output, type Work } from './work.ts'
 
 /**

@@ -7,7 +7,7 @@ import type { Facts, Intent } from '../plan/facts.ts'
 import { createPlan } from '../plan/plan.ts'
 import { DeployRefusedError, type Note, computeNoteKey } from '../plan/sentences.ts'
 import { comesLast, type Goal, type Journal, type Step } from '../plan/steps.ts'
-import { findStoppedRelease, planRecovery } from '../plan/way-back.ts'
+import { findStoppedRelease, planRecovery } from '../plan/recovery.ts'
 
 /**
  * The result of a deploy command:

@@ -11,7 +11,7 @@ import type { Inspection, RequestFor } from '../protocol/operations.ts'
 import { findPublicIps } from './observe.ts'
 import { Session } from './session.ts'
 import { Connection } from './ssh.ts'
-import { probeAndVerify, type PublicBalancer, tryPorts } from './visitor.ts'
+import { probeAndVerify, type PublicBalancer, tryPorts } from './outside-probes.ts'
 import { applicationPaths } from '../../replicas/applications/schema.ts'
 import { NEW_STATE_DIR } from '../plan/setup.ts'
 

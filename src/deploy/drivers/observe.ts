@@ -15,7 +15,7 @@ import { listBackedUpVolumes, chooseHostToListOffsite, getOffsiteLocation } from
 import { findDiverged } from '../plan/diverged.ts'
 import { type Facts, type HostFacts, type Intent, ipsOf, isPublic, labelsOf } from '../plan/facts.ts'
 import { listLanguagesToQuery } from '../plan/languages.ts'
-import { listNeighborsToQuery } from '../plan/neighbours.ts'
+import { listNeighborsToQuery } from '../plan/neighbors.ts'
 import { chooseHostsToDial } from '../plan/network.ts'
 import { choosePublicIps } from '../plan/public-ips.ts'
 import { listDomainsToResolve } from '../plan/roles.ts'

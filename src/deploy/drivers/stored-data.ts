@@ -11,7 +11,7 @@ import { fromPiece } from '../protocol/pieces.ts'
 import { saveArchive } from './local-archives.ts'
 import { Session } from './session.ts'
 import { Connection, ConnectionError } from './ssh.ts'
-import { tryEachCopy, readFromHost, withProgress } from './transfers.ts'
+import { tryEachCopy, readFromHost, withProgress } from './volume-staging.ts'
 import { callHost, type Caller, type Output } from './work.ts'
 
 /** Gives access to one application's volumes and snapshots on the hosts that are reachable over SSH. */

@@ -10,7 +10,7 @@ import { type HostFacts, labelsOf, type Member } from './facts.ts'
 import { chooseBackupHost, listDataHosts, listOffsiteHosts } from './secrets.ts'
 import type { Site } from './site.ts'
 import type { Findings } from './steps.ts'
-import { findNextDatabaseServer } from './transfers.ts'
+import { findNextDatabaseServer } from './find-transfers.ts'
 
 /**
  * Yields the steps that update each host's backup settings, and the related findings.

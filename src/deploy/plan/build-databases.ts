@@ -16,8 +16,8 @@ import type { Site } from './site.ts'
 import type { BuildDatabases } from './steps.ts'
 import { computeNextDeployNumber } from './switch.ts'
 import { buildTarget } from './targets.ts'
-import { findLeftoverVolumes, findTransfer, listUsedVolumes } from './volumes.ts'
-import { coversWrittenPath } from './written-files.ts'
+import { findLeftoverVolumes, findTransfer, listUsedVolumes } from './volume-rules.ts'
+import { coversWrittenPath } from './files-outside-volumes.ts'
 
 type Service = ApplicationSpec['services'][number]
 

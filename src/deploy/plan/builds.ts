@@ -34,7 +34,7 @@ import {
   buildTarget,
   withSiteAddresses,
 } from './targets.ts'
-import { planVolumes, findTransfer, listUsedVolumes } from './volumes.ts'
+import { planVolumes, findTransfer, listUsedVolumes } from './volume-rules.ts'
 
 export function* planBuilds(site: Site, intent: DeployIntent): Findings<Target> {
   const { application, history, facts } = site

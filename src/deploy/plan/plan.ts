@@ -6,7 +6,7 @@ import { checkProtectedCode, checkServedFiles } from './exposure.ts'
 import type { DeployIntent, Facts, Intent } from './facts.ts'
 import { checkHosts, planProtocolUpgrades } from './hosts.ts'
 import { planLanguages } from './languages.ts'
-import { planNeighbors } from './neighbours.ts'
+import { planNeighbors } from './neighbors.ts'
 import { planPublicIps } from './public-ips.ts'
 import { planRelease } from './release.ts'
 import { planRestore } from './restore.ts'
@@ -20,7 +20,7 @@ import { stepText } from './step-text.ts'
 import { comesLast, type Findings, type Goal, type Plan, type Step, withoutInput } from './steps.ts'
 import { findActiveDeploy } from './switch.ts'
 import { emptyTarget } from './targets.ts'
-import { findTransfers } from './transfers.ts'
+import { findTransfers } from './find-transfers.ts'
 
 /** The kinds of steps whose results are needed as input for later steps. */
 const NEEDED_LATER: readonly Step['kind'][] = [

@@ -18,8 +18,8 @@ import type { SiteAccess, Findings, Goal, Switch } from './steps.ts'
 import { checkTransfersUnchanged, planStop } from './stop.ts'
 import { findActiveDeploy, planSwitch } from './switch.ts'
 import { listRequestableDomains, type Target } from './targets.ts'
-import { findLeftoverVolumes, isFromElsewhere, findTransfer } from './volumes.ts'
-import { checkWrittenFiles } from './written-files.ts'
+import { findLeftoverVolumes, isFromElsewhere, findTransfer } from './volume-rules.ts'
+import { checkWrittenFiles } from './files-outside-volumes.ts'
 
 export function* planRelease(site: Site, target: Target): Findings<Goal> {
   const { intent, members } = site

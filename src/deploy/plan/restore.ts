@@ -21,8 +21,8 @@ import { chooseBackupHost } from './secrets.ts'
 import type { Site } from './site.ts'
 import type { Findings, Goal, Transfer } from './steps.ts'
 import { buildTarget } from './targets.ts'
-import { findTransfers } from './transfers.ts'
-import { planVolumes } from './volumes.ts'
+import { findTransfers } from './find-transfers.ts'
+import { planVolumes } from './volume-rules.ts'
 
 export function* planRestore(site: Site, restore: Restore): Findings<Goal | undefined> {
   const { history, members } = site

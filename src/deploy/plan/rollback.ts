@@ -20,7 +20,7 @@ import {
   type Target,
   buildTarget,
 } from './targets.ts'
-import { planVolumes } from './volumes.ts'
+import { planVolumes } from './volume-rules.ts'
 
 /**
  * Chooses the release to roll back to, and plans the installations that it needs.

@@ -13,8 +13,8 @@ import type { Site } from './site.ts'
 import type { Findings, Stop, Transfer } from './steps.ts'
 import { findActiveDeploy, planSwitch } from './switch.ts'
 import type { Target } from './targets.ts'
-import { findNextDatabaseServer } from './transfers.ts'
-import { isFromElsewhere, findTransfer } from './volumes.ts'
+import { findNextDatabaseServer } from './find-transfers.ts'
+import { isFromElsewhere, findTransfer } from './volume-rules.ts'
 
 export function* planStop(
   site: Pick<

@@ -1,6 +1,6 @@
 /**
  * Defines a transfer, which gives one volume new contents, and describes it to the user. The rules that
- * decide on transfers are in `transfers.ts`.
+ * decide on transfers are in `find-transfers.ts`.
  */
 import { formatAge, formatBytes, joinNames } from '../../base/tools/index.ts'
 import type { Engine, MovedFiles } from '../../host/volumes/schema.ts'

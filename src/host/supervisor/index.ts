@@ -59,7 +59,7 @@ export {
   resolvePhpSessionsDirectory,
   readSharedMemoryUsage,
 } from './drivers/process/writable-layer.ts'
-export { computeNextRunMs } from './times.ts'
+export { computeNextRunMs } from './schedule.ts'
 export {
   listAnonymousVolumes,
   ASIDE_PREFIX,
@@ -72,6 +72,6 @@ export {
   findContainerData,
   findScratchLocations,
   resolveContainerPaths,
-} from './drivers/container/written-files.ts'
+} from './drivers/container/container-data.ts'
 export { toVolumeUser } from './drivers/volume-user.ts'
-export { splitCommandLine } from './words.ts'
+export { splitCommandLine } from './shell-words.ts'

@@ -15,10 +15,10 @@ import {
 } from '../../base/tools/schema.ts'
 import { parseMount } from '../volumes/index.ts'
 import { bytes, containerKeys, pairs } from './container-schema.ts'
-import { mayExitWithoutRestart } from './ends.ts'
+import { mayExitWithoutRestart } from './exit-policy.ts'
 import { type ServiceScale, serviceScale, splitScale } from './scale-schema.ts'
-import { isTimeZone, findScheduleProblem } from './times.ts'
-import { hasClosedQuotes } from './words.ts'
+import { isTimeZone, findScheduleProblem } from './schedule.ts'
+import { hasClosedQuotes } from './shell-words.ts'
 
 export { containerKeys, pairs }
 export { findCommandPaths, listRootStepPaths } from './command-paths.ts'

@@ -1,5 +1,5 @@
 import type { Random } from '../../base/tools/index.ts'
-import { isFinalExit, isSuccessfulExit } from './ends.ts'
+import { isFinalExit, isSuccessfulExit } from './exit-policy.ts'
 import { describeFailure, type ServiceFailure } from './failure.ts'
 import { RestartPolicy } from './restart-policy.ts'
 import type { ReadyAdvice, ServiceReason } from './reason.ts'

@@ -25,7 +25,7 @@ export {
   packFiles,
   readPostgresMajor,
   unpackFiles,
-} from './drivers/files.ts'
+} from './drivers/confined-files.ts'
 export { readImageId, runsServerAt, VolumeGuard, type VolumeUser } from './drivers/guard.ts'
 export { copySpecialFiles, packLiveFiles, whilePaused } from './drivers/live-files.ts'
 export {
@@ -52,7 +52,7 @@ export {
   type Obstacle,
   Volumes,
   type VolumeState,
-} from './drivers/volumes.ts'
+} from './drivers/application-volumes.ts'
 export {
   hashCredentials,
   DATA_DIR,
@@ -77,4 +77,4 @@ export {
   type NamedPaths,
   type WrittenGroup,
   type WrittenPath,
-} from './written-files.ts'
+} from './classify-files.ts'

@@ -4,7 +4,7 @@
  * file.
  */
 import { render } from 'preact'
-import { watchUrlFragment, watchSelectedTime } from './drivers/address.ts'
+import { watchUrlFragment, watchSelectedTime } from './drivers/url-fragment.ts'
 import { pollCharts, pollApplicationDetails } from './drivers/polling.ts'
 import { subscribeToAgent } from './drivers/stream.ts'
 import { syncBrowserTab } from './drivers/tab.ts'

@@ -14,7 +14,7 @@ import {
   report,
   sample,
 } from './state.ts'
-import { formatClockTime } from './words.ts'
+import { formatClockTime } from './formatting.ts'
 
 /**
  * A summary as the dashboard displays it. `detail` is an explanation that the dashboard adds when the

@@ -37,7 +37,7 @@ export const loadReport = async () => ({
 })
 
 /** Loads the code that runs `notify` on a host that is not a load balancer. */
-export const loadStandIn = () => import('./report/stand-in.ts')
+export const loadStandIn = () => import('./report/fallback-notifier.ts')
 
 /**
  * Loads the code that adds up the metrics of all load balancers. Other hosts need it only for

@@ -18,7 +18,7 @@ export {
   readSavedApplication,
   readVolumes,
   readSavedReleaseSet,
-} from './drivers/files.ts'
+} from './drivers/application-files.ts'
 export { DataReports } from './drivers/data-reports.ts'
 export { findStoredVolumes, listServicesUsingVolume } from './drivers/stored-volumes.ts'
 export { DiskWatch } from './drivers/disk-watch.ts'
@@ -54,7 +54,7 @@ export {
   listLayerDirectories,
   createReleaseFileMatcher,
   withLayerPaths,
-} from './drivers/written-files.ts'
+} from './drivers/find-written-files.ts'
 export {
   listDataPaths,
   listDomainNames,
@@ -68,7 +68,7 @@ export {
   listVolumeUses,
   type VolumeUse,
   listWritableMounts,
-} from './volumes.ts'
+} from './volume-usage.ts'
 export {
   type DataAdvice,
   suggestDataSettings,
@@ -81,4 +81,4 @@ export {
   serviceOfReplica,
   toWrittenVolumeName,
   formatYamlList,
-} from './written-files.ts'
+} from './declared-paths.ts'

@@ -6,4 +6,10 @@
 export { computeDesiredReplicas } from './desired.ts'
 export { Placement } from './placement.ts'
 export { parseSavedPlacement, type SavedPlacement } from './saved.ts'
-export type { ReplicaCause, PlacementEffect, OwnService, Replica, PlacementInput } from './world.ts'
+export type {
+  ReplicaCause,
+  PlacementEffect,
+  OwnService,
+  Replica,
+  PlacementInput,
+} from './placement-input.ts'

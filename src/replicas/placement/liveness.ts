@@ -1,8 +1,8 @@
 /** Detects dead hosts sooner than gossip, which takes at least 7 seconds. */
 import { groupBy } from '../../base/tools/index.ts'
 import type { Pass } from './pass.ts'
-import { FlapDetector } from './returns.ts'
-import { isSameLocalReplicas, type PlacementInput } from './world.ts'
+import { FlapDetector } from './flap-detector.ts'
+import { isSameLocalReplicas, type PlacementInput } from './placement-input.ts'
 import type { Peer } from '../../cluster/tags/local-replicas.ts'
 
 /**

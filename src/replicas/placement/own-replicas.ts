@@ -1,6 +1,6 @@
 import { backoffMs } from '../../base/tools/index.ts'
 import type { Pass } from './pass.ts'
-import type { OwnService, Replica } from './world.ts'
+import type { OwnService, Replica } from './placement-input.ts'
 
 /**
  * The backoff after failed starts. The host avoids starting replicas for 20, 40, 80 and then 160

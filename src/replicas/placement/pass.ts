@@ -1,4 +1,4 @@
-import type { PlacementEffect } from './world.ts'
+import type { PlacementEffect } from './placement-input.ts'
 
 /**
  * The state of one call to `Placement.decide`: the current time, the effects collected so far, and when

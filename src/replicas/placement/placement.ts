@@ -1,10 +1,10 @@
 import { sumOf } from '../../base/tools/index.ts'
 import { PeerLiveness } from './liveness.ts'
 import { Pass } from './pass.ts'
-import { FlapDetector } from './returns.ts'
+import { FlapDetector } from './flap-detector.ts'
 import type { SavedPlacement, SavedServicePlacement } from './saved.ts'
 import { ServicePlacement, type PassContext } from './service-placement.ts'
-import type { PlacementEffect, OwnService, PlacementInput } from './world.ts'
+import type { PlacementEffect, OwnService, PlacementInput } from './placement-input.ts'
 import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 
 /**

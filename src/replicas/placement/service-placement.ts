@@ -6,7 +6,7 @@ import {
   computeEvictionRank,
   chooseRebalanceTarget,
   countReplicas,
-} from './line.ts'
+} from './ranking.ts'
 import type { PeerLiveness } from './liveness.ts'
 import { computeDesiredReplicas } from './desired.ts'
 import { OwnReplicas, type SortedReplicas } from './own-replicas.ts'
@@ -20,7 +20,7 @@ import {
   isSameLocalReplicas,
   type OwnService,
   type PlacementInput,
-} from './world.ts'
+} from './placement-input.ts'
 import {
   emptyLocalReplicas,
   type UnschedulableReason,

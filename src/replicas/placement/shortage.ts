@@ -1,6 +1,6 @@
 /** Decides which hosts start the missing replicas. */
-import { distributeStarts, type PlacementHost, computeEvictionRank, countReplicas } from './line.ts'
-import type { ReplicaCause } from './world.ts'
+import { distributeStarts, type PlacementHost, computeEvictionRank, countReplicas } from './ranking.ts'
+import type { ReplicaCause } from './placement-input.ts'
 import type { PlacementView } from './view.ts'
 
 /**

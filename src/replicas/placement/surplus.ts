@@ -5,7 +5,7 @@
  * replicas. If two hosts do this at once, at least one of them sees the other's mark.
  */
 import { sumOf } from '../../base/tools/index.ts'
-import { distributeDrains, type PlacementHost, computeEvictionRank, countReplicas } from './line.ts'
+import { distributeDrains, type PlacementHost, computeEvictionRank, countReplicas } from './ranking.ts'
 import type { PlacementView } from './view.ts'
 import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 

@@ -1,4 +1,4 @@
-import type { PlacementHost } from './line.ts'
+import type { PlacementHost } from './ranking.ts'
 import type { PeerLiveness } from './liveness.ts'
 import type { Pass } from './pass.ts'
 

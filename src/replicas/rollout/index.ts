@@ -4,7 +4,7 @@
  * state and a list of events, which commands poll. If the agent exits, the event log records how far
  * the deploy got.
  * - On the host that runs the deploy, `jobs.ts` starts the job, and `release-deploy.ts` carries it out
- *   through the interface in `hosts.ts`. `judgement.ts` runs the canary check, and `progress.ts`
+ *   through the interface in `hosts.ts`. `canary-check.ts` runs the canary check, and `progress.ts`
  *   reports the progress to the load balancers.
  * - On the load balancers, `reported-deploys.ts` shows the deploy and accepts requests to stop it.
  * - On each host of a service, `pre-deploys.ts` runs the `pre_deploy` command. `rollout.ts` and

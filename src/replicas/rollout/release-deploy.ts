@@ -8,7 +8,7 @@ import { hasReachedStage, LEASE_MS } from '../applications/index.ts'
 import type { Deploy } from '../applications/schema.ts'
 import { type DeployTarget, isAgentUnavailable, runPreDeploy, waitForRollout } from './client.ts'
 import type { DeployHosts } from './hosts.ts'
-import { listChangedPools, type CanaryHost, CanaryCheck } from './judgement.ts'
+import { listChangedPools, type CanaryHost, CanaryCheck } from './canary-check.ts'
 import { summarizeProgress, type ProgressReporter } from './progress.ts'
 import type { DeployRecord } from './record.ts'
 

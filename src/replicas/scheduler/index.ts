@@ -4,7 +4,7 @@
  * decisions.
  */
 export { AllowedMembers } from './allowed-members.ts'
-export { announceDownServers, createHostQueryHandlers } from './balancer-news.ts'
+export { announceDownServers, createHostQueryHandlers } from './balancer-reports.ts'
 export { replaceOutliers } from './outliers.ts'
 export type { HostMemory, Problem } from './capacity.ts'
 export { announceFirstReplicas, Scheduler } from './scheduler.ts'

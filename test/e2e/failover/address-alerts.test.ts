@@ -11,7 +11,7 @@ import type { Machine } from '../../harness/machine-tier.ts'
 import { ask } from '../../harness/tier.ts'
 import { eventually, until } from '../../harness/wait.ts'
 import { apiRequest, RefusedError } from '../../../src/cluster/api/index.ts'
-import { toNftTableName, forwardingTableText } from '../../../src/balancer/vip/files.ts'
+import { toNftTableName, forwardingTableText } from '../../../src/balancer/vip/config-text.ts'
 
 async function untilSaid(machine: Machine, sentence: RegExp): Promise<void> {
   await eventually(

@@ -17,7 +17,7 @@ import { TestAuthority } from '../../harness/authority.ts'
 import { DeployTier } from '../../harness/deploy-tier.ts'
 import { CLUSTER_KEY, sentencesIn, Tier, type TierAgent } from '../../harness/tier.ts'
 import { eventually, until } from '../../harness/wait.ts'
-import { deriveAcmeAccount } from '../../../src/balancer/acme/account.ts'
+import { deriveAcmeAccount } from '../../../src/balancer/acme/acme-account.ts'
 import { formatCertificatePem } from '../../../src/balancer/acme/certificate.ts'
 
 const BALANCER_KEY = Buffer.alloc(32, 9).toString('base64')

@@ -3,7 +3,7 @@ import { setImmediate } from 'node:timers/promises'
 import tls from 'node:tls'
 import { isDeepStrictEqual } from 'node:util'
 import { type Deps, messageOf, readRegularFile, shell, sleep } from '../../../base/tools/index.ts'
-import { type AcmeAccount, deriveAcmeAccount } from '../account.ts'
+import { type AcmeAccount, deriveAcmeAccount } from '../acme-account.ts'
 import {
   parseTrustedCertificates,
   type Certificate,
@@ -21,7 +21,7 @@ import {
   type AcmeState,
   sharedStateSchema,
 } from '../shared-state.ts'
-import type { CertificateFiles, HaproxyTexts } from './files.ts'
+import type { CertificateFiles, HaproxyTexts } from './certificate-files.ts'
 import type { OrderDeps } from './order.ts'
 import { selfCheck } from './self-check.ts'
 

@@ -5,7 +5,7 @@
 import { Agent } from 'node:https'
 import acme, { type Authorization, type Order } from 'acme-client'
 import { backoffMs, type Clock, messageOf, readRegularFile, sleep } from '../../../base/tools/index.ts'
-import type { AcmeAccount } from '../account.ts'
+import type { AcmeAccount } from '../acme-account.ts'
 import { type Certificate, lifetimeMs, formatCertificatePem, readCertificate } from '../certificate.ts'
 import type { PauseScope } from '../limits.ts'
 import { OrderError } from '../problem.ts'

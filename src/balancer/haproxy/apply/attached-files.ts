@@ -1,5 +1,5 @@
 import type { Clock } from '../../../base/tools/index.ts'
-import { parseAttachment, readAttachments, readListedCertificates } from '../drivers/files.ts'
+import { parseAttachment, readAttachments, readListedCertificates } from '../drivers/config-files.ts'
 import type { HaproxyControl } from '../drivers/haproxy-control.ts'
 import {
   type Attachment,

@@ -5,9 +5,9 @@
  */
 import { type Clock, parseHostPort, probe, sumOf } from '../../../base/tools/index.ts'
 import { type BalancerConfig, buildLivenessProbe } from '../config/config.ts'
-import { type Flooder, parseClientKey } from '../drivers/blocking-visitors.ts'
+import { type Flooder, parseClientKey } from '../drivers/blocking-clients.ts'
 import type { HaproxyControl } from '../drivers/haproxy-control.ts'
-import { FLOOD_REQUESTS_MIN } from '../file/turns.ts'
+import { FLOOD_REQUESTS_MIN } from '../file/request-limits.ts'
 import type { ConnectionSample, ServerTraffic } from './connection-limits.ts'
 
 const PROBE_MS = 2_000

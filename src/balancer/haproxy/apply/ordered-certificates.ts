@@ -1,4 +1,4 @@
-import { parseAttachment } from '../drivers/files.ts'
+import { parseAttachment } from '../drivers/config-files.ts'
 import type { HaproxyControl } from '../drivers/haproxy-control.ts'
 import { type AttachmentCommand, planAttachmentChanges } from '../file/attachments.ts'
 

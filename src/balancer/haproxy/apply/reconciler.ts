@@ -41,7 +41,7 @@ import { ConnectionLimits, lateCheckCommands, type ConnectionSample } from './co
 import { type DecisionDeps, Decisions } from './decisions.ts'
 import { Drift } from './drift.ts'
 import { FloodWatch } from './floods.ts'
-import { ShareRenewer } from './room.ts'
+import { ShareRenewer } from './share-renewer.ts'
 import { OrderedCertificates } from './ordered-certificates.ts'
 import { type Author, type PassCause, listServerChanges, type Receipt, ReceiptLog } from './receipts.ts'
 

@@ -91,7 +91,7 @@ export const PROTECTION_KEYS = {
 }
 
 /**
- * The `client_limits` setting, which turns the per-client request limits of `file/turns.ts` on or off.
+ * The `client_limits` setting, which turns the per-client request limits of `file/request-limits.ts` on or off.
  * In `muster.yaml`, it is also a setting of a service.
  */
 export const clientLimits = flag

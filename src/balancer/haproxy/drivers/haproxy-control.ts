@@ -17,7 +17,7 @@ import {
 } from '../file/attachments.ts'
 import { bindAddresses, parseStructure, type Structure } from '../file/config-structure.ts'
 import { markCommand, type PoolMark } from '../file/lua.ts'
-import { extractMapEntries } from '../file/name-maps.ts'
+import { extractMapEntries } from '../file/domain-maps.ts'
 import {
   assertSuccess,
   formatCommand,
@@ -40,7 +40,7 @@ import {
   reload,
   showProcesses,
 } from './haproxy-process.ts'
-import { makeRunFiles, writeMaps } from './files.ts'
+import { makeRunFiles, writeMaps } from './config-files.ts'
 import { recreateMasterSocket } from './lost-sockets.ts'
 import {
   type Flooder,
@@ -48,7 +48,7 @@ import {
   limitClient,
   limitBlockingClients,
   parseClientKey,
-} from './blocking-visitors.ts'
+} from './blocking-clients.ts'
 import { CLEAR_AVOIDED } from '../file/avoid-host.ts'
 import { readRealWeights } from './real-weights.ts'
 import { RunningTotals } from './running-totals.ts'

@@ -20,7 +20,7 @@ import {
   ReloadFailedError,
 } from '../config/errors.ts'
 import { askMaster } from './runtime-socket.ts'
-import { withoutAcmeCertificates } from '../file/name-maps.ts'
+import { withoutAcmeCertificates } from '../file/domain-maps.ts'
 import { parseInfoNumber } from '../runtime/commands.ts'
 
 /** An installed `haproxy` binary. */

@@ -10,7 +10,7 @@ import {
   sleep,
 } from '../../../base/tools/index.ts'
 import { RuntimeSocketError } from '../config/errors.ts'
-import { makeRunFiles } from './files.ts'
+import { makeRunFiles } from './config-files.ts'
 import { findMaster, type RunningMaster } from './haproxy-process.ts'
 
 const TIMEOUT_MS = 5_000

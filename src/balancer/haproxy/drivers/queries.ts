@@ -1,6 +1,6 @@
 import { type Clock, JobQueue } from '../../../base/tools/index.ts'
 import { CLIENTS_TABLE } from '../config/config.ts'
-import { NEARLY_FULL } from '../file/visitors.ts'
+import { NEARLY_FULL } from '../file/client-protection.ts'
 import {
   type LongSessions,
   parseLongSessions,
@@ -31,7 +31,7 @@ import { parseInfoNumber, parseServersState } from '../runtime/commands.ts'
 import type { FileLimit } from '../plan/layout.ts'
 import { readRealWeights } from './real-weights.ts'
 import type { QueryServingPools } from './request-queue.ts'
-import { type LimitedClient, listLimitedClients } from './blocking-visitors.ts'
+import { type LimitedClient, listLimitedClients } from './blocking-clients.ts'
 import { showProcesses } from './haproxy-process.ts'
 import { askMaster, type Sockets, withSession } from './runtime-socket.ts'
 

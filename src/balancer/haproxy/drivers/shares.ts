@@ -1,13 +1,13 @@
 /**
  * Reads and renews each client's share of a pool, which is the number of unanswered requests that the
- * client may have. The HAProxy rules from `turns.ts` count these requests.
+ * client may have. The HAProxy rules from `request-limits.ts` count these requests.
  */
 import { createNetworkMatcher } from '../../../base/tools/index.ts'
 import { poolOf } from '../../pool/index.ts'
 import { LIMITED_TABLE, TURNS_TABLE } from '../config/config.ts'
-import { OFFENSES, UNANSWERED_LIMITS } from '../file/turns.ts'
+import { OFFENSES, UNANSWERED_LIMITS } from '../file/request-limits.ts'
 import { parseBackends, parseSessions, type Session, parseTableRows } from '../runtime/statistics.ts'
-import { isUploadKey, toNetworkKey, type PoolClient, parseClientKey } from './blocking-visitors.ts'
+import { isUploadKey, toNetworkKey, type PoolClient, parseClientKey } from './blocking-clients.ts'
 import type { RuntimeSession } from './runtime-socket.ts'
 
 export interface Share extends PoolClient {

@@ -3,7 +3,7 @@
  * output.
  *
  * The logged path omits the query string, which can contain secrets. HAProxy escapes control characters
- * and quotes in the path. The rules in `visitors.ts` set the host name and the request ID, and ensure
+ * and quotes in the path. The rules in `client-protection.ts` set the host name and the request ID, and ensure
  * that neither contains spaces.
  */
 

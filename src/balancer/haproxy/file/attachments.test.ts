@@ -14,7 +14,7 @@ import {
   listReferences,
 } from './attachments.ts'
 import { parseStructure } from './config-structure.ts'
-import { readAttachments } from '../drivers/files.ts'
+import { readAttachments } from '../drivers/config-files.ts'
 import type { HaproxyControl } from '../drivers/haproxy-control.ts'
 import { AttachedFiles } from '../apply/attached-files.ts'
 import { until } from '../../../../test/harness/wait.ts'

@@ -5,7 +5,7 @@ import {
   RETRYABLE_BYTES_MAX,
 } from '../config/config.ts'
 import { attemptExpression, UPLOAD_TIMEOUT_MS } from './lua.ts'
-import { BODY_LENGTH } from './visitors.ts'
+import { BODY_LENGTH } from './client-protection.ts'
 
 /**
  * The part that both built-in templates start with: the global settings, the defaults and the HTTP

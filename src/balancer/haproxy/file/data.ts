@@ -25,11 +25,11 @@ import type { FrontendSettings, PoolSettings } from '../config/schema.ts'
 import { ACCESS_LOG_FORMAT } from './access-log.ts'
 import { AFFINITY_TABLE_LINES, affinityLines } from './affinity.ts'
 import { luaLines, markVariable, watchLines } from './lua.ts'
-import { challengeTests, buildMapRoute, redirectTests, splitRoutes } from './name-maps.ts'
+import { challengeTests, buildMapRoute, redirectTests, splitRoutes } from './domain-maps.ts'
 import { peersLines } from './peers.ts'
 import { protectionLines, rateTableLines, spellingTests } from './protections.ts'
-import { capacityLines, TURN_TABLE_LINES, turnLines } from './turns.ts'
-import { forwardedLines, idleLines, limitLines, TABLE_LINES, targetLines } from './visitors.ts'
+import { capacityLines, TURN_TABLE_LINES, turnLines } from './request-limits.ts'
+import { forwardedLines, idleLines, limitLines, TABLE_LINES, targetLines } from './client-protection.ts'
 
 /**
  * A numbered `server` line. `occupant` is the `ip:port` of the server that is assigned to it, or

@@ -1,6 +1,6 @@
 import { type BalancerConfig, luaPath, ONLY_QUEUE_CONNECTIONS } from '../config/config.ts'
 import { AVOID_HOST_LUA, RESTORE_LINES, smallPoolRules } from './avoid-host.ts'
-import { TURN_LUA } from './turns.ts'
+import { TURN_LUA } from './request-limits.ts'
 
 /** Returns the lines for the `global` section that load Muster's Lua script. */
 export function luaLines(config: BalancerConfig): string[] {

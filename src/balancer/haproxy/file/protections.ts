@@ -20,7 +20,7 @@ import {
 import { hasAccessRestrictions, listProtections } from '../config/protections.ts'
 import type { PoolSettings } from '../config/schema.ts'
 import { sectionName, type Structure } from './config-structure.ts'
-import { BODY_LENGTH } from './visitors.ts'
+import { BODY_LENGTH } from './client-protection.ts'
 
 /**
  * Maps each pool in maintenance mode to the message that its users see, or to undefined if the operator

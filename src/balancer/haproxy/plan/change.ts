@@ -10,7 +10,7 @@ import {
   type Structure,
   withDisabledServers,
 } from '../file/config-structure.ts'
-import { extractMapEntries, buildMapFiles } from '../file/name-maps.ts'
+import { extractMapEntries, buildMapFiles } from '../file/domain-maps.ts'
 import { type RuntimeCommand, formatCommand, payloadOf } from '../runtime/commands.ts'
 import type { Layout, ServerFinder, ServerOnLine } from './layout.ts'
 import {

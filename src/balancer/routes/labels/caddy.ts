@@ -14,7 +14,7 @@ import {
   parseIntegerInRange,
   explainMissingPort,
   reportUnknownLabels,
-} from './reading.ts'
+} from './parsed-labels.ts'
 
 /**
  * Matches the labels of caddy-docker-proxy. A numbered prefix such as `caddy_1` defines an additional

@@ -3,7 +3,7 @@
  */
 import { expect, test } from 'vitest'
 import { parseContainerLabels } from './read-container.ts'
-import type { ContainerFacts } from './reading.ts'
+import type { ContainerFacts } from './parsed-labels.ts'
 
 interface Case {
   readonly labels?: Record<string, string>

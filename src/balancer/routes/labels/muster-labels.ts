@@ -11,7 +11,7 @@ import {
   refuseContainer,
   parseIntegerInRange,
   explainMissingPort,
-} from './reading.ts'
+} from './parsed-labels.ts'
 import { LABEL_POOL_PREFIX } from '../route-group.ts'
 
 const LABELS = ['pool', 'port', 'weight', 'host', 'path'].map(name => `muster.${name}`)

@@ -10,7 +10,7 @@ import {
   parseIntegerInRange,
   explainMissingPort,
   reportUnknownLabels,
-} from './reading.ts'
+} from './parsed-labels.ts'
 
 /**
  * Matches the environment variables and labels of nginx-proxy, but not `VIRTUAL_ENV`, which belongs to

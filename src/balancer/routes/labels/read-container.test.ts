@@ -6,7 +6,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { TEXT_CHARS_MAX } from '../labeled-container.ts'
 import { parseContainerLabels } from './read-container.ts'
-import { formatLabelProblems } from './reading.ts'
+import { formatLabelProblems } from './parsed-labels.ts'
 
 type Labels = Record<string, string>
 

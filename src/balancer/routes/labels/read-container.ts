@@ -10,7 +10,7 @@ import {
   type LabelProblem,
   EMPTY_PARSED_LABELS,
   type ParsedLabels,
-} from './reading.ts'
+} from './parsed-labels.ts'
 import { parseTraefikLabels } from './traefik.ts'
 
 const PROBLEM_CHARS_MAX = 300

@@ -1,6 +1,6 @@
 import { groupBy } from '../../../base/tools/index.ts'
 import { groupKey, RouteGroup, ROUTES_MAX } from '../route-group.ts'
-import type { ParsedLabels } from './reading.ts'
+import type { ParsedLabels } from './parsed-labels.ts'
 
 /**
  * Returns the routes that the containers of one host ask for, grouped by pool.

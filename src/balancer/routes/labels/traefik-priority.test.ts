@@ -8,7 +8,7 @@ import { balancer } from '../../haproxy/config/schema.ts'
 import { admitClaims } from '../admission.ts'
 import { coversHost, coversPath } from '../route-group.ts'
 import { parseContainerLabels } from './read-container.ts'
-import { formatLabelProblems } from './reading.ts'
+import { formatLabelProblems } from './parsed-labels.ts'
 import { buildRouteGroups } from './route-groups.ts'
 import { applyTraefikPriorities } from './traefik-priority.ts'
 

@@ -5,7 +5,7 @@
 import { groupBy } from '../../../base/tools/index.ts'
 import { coversHost, coversPath, EXCEPTIONS_MAX, routeKey, ruleKey } from '../route-group.ts'
 import { printable } from './read-container.ts'
-import type { LabeledRoute, LabelProblem, RankedRoute, ParsedLabels } from './reading.ts'
+import type { LabeledRoute, LabelProblem, RankedRoute, ParsedLabels } from './parsed-labels.ts'
 
 /**
  * The maximum number of parts into which routers with a higher priority can split a route. Any further

@@ -16,7 +16,7 @@ import {
   parseIntegerInRange,
   explainMissingPort,
   reportUnknownLabels,
-} from './reading.ts'
+} from './parsed-labels.ts'
 import { routeKey, ruleKey } from '../route-group.ts'
 import { extractRuleHosts, parseTraefikRule, RuleError } from './traefik-rule.ts'
 

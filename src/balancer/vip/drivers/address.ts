@@ -6,7 +6,7 @@ import { type Address, type Clock, hasProgram, type Log, messageOf } from '../..
 import type { Keepalived } from './keepalived.ts'
 import * as network from './network.ts'
 import type { Election } from '../election.ts'
-import type { VrrpInstance } from '../files.ts'
+import type { VrrpInstance } from '../config-text.ts'
 import { type HostAddress, isIpv6, type VipInterface } from '../place.ts'
 import type { AddressProblem, Obstacle } from '../status.ts'
 import type { AddressFacts, WantedVip } from '../view.ts'

@@ -8,7 +8,7 @@ import { callHook } from '../hook.ts'
 import { HookFailover, type HookFailoverDeps } from '../hook-failover.ts'
 import { type HostAddress, isIpv6 } from '../place.ts'
 import { type AddressSettings, DNS } from '../schema.ts'
-import type { Partition } from '../split.ts'
+import type { Partition } from '../partition.ts'
 import type { AddressFacts, WantedVip } from '../view.ts'
 import * as network from './network.ts'
 

@@ -25,7 +25,7 @@ import {
   keepalivedText,
   toInstanceName,
   priorityText,
-} from '../files.ts'
+} from '../config-text.ts'
 import type { AddressFacts } from '../view.ts'
 import { writeNow } from './write-now.ts'
 

@@ -3,9 +3,9 @@ import { createSocket } from 'node:dgram'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
 import { type Clock, probePort, runProgram, sleep } from '../../../base/tools/index.ts'
-import { toHostCidr, deleteTableText, toNftTableName, forwardingTableText } from '../files.ts'
+import { toHostCidr, deleteTableText, toNftTableName, forwardingTableText } from '../config-text.ts'
 import { type HostAddress, isIpv6, type VipInterface } from '../place.ts'
-import type { Probes } from '../split.ts'
+import type { Probes } from '../partition.ts'
 
 const NET_ADMIN = 1n << 12n
 const NET_RAW = 1n << 13n

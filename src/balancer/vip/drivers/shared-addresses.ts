@@ -32,7 +32,7 @@ import { type HostAddress, chooseInterface, assignRouterIds } from '../place.ts'
 import { PortChecks } from '../port-checks.ts'
 import { type Report, report } from '../report.ts'
 import { type AddressSettings, DNS, listElectedAddresses } from '../schema.ts'
-import { type Partition, type PartitionDetectorDeps, PartitionDetector } from '../split.ts'
+import { type Partition, type PartitionDetectorDeps, PartitionDetector } from '../partition.ts'
 import {
   type AddressProblem,
   type AddressStatus,

@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process'
-import { findSystemProgram } from './account.ts'
+import { findSystemProgram } from './user-accounts.ts'
 
 const DU_TIMEOUT_MS = 30_000
 

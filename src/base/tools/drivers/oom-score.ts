@@ -2,7 +2,7 @@
 import { spawnSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { hasCode } from '../errors.ts'
-import { findSystemProgram } from './account.ts'
+import { findSystemProgram } from './user-accounts.ts'
 import { tryProcAccess } from './process-identity.ts'
 
 /**

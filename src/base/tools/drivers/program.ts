@@ -1,6 +1,6 @@
 import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
-import { findSystemProgram } from './account.ts'
+import { findSystemProgram } from './user-accounts.ts'
 
 const COMMAND_MS_MAX = 10_000
 /** The maximum size of a command's output, which is enough for about 600,000 lines from `ss`. */

@@ -17,7 +17,7 @@ import {
 import type { RequestFor } from '../../protocol/operations.ts'
 import { inspectVolumes } from './found-volumes.ts'
 import { resetUnusedVolume } from './volume-copies.ts'
-import { setContainersAside } from './written-files.ts'
+import { setContainersAside } from './set-aside.ts'
 
 const STOP_TIMEOUT_MS = 120_000
 

@@ -18,7 +18,7 @@ import type { StoredVolume } from '../../../replicas/applications/responses.ts'
 import { Repository } from '../../../replicas/backups/index.ts'
 import type { RequestFor } from '../../protocol/operations.ts'
 import { removeRecursively } from './disk.ts'
-import { setContainersAside } from './written-files.ts'
+import { setContainersAside } from './set-aside.ts'
 
 interface Context {
   /** This host's address in the cluster. */

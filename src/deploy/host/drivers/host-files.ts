@@ -66,11 +66,11 @@ import {
   LocalTree,
   type TreeReceiver,
 } from '../../protocol/drivers/tree.ts'
-import { Transfers } from './transfers.ts'
+import { Transfers } from './volume-transfers.ts'
 import { parseTreePart, TreeStore } from './tree-store.ts'
 import { resetUnusedVolume } from './volume-copies.ts'
 import { DEPLOY_LABEL, WritableLayers } from './writable-layers.ts'
-import { type SetAsideOptions, setContainersAside, setLayerAside } from './written-files.ts'
+import { type SetAsideOptions, setContainersAside, setLayerAside } from './set-aside.ts'
 
 type Work = Pick<RunOptions, 'onLine'> & { readonly signal: AbortSignal }
 

@@ -63,7 +63,7 @@ import { createSocketAsk, waitForRollout } from '../../../replicas/rollout/clien
 import { readReleasesUsedByRuns } from '../../../replicas/cron/index.ts'
 import type { Operation, RequestFor, ResponseFor } from '../../protocol/operations.ts'
 import { summarizeApplication, type Survey } from '../../protocol/survey.ts'
-import { retryOnAgentTimeout } from './ask-patiently.ts'
+import { retryOnAgentTimeout } from './retry-on-timeout.ts'
 import { BuildLease } from './build-lease.ts'
 import { deleteSnapshot, deleteVolume } from './deletions.ts'
 import { inspectVolumes } from './found-volumes.ts'

@@ -8,7 +8,7 @@ import { copyFiles, hasFiles } from '../../../host/volumes/index.ts'
 import type { DirectorySnapshot } from '../../../host/volumes/schema.ts'
 import type { DataPlace } from '../../../replicas/applications/index.ts'
 import { shortIdOf } from '../../../replicas/backups/index.ts'
-import { setContainersAside } from './written-files.ts'
+import { setContainersAside } from './set-aside.ts'
 
 /** How long a deploy waits for the containers of a failed deploy to shut down. */
 const SHUTDOWN_WAIT_MS = 120_000

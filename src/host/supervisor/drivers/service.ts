@@ -9,7 +9,7 @@ import {
   type Timer,
 } from '../../../base/tools/index.ts'
 import { buildAdoptedSpec } from '../adoption.ts'
-import { isFinalExit, mayExitWithoutRestart } from '../ends.ts'
+import { isFinalExit, mayExitWithoutRestart } from '../exit-policy.ts'
 import { LaunchError } from '../errors.ts'
 import { linesAround } from '../failure.ts'
 import { LastOutput } from '../last-output.ts'
@@ -37,7 +37,7 @@ import {
 import { logNewState } from '../state-log.ts'
 import type { Drainer, ServiceStatus } from '../status.ts'
 import { type Difference, findDifference, type ManagedService } from '../steps.ts'
-import type { ExitFile } from './end-file.ts'
+import type { ExitFile } from './exit-file.ts'
 import { PortCheck } from './port-check.ts'
 import { checkReadiness, waitForFreePort } from './readiness.ts'
 

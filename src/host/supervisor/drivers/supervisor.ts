@@ -33,7 +33,7 @@ import {
 import type { Drainer, ServiceStatus } from '../status.ts'
 import { type Difference, planNextSteps, findReplacedVolumeWriter, type Step } from '../steps.ts'
 import { WantedServices } from '../wanted-services.ts'
-import { ExitFile } from './end-file.ts'
+import { ExitFile } from './exit-file.ts'
 import {
   deleteOldLogs,
   listLogNames,

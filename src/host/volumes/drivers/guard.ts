@@ -11,8 +11,8 @@ import {
 import { JobQueue } from '../../../base/tools/index.ts'
 import { type DataMount, detectDataMounts, isServerMount, filterWritableMounts } from '../mounts.ts'
 import type { VolumeImage } from '../schema.ts'
-import { hasFiles } from './files.ts'
-import { listWriters, type Volumes } from './volumes.ts'
+import { hasFiles } from './confined-files.ts'
+import { listWriters, type Volumes } from './application-volumes.ts'
 
 /** A service that is about to start. */
 export interface VolumeUser {

@@ -9,7 +9,7 @@ import {
   streamOutput,
 } from '../../../base/tools/index.ts'
 import { type AppDirectory, runConfined } from './app-directory.ts'
-import { listFiles, PACK } from './files.ts'
+import { listFiles, PACK } from './confined-files.ts'
 import type { Container } from './private-server.ts'
 
 const SQLITE_PAGE_BYTES_MIN = 512

@@ -18,9 +18,9 @@ import {
 import { formatMount, supportsSqlDump, parseMount } from '../mounts.ts'
 import type { Engine } from '../schema.ts'
 import { AppDirectory, revealPath } from './app-directory.ts'
-import { hasFiles, listFiles } from './files.ts'
+import { hasFiles, listFiles } from './confined-files.ts'
 import { renameOrDelete } from './rename-or-delete.ts'
-import type { Volumes } from './volumes.ts'
+import type { Volumes } from './application-volumes.ts'
 
 /**
  * The settings of a database service that are needed to run it as a private server, without a network.

@@ -23,7 +23,7 @@ import { Repository } from '../../../replicas/backups/drivers/repository.ts'
 import { takeSnapshot } from '../../../replicas/backups/drivers/snapshot.ts'
 import { DATA_DIR } from '../mounts.ts'
 import { AppDirectory, revealPath } from './app-directory.ts'
-import { copyFiles } from './files.ts'
+import { copyFiles } from './confined-files.ts'
 import { Replacement } from './replacement.ts'
 
 interface Scenario extends Pick<Job, 'source' | 'isFinal'> {

@@ -16,11 +16,11 @@ import { assert, run } from '../../../base/tools/index.ts'
 import { DATA_DIR, isBindMount } from '../mounts.ts'
 import type { DirectorySnapshot, PendingCommit, Reason, VolumeImage, VolumeRecord } from '../schema.ts'
 import { AppDirectory, revealPath } from './app-directory.ts'
-import { hasFiles } from './files.ts'
+import { hasFiles } from './confined-files.ts'
 import { type PrivateServer, type ServerFiles, verifyServer } from './private-server.ts'
 import { renameOrDelete } from './rename-or-delete.ts'
 import { writeSnapshotMetadata, makeDirectory } from './snapshots.ts'
-import { isSameDirectory, readIdentity, type Volumes, withRecord } from './volumes.ts'
+import { isSameDirectory, readIdentity, type Volumes, withRecord } from './application-volumes.ts'
 
 /** Where a `Source` writes a volume's new contents. The source fills either `files` or `dump`. */
 export interface Staged {

@@ -24,7 +24,7 @@ import {
 } from '../../../base/tools/index.ts'
 import { DirectorySnapshot } from '../schema.ts'
 import { AppDirectory, revealPath } from './app-directory.ts'
-import { hasFiles, measureDirectoryUsage } from './files.ts'
+import { hasFiles, measureDirectoryUsage } from './confined-files.ts'
 import { renameOrDelete } from './rename-or-delete.ts'
 
 export type SnapshotDescription = Omit<DirectorySnapshot, 'id' | 'atMs' | 'bytes'>

@@ -4,10 +4,10 @@ import { pipeline } from 'node:stream/promises'
 import { Created, InspectedImage } from '../../../base/docker/index.ts'
 import { BASH } from '../../../base/tools/index.ts'
 import { revealPath, runConfined } from './app-directory.ts'
-import { sanitizeImportedFiles, copyFiles, unpackFiles } from './files.ts'
+import { sanitizeImportedFiles, copyFiles, unpackFiles } from './confined-files.ts'
 import type { Source } from './replacement.ts'
 import { makeDirectory } from './snapshots.ts'
-import type { Volumes } from './volumes.ts'
+import type { Volumes } from './application-volumes.ts'
 
 /** A volume's contents as a stream: either a tar archive of its files, or a SQL dump. */
 export interface Archive {

@@ -3,7 +3,7 @@ import { effect } from '@preact/signals'
 import type { ResponseOf, ClientRequestOf, EndpointFor, Login } from '../../../cluster/api/index.ts'
 import { toRawRequest } from '../../../cluster/api/raw-request.ts'
 import { contact, isVisible, liveReport, login, loginError } from '../state.ts'
-import { toDisplayText, moveSourcesToEnd } from '../words.ts'
+import { toDisplayText, moveSourcesToEnd } from '../formatting.ts'
 
 /**
  * The JSON keys whose strings aren't passed through `moveSourcesToEnd`. An alert names its sources only

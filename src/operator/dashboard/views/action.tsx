@@ -4,7 +4,7 @@ import type { ReportAction } from '../../../cluster/api/index.ts'
 import { shellQuote } from '../../../base/tools/format.ts'
 import { type AgentError, request } from '../drivers/agent.ts'
 import { isLive, mayAct } from '../state.ts'
-import { withFinalPeriod } from '../words.ts'
+import { withFinalPeriod } from '../formatting.ts'
 import { Command } from './text.tsx'
 
 interface Props extends ReportAction {

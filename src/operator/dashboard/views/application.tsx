@@ -21,7 +21,7 @@ import {
 import { toFullName } from '../../../cluster/tags/tags.ts'
 import { openPool } from '../pools.ts'
 import { details, past, shownMs } from '../state.ts'
-import { percent, withFinalPeriod } from '../words.ts'
+import { percent, withFinalPeriod } from '../formatting.ts'
 import { useTruncatedList } from './lists.tsx'
 import { Log } from './log.tsx'
 import { Mark, type SHAPES } from './mark.tsx'

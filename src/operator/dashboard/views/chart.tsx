@@ -6,7 +6,7 @@ import { computed, signal } from '@preact/signals'
 import type { MetricPoint } from '../../../cluster/api/index.ts'
 import { charts, details, MINUTE_MS, past, place, range } from '../state.ts'
 import { summary } from '../summary.ts'
-import { formatClockTime, DAY_MS, formatMoment } from '../words.ts'
+import { formatClockTime, DAY_MS, formatMoment } from '../formatting.ts'
 
 export type ChartLine = 'requests' | 'clientErrors' | 'failed' | 'waiting' | 'medianMs' | 'p95Ms'
 

@@ -9,11 +9,11 @@ import {
   formatDeployTitle,
 } from '../../../cluster/api/application-text.ts'
 import { alertHeadline, buildSummary } from '../../../cluster/api/summary.ts'
-import { linkTo } from '../drivers/address.ts'
+import { linkTo } from '../drivers/url-fragment.ts'
 import { type Entry, matchingEntries, openEntry } from '../entries.ts'
 import { formatInRotationCount, isFailing } from '../pools.ts'
 import { past, sample, search, shownMs } from '../state.ts'
-import { formatDurationParts, moveSourcesToEnd } from '../words.ts'
+import { formatDurationParts, moveSourcesToEnd } from '../formatting.ts'
 import { Mark, chooseServerShape } from './mark.tsx'
 import { Time } from './pool.tsx'
 

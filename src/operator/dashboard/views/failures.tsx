@@ -4,7 +4,13 @@ import { formatCount } from '../../../base/tools/format.ts'
 import { failedInRange, serverDisplayName, openPool, findPoolTitle } from '../pools.ts'
 import { failures, past, report, shownMinuteMs, shownMs } from '../state.ts'
 import { badClass } from '../summary.ts'
-import { DAY_MS, formatMoment, RANGE_NAMES, withFinalPeriod, formatDurationParts } from '../words.ts'
+import {
+  DAY_MS,
+  formatMoment,
+  RANGE_NAMES,
+  withFinalPeriod,
+  formatDurationParts,
+} from '../formatting.ts'
 import { useTruncatedList } from './lists.tsx'
 
 const ROWS_SHOWN = 5

@@ -5,7 +5,7 @@ import type { LogLineReport, WhyEvidence, WhyFact } from '../../../cluster/api/i
 import { formatDuration, shell } from '../../../base/tools/format.ts'
 import { buildWhyLines } from '../../../cluster/api/summary.ts'
 import { callApi, repeatWhileVisible } from '../drivers/agent.ts'
-import { formatClockTime } from '../words.ts'
+import { formatClockTime } from '../formatting.ts'
 
 const LINES_MAX = 60
 const PAUSE_MS = 500

@@ -18,7 +18,7 @@ import {
   traffic,
 } from '../state.ts'
 import { badClass } from '../summary.ts'
-import { formatAmount } from '../words.ts'
+import { formatAmount } from '../formatting.ts'
 import { sumServerMetrics, Pool } from './pool.tsx'
 
 /**

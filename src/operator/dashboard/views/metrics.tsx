@@ -6,12 +6,12 @@ import { getApplicationPrefix, toShortName } from '../../../cluster/tags/tags.ts
 import type { ComponentChildren } from 'preact'
 import type { Range } from '../../../cluster/api/index.ts'
 import { formatDuration } from '../../../base/tools/format.ts'
-import { linkTo } from '../drivers/address.ts'
+import { linkTo } from '../drivers/url-fragment.ts'
 import { openEntry } from '../entries.ts'
 import { failedInRange, computePoolMetrics, openPool } from '../pools.ts'
 import { charts, details, past, range, report, sample, traffic, wantedRange } from '../state.ts'
 import { badClass, summary } from '../summary.ts'
-import { formatAmount, RANGE_NAMES, withFinalPeriod, formatDurationParts } from '../words.ts'
+import { formatAmount, RANGE_NAMES, withFinalPeriod, formatDurationParts } from '../formatting.ts'
 import { Chart, type ChartLine, pointed } from './chart.tsx'
 
 const rate = (value: number): [string, string] => [formatAmount(value), '/s']

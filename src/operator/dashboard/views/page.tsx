@@ -1,6 +1,6 @@
 import { useEffect, useRef } from 'preact/hooks'
 import type { HealthReport } from '../../../cluster/api/index.ts'
-import { linkTo } from '../drivers/address.ts'
+import { linkTo } from '../drivers/url-fragment.ts'
 import { switchTheme } from '../drivers/tab.ts'
 import { summary } from '../summary.ts'
 import { type Entry, matchingEntries, openEntry } from '../entries.ts'

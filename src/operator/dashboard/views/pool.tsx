@@ -7,7 +7,7 @@ import type {
 } from '../../../cluster/api/index.ts'
 import { describeReplicasByHost } from '../../../cluster/api/scale-text.ts'
 import { getApplicationPrefix } from '../../../cluster/tags/tags.ts'
-import { linkTo } from '../drivers/address.ts'
+import { linkTo } from '../drivers/url-fragment.ts'
 import { openEntry } from '../entries.ts'
 import {
   listMatchingServers,
@@ -19,7 +19,7 @@ import {
 } from '../pools.ts'
 import { matchesSearch, past, report, traffic } from '../state.ts'
 import { badClass } from '../summary.ts'
-import { formatAmount, formatDurationParts } from '../words.ts'
+import { formatAmount, formatDurationParts } from '../formatting.ts'
 import { openCard, openId } from './card.tsx'
 import { Mark, chooseServerShape } from './mark.tsx'
 

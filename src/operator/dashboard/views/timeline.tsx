@@ -13,7 +13,7 @@ import {
   seconds,
   selectedTimeMs,
 } from '../state.ts'
-import { formatClockTime } from '../words.ts'
+import { formatClockTime } from '../formatting.ts'
 import { SHAPES } from './mark.tsx'
 
 const HEIGHT = 26

@@ -26,7 +26,7 @@ import {
 } from './replicas.ts'
 import { describeContainerState, containerText } from './rules/containers.ts'
 import { servesOnlyScaledPools } from './rules/members.ts'
-import { formatTimeAgo, nameAndRotationText } from './rules/parts.ts'
+import { formatTimeAgo, nameAndRotationText } from './rules/message-fragments.ts'
 import { type PoolCase, poolRule, poolSummary } from './rules/pools.ts'
 import { notRunningText, serverAndServiceText } from './rules/services.ts'
 

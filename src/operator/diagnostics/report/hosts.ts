@@ -3,7 +3,7 @@ import { type Clock, groupBy, JobQueue, sleep, VERSION } from '../../../base/too
 import { isBalancer, mayHaveServers, getLocalReplicas } from '../../../cluster/tags/index.ts'
 import type { Serf, SerfMember } from '../../../gossip/serf/index.ts'
 import type { PeerRequests } from '../../../cluster/peers/index.ts'
-import { sortedByName } from './parts.ts'
+import { sortedByName } from './report-sections.ts'
 
 interface HostsDeps {
   readonly clock: Clock

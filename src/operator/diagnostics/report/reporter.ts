@@ -51,8 +51,8 @@ import { Firing } from './firing.ts'
 import { Gaps } from './gaps.ts'
 import { NOTIFIED, Notifier } from './notifier.ts'
 import { type DatedBalancerView, OtherBalancerViews, toResponse } from './other-balancers.ts'
-import * as parts from './parts.ts'
-import { AlertHistory } from './past.ts'
+import * as parts from './report-sections.ts'
+import { AlertHistory } from './alert-history.ts'
 import { UnobservedAlerts } from './unobserved.ts'
 
 export interface ReporterDeps {

@@ -31,7 +31,7 @@ import {
   listCasePools,
 } from '../alerts/cases.ts'
 import type { Facts } from '../alerts/facts.ts'
-import { formatTimeAgo } from '../alerts/rules/parts.ts'
+import { formatTimeAgo } from '../alerts/rules/message-fragments.ts'
 import { type WhyResult, buildWhyResult } from '../alerts/states.ts'
 import { toSentence } from '../alerts/to-sentence.ts'
 import type { AllMetrics } from '../traffic/cluster-metrics.ts'

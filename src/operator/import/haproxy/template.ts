@@ -16,7 +16,7 @@ import {
   type CfgSection,
   parseCfgSections,
 } from './sections.ts'
-import { listEnvironmentRemarks } from './surroundings.ts'
+import { listEnvironmentRemarks } from './runtime-environment.ts'
 
 /**
  * A part of the template: one line, or a loop over the members of a pool. With one member in each pool,

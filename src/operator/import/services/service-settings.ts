@@ -2,7 +2,7 @@
 import { basename, dirname } from 'node:path'
 import { shellQuote } from '../../../base/tools/index.ts'
 import { SIGNALS } from '../../../host/supervisor/schema.ts'
-import { type LineTracker, type FileLine, Refusal } from './account.ts'
+import { type LineTracker, type FileLine, Refusal } from './line-tracker.ts'
 import type { ImportHost } from '../imported.ts'
 
 export type Variables = Readonly<Record<string, string>>

@@ -2,7 +2,7 @@
  * Parses the lines and values of a `supervisord.conf` in the same way as Python's `configparser` and
  * `shlex`.
  */
-import { type FileLine, Refusal } from './account.ts'
+import { type FileLine, Refusal } from './line-tracker.ts'
 import type { SourceFile } from '../imported.ts'
 import { assertSupportedVariable, VARIABLE_NAME, type Variables } from './service-settings.ts'
 

@@ -7,7 +7,7 @@ import {
   type FileLine,
   Refusal,
   createOmissionRule,
-} from './account.ts'
+} from './line-tracker.ts'
 import type { ImportHost, Imported, ImportedSettings, SourceFile } from '../imported.ts'
 import {
   reportUnsafeFiles,

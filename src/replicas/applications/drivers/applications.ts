@@ -27,7 +27,7 @@ import {
   readRelease,
   readReleaseIfAny,
   readSavedOrEmpty,
-} from './files.ts'
+} from './application-files.ts'
 import { killLeftovers } from './leftovers.ts'
 import {
   listDomainChanges,

@@ -6,8 +6,8 @@ import { getApplicationPrefix, toShortName } from '../../../cluster/tags/tags.ts
 import { hasRun, LABELS } from '../../../host/supervisor/index.ts'
 import { type Container, Volumes } from '../../../host/volumes/index.ts'
 import { applicationPaths, applicationUserName } from '../schema.ts'
-import { findDatabaseServer } from '../volumes.ts'
-import { readRunningRelease } from './files.ts'
+import { findDatabaseServer } from '../volume-usage.ts'
+import { readRunningRelease } from './application-files.ts'
 
 /** Identifies one application on this host, and gives access to its volumes. */
 export interface DataPlace {

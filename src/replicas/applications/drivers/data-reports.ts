@@ -16,7 +16,7 @@ import {
   readRunningRelease,
   readVolumes,
   readSavedOrEmpty,
-} from './files.ts'
+} from './application-files.ts'
 import { findStoredVolumes } from './stored-volumes.ts'
 
 interface DataReportsDeps {

@@ -14,7 +14,7 @@ import { findScopes, readScopePids } from '../../../host/supervisor/index.ts'
 import type { DiskUser, ServiceAlert } from '../../../host/supervisor/sentences.ts'
 import { AppDirectory, measureDirectoryUsage } from '../../../host/volumes/index.ts'
 import { measureDeletedFiles } from './deleted-files.ts'
-import { listApplications } from './files.ts'
+import { listApplications } from './application-files.ts'
 import { applicationPaths } from '../schema.ts'
 
 /**

@@ -6,7 +6,7 @@ import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import type { SharedState, Table } from '../../../cluster/state/index.ts'
 import type { SavedApplication } from '../schema.ts'
-import { readVolumes } from './files.ts'
+import { readVolumes } from './application-files.ts'
 
 /**
  * One application's entry. `only` lists the volumes that the deploy uses on exactly one host, each with

@@ -11,7 +11,7 @@ import {
 import type { StoredVolume } from '../responses.ts'
 import type { Release } from '../schema.ts'
 import type { DataPlace } from './data-place.ts'
-import { readRunningRelease, readVolumes } from './files.ts'
+import { readRunningRelease, readVolumes } from './application-files.ts'
 
 /**
  * Lists the application's volumes on this host, including any that aren't in the volume table. Doesn't

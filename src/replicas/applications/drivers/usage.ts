@@ -9,7 +9,7 @@ import { AppDirectory, DATA_DIR, measureDirectoryUsage } from '../../../host/vol
 import type { OwnUsage } from '../responses.ts'
 import { applicationPaths } from '../schema.ts'
 import { createDataPlace } from './data-place.ts'
-import { listApplications } from './files.ts'
+import { listApplications } from './application-files.ts'
 import { findStoredVolumes } from './stored-volumes.ts'
 
 interface UsageDeps {

@@ -27,7 +27,7 @@ import type { Overrides } from '../overrides.ts'
 import type { Scaling } from '../scaling.ts'
 import type { ScalingAlert } from '../sentences.ts'
 import { WorkloadOrchestrator } from './workload-orchestrator.ts'
-import { InitialReplicaCount } from './first-number.ts'
+import { InitialReplicaCount } from './initial-replica-count.ts'
 import type { Orchestrator } from './orchestrator.ts'
 import { PoolCalls } from './pool-calls.ts'
 

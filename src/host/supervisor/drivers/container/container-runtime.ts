@@ -54,7 +54,7 @@ import { toDockerHealthTest } from './create-options.ts'
 import { readProcessCgroups, watchCgroup } from './cgroup.ts'
 import { findContainerIp, parseRecordLabel } from './containers.ts'
 import { toNamedPaths, ReplicaContainers } from './replica-containers.ts'
-import { findDataInVolumes, searchLayer } from './written-files.ts'
+import { findDataInVolumes, searchLayer } from './container-data.ts'
 
 /**
  * The placeholder for a process that has not started yet, or that the agent cannot see. Its pid is 2,

@@ -1,7 +1,7 @@
 import { isWildcard } from '../../../../base/tools/index.ts'
 import { addExecToServerCommand } from '../../../volumes/index.ts'
 import { chooseOomScore, type ServiceSpec, mergeEnvVariables } from '../../spec.ts'
-import { splitCommandLine } from '../../words.ts'
+import { splitCommandLine } from '../../shell-words.ts'
 
 type Healthcheck = NonNullable<ServiceSpec['healthcheck']>
 

@@ -22,7 +22,7 @@ import {
 } from './containers.ts'
 import { listNetworkAliases, buildCreateOptions } from './create-options.ts'
 import { ensureNetwork } from './networks.ts'
-import { findDataInVolumes, searchLayer } from './written-files.ts'
+import { findDataInVolumes, searchLayer } from './container-data.ts'
 
 /**
  * Creates and removes the containers of one replica, preserving the data that Docker and Compose would

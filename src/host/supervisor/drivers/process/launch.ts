@@ -26,7 +26,7 @@ import {
   readRegularFile,
   waitForLock,
 } from '../../../../base/tools/index.ts'
-import { needsExitStatus } from '../../ends.ts'
+import { needsExitStatus } from '../../exit-policy.ts'
 import { LaunchError } from '../../errors.ts'
 import { buildArgv, type ServiceSpec } from '../../spec.ts'
 import { buildSpawnCommand } from './command.ts'

@@ -16,7 +16,7 @@ import {
   signalGroup,
   type Timer,
 } from '../../../../base/tools/index.ts'
-import { needsExitStatus } from '../../ends.ts'
+import { needsExitStatus } from '../../exit-policy.ts'
 import { StateDirError } from '../../errors.ts'
 import type { ServiceReason } from '../../reason.ts'
 import type {

@@ -14,7 +14,7 @@ import {
   type ProcessIdentity,
   findSystemProgram,
 } from '../../../../base/tools/index.ts'
-import { isSuccessfulExit } from '../../ends.ts'
+import { isSuccessfulExit } from '../../exit-policy.ts'
 import type { ServiceReason } from '../../reason.ts'
 import type { ServiceSpec } from '../../spec.ts'
 

@@ -11,7 +11,7 @@ import {
 import { type ContainerReason, ROUTE_ALERTS } from '../../../../balancer/routes/sentences.ts'
 import { type CaseWith, poolText } from '../cases.ts'
 import { toSentence } from '../to-sentence.ts'
-import { subjectName, serverText } from './parts.ts'
+import { subjectName, serverText } from './message-fragments.ts'
 
 type ContainerCase = CaseWith<'labeled'>
 

@@ -27,7 +27,7 @@ import {
 } from '../cases.ts'
 import { listScaledServicesOnMember } from '../replicas.ts'
 import { checkFailureText } from './checks.ts'
-import { nameAndRotationText, subjectName, describeRotationState } from './parts.ts'
+import { nameAndRotationText, subjectName, describeRotationState } from './message-fragments.ts'
 
 type MemberCase = CaseWith<'member'>
 

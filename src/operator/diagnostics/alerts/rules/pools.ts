@@ -11,7 +11,7 @@ import { getApplicationPrefix } from '../../../../cluster/tags/index.ts'
 import { type AlertSubject, poolText, getPoolTitle } from '../cases.ts'
 import type { PoolFacts } from '../facts.ts'
 import { isPoolAllowedToBeEmpty } from '../replicas.ts'
-import { subjectName, withWhyCommand } from './parts.ts'
+import { subjectName, withWhyCommand } from './message-fragments.ts'
 
 export interface PoolCase extends AlertSubject {
   readonly counts: PoolFacts

@@ -12,7 +12,7 @@ import {
   isScaledManually,
   findStuckDrainedHosts,
 } from '../replicas.ts'
-import { subjectName } from './parts.ts'
+import { subjectName } from './message-fragments.ts'
 
 /** The condition of each alert. Causes come before their symptoms. */
 const CONDITIONS = {

@@ -40,7 +40,7 @@ import {
   subjectName,
   serverText,
   withWhyCommand,
-} from './parts.ts'
+} from './message-fragments.ts'
 
 type ServerCase = CaseWith<'server'>
 

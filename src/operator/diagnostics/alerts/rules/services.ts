@@ -19,7 +19,7 @@ import {
 } from '../cases.ts'
 import type { EnvironmentDifference } from '../environments.ts'
 import { findReplicasForInstance } from '../replicas.ts'
-import { nameAndRotationText, subjectName, describeRotationState } from './parts.ts'
+import { nameAndRotationText, subjectName, describeRotationState } from './message-fragments.ts'
 
 type ServiceCase = CaseWith<'service'>
 

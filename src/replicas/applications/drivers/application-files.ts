@@ -5,7 +5,7 @@
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { hasCode, messageOf } from '../../../base/tools/index.ts'
 import { type ReleaseSet, resolveReleases } from '../release-set.ts'
-import { NO_VOLUMES, addDeployToVolumeTable } from '../volumes.ts'
+import { NO_VOLUMES, addDeployToVolumeTable } from '../volume-usage.ts'
 import {
   APPLICATION_NAME,
   applicationsDirectory,

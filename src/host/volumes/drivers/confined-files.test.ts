@@ -29,7 +29,7 @@ import {
   listFiles,
   packFiles,
   unpackFiles,
-} from './files.ts'
+} from './confined-files.ts'
 import { packLiveFiles } from './live-files.ts'
 import { renameOrDelete } from './rename-or-delete.ts'
 import { Replacement } from './replacement.ts'

@@ -5,7 +5,7 @@ import { getLocalReplicas } from '../../cluster/tags/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
 import { isListed, toMemberName, type Source } from '../../balancer/pool/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
-import { countServersInRotation } from './in-traffic.ts'
+import { countServersInRotation } from './in-rotation.ts'
 import { outlierEntry } from './outliers.ts'
 
 /**

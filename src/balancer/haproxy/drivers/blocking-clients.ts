@@ -12,7 +12,7 @@ import {
 } from '../../../base/tools/index.ts'
 import { poolOf } from '../../pool/index.ts'
 import { LIMITED_TABLE, TURNS_TABLE } from '../config/config.ts'
-import { FLOOD_REQUESTS_MIN, OFFENSES } from '../file/turns.ts'
+import { FLOOD_REQUESTS_MIN, OFFENSES } from '../file/request-limits.ts'
 import {
   parseSessions,
   parseClientTable,
@@ -22,7 +22,7 @@ import {
 } from '../runtime/statistics.ts'
 import type { RuntimeSession } from './runtime-socket.ts'
 
-/** A client's address and a pool, which together form a key in the stick tables of `turns.ts`. */
+/** A client's address and a pool, which together form a key in the stick tables of `request-limits.ts`. */
 export interface PoolClient {
   readonly address: string
   readonly pool: string
@@ -123,7 +123,7 @@ export async function listFlooders(haproxy: RuntimeSession): Promise<Flooder[]> 
     .slice(0, SUSPECTS_MAX)
 }
 
-/** Parses a key from the stick tables of `turns.ts`, which starts with `address@pool`. */
+/** Parses a key from the stick tables of `request-limits.ts`, which starts with `address@pool`. */
 export function parseClientKey(key: string): PoolClient {
   const [address = '', pool = ''] = key.split('@')
   return { address, pool }

@@ -21,8 +21,8 @@ import {
   computeReplacementToken,
 } from './snapshots.ts'
 import type { Findings, Transfer, TransferSource } from './steps.ts'
-import { listUsedVolumes } from './volumes.ts'
-import { findWrittenSource } from './written-files.ts'
+import { listUsedVolumes } from './volume-rules.ts'
+import { findWrittenSource } from './files-outside-volumes.ts'
 
 type ForeignSource = Pick<Transfer, 'source' | 'token'>
 

@@ -31,7 +31,7 @@ import type { Refusal } from './sentences.ts'
 import { listPlacedHosts, type Site } from './site.ts'
 import type { Findings, Transfer } from './steps.ts'
 import { findActiveDeploy } from './switch.ts'
-import { coversWrittenPath } from './written-files.ts'
+import { coversWrittenPath } from './files-outside-volumes.ts'
 
 type Service = ApplicationSpec['services'][number]
 /** A refusal about a volume, which the operator can override by accepting its token. */

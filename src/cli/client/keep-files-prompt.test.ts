@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { findRiskOfKeeping } from './written-files.ts'
+import { findRiskOfKeeping } from './keep-files-prompt.ts'
 
 const on = (host: string, path: string, bytes = 10) => ({
   host,

@@ -13,7 +13,7 @@ import type { RequestFor } from '../protocol/operations.ts'
 import { findClosedPorts, OUTSIDE_ALERTS, type SiteProbe } from '../plan/outside-view.ts'
 import type { SiteAccess } from '../plan/steps.ts'
 import { resolveSshHostname } from './ssh.ts'
-import { probeAndVerify, tryPorts } from './visitor.ts'
+import { probeAndVerify, tryPorts } from './outside-probes.ts'
 import { callHost, type Work } from './work.ts'
 
 /**

@@ -5,7 +5,7 @@
 import { expect, test } from 'vitest'
 import { folderWith } from '../../../../test/support/folder-with.ts'
 import { shellIn } from '../../../../test/support/volume-host.ts'
-import { findLayerData } from './written-files.ts'
+import { findLayerData } from './find-written-files.ts'
 
 /**
  * Sets up a layer with `script`, and returns the kind and path of the data found in it.

@@ -18,12 +18,12 @@ import {
 import { DATA_DIR } from '../mounts.ts'
 import type { Reason } from '../schema.ts'
 import { revealPath } from './app-directory.ts'
-import { copyFiles } from './files.ts'
+import { copyFiles } from './confined-files.ts'
 import { VolumeGuard } from './guard.ts'
 import { Replacement, type Source } from './replacement.ts'
 import { makeDirectory } from './snapshots.ts'
 import { createArchiveSource, createVolumeCopySource, createWrittenFilesSource } from './sources.ts'
-import { VolumeLostError } from './volumes.ts'
+import { VolumeLostError } from './application-volumes.ts'
 
 const { signal } = new AbortController()
 const DEPLOY = { stop: 1, release: 'r', movedFiles: [] }

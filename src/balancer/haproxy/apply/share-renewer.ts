@@ -13,7 +13,7 @@ import {
 import { isServing, type Server } from '../../pool/index.ts'
 import { type BalancerConfig, buildLivenessProbe } from '../config/config.ts'
 import type { HaproxyControl } from '../drivers/haproxy-control.ts'
-import { QUICK_RESPONSE_MS } from '../file/turns.ts'
+import { QUICK_RESPONSE_MS } from '../file/request-limits.ts'
 import type { ConnectionSample } from './connection-limits.ts'
 import { countPendingRequests } from './floods.ts'
 

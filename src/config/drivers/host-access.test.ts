@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { loadConfig } from '../load.ts'
-import { systemHostAccess } from './world.ts'
+import { systemHostAccess } from './host-access.ts'
 
 test('the agent reads files of up to 4 MiB, and the error for a larger file names the file', () => {
   const folder = mkdtempSync(join(tmpdir(), 'world-'))

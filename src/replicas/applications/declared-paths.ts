@@ -5,7 +5,7 @@
 import { posix } from 'node:path'
 import { isWithin, type NamedPaths, normalizePath, type WrittenPath } from '../../host/volumes/index.ts'
 import type { DeclaredService, Release } from './schema.ts'
-import { listDataPaths, isContainer, resolvePathInCode, listWritableMounts } from './volumes.ts'
+import { listDataPaths, isContainer, resolvePathInCode, listWritableMounts } from './volume-usage.ts'
 
 /**
  * A placeholder for a replica or service name that stands for all of an application's processes,

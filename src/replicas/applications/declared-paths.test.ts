@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { readApplication } from '../../application/index.ts'
-import { suggestDataSettings } from './written-files.ts'
+import { suggestDataSettings } from './declared-paths.ts'
 
 test('two directories with similar names get separate volumes', () => {
   const text = 'name: shop\nhosts: [a]\nservices: { web: { image: shop } }'

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { parseStructure } from './config-structure.ts'
-import { findExpectedResponse, findMissingSettings, usesQueue } from './retries.ts'
+import { findExpectedResponse, findMissingSettings, usesQueue } from './missing-settings.ts'
 
 const site = (mode: string, server: string) =>
   parseStructure(

@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process'
 import { expect, test } from 'vitest'
-import { splitCommandLine } from './words.ts'
+import { splitCommandLine } from './shell-words.ts'
 
 const PARTS = String.raw`a|é| |''|""|"x y"|"'"|'a\\b'|'\"'|'\$'|"\\"|"\""|"\$"|"\n"|\ |\\`.split('|')
 

@@ -33,7 +33,7 @@ import type { RequestFor, ResponseFor } from '../../protocol/operations.ts'
 import { fromPiece, LAST_PIECE, type Piece, toPieces } from '../../protocol/pieces.ts'
 import { createSnapshotSource, openArchive, toPrivateServer, type Stores } from './archives.ts'
 import { Disk } from './disk.ts'
-import { readWrittenFiles } from './written-files.ts'
+import { readWrittenFiles } from './set-aside.ts'
 
 interface Work {
   readonly signal: AbortSignal

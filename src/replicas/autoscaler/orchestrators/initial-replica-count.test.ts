@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { InitialReplicaCount } from './first-number.ts'
+import { InitialReplicaCount } from './initial-replica-count.ts'
 
 /**
  * Simulates the start of a load balancer, and returns the second at which it finds its initial replica

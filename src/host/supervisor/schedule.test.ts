@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { service } from './schema.ts'
-import { computeNextRunMs } from './times.ts'
+import { computeNextRunMs } from './schedule.ts'
 
 /**
  * Returns the first `count` times after `after` at which the schedule is due. Both `after` and the

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { AgentUnreachableError, LateResponseError } from '../../../cluster/api/errors.ts'
-import { retryOnAgentTimeout } from './ask-patiently.ts'
+import { retryOnAgentTimeout } from './retry-on-timeout.ts'
 
 test.for([
   ['a slow response does not end a restore (V30)', new LateResponseError(), 2, 'answered'],

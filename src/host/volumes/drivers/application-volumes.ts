@@ -35,7 +35,7 @@ import { toFullName } from '../../../cluster/tags/tags.ts'
 import { DATA_DIR, isBindMount, isWithin, normalizePath } from '../mounts.ts'
 import { type Identity, Records, type VolumeRecord } from '../schema.ts'
 import { AppDirectory, readMountPoints, revealPath } from './app-directory.ts'
-import { sanitizeImportedFiles, hasFiles, measureMissingSpace } from './files.ts'
+import { sanitizeImportedFiles, hasFiles, measureMissingSpace } from './confined-files.ts'
 import { renameOrDelete } from './rename-or-delete.ts'
 import { DirectorySnapshots } from './snapshots.ts'
 

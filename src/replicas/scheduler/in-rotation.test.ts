@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { Serf } from '../../gossip/serf/index.ts'
-import { RotationCounter, countServersInRotation } from './in-traffic.ts'
+import { RotationCounter, countServersInRotation } from './in-rotation.ts'
 
 /**
  * Creates the host `a` in a cluster with the given load balancers. Each load balancer either maps its

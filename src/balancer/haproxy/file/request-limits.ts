@@ -4,7 +4,7 @@
  *
  * Muster rarely knows how many workers an application has, but a quick response shows that a worker was
  * free. A client may therefore have only a few unanswered requests, and further requests wait for their
- * turn. The count is reset by each quick response to that client or to a probe (`apply/room.ts`).
+ * turn. The count is reset by each quick response to that client or to a probe (`apply/share-renewer.ts`).
  */
 import {
   type BalancerConfig,
@@ -14,7 +14,7 @@ import {
   TURNS_TABLE,
 } from '../config/config.ts'
 import type { PoolSettings } from '../config/schema.ts'
-import { NEARLY_FULL, CLIENT_KEY } from './visitors.ts'
+import { NEARLY_FULL, CLIENT_KEY } from './client-protection.ts'
 
 /**
  * How many unanswered requests one client may have per server before its further requests have to wait.

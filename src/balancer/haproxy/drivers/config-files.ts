@@ -32,7 +32,7 @@ import {
   type Reference,
 } from '../file/attachments.ts'
 import { LUA_SCRIPT } from '../file/lua.ts'
-import { buildMapFiles } from '../file/name-maps.ts'
+import { buildMapFiles } from '../file/domain-maps.ts'
 
 /**
  * The maximum number of bytes to read from one file. To detect changes in a larger file, Muster

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { findClosestMatch } from './nearest.ts'
+import { findClosestMatch } from './closest-match.ts'
 
 test('the closest word is only suggested if it is similar enough to be a likely typo', () => {
   expect(findClosestMatch('prot', ['pool', 'port', 'ip'])).toBe('port')

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { listDownServers } from './balancer-news.ts'
+import { listDownServers } from './balancer-reports.ts'
 
 describe('the hosts and replicas that a load balancer reports as lost', () => {
   const scaled = new Map([

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { isWithin } from './mounts.ts'
-import { classifyPath, groupData } from './written-files.ts'
+import { classifyPath, groupData } from './classify-files.ts'
 
 test.for([
   ['conf/users.php', true],

@@ -31,9 +31,9 @@ import {
   NO_PATHS,
   PROCESSES,
   serviceOfReplica,
-} from '../written-files.ts'
+} from '../declared-paths.ts'
 import { listReplicaContainers, type DataPlace } from './data-place.ts'
-import { readCompleteReleases } from './files.ts'
+import { readCompleteReleases } from './application-files.ts'
 
 /**
  * Limits how many cache and temporary files are checked for a SQLite header, by the total length of
