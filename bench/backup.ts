@@ -139,7 +139,9 @@ async function measureUnchanged(fleet: DeployTier, bench: Bench): Promise<void> 
 }
 
 async function whileVisited(fleet: DeployTier, pids: readonly number[], work: () => Promise<unknown>) {
-  const [startMs, times, over] = [performance.now(), [] as number[], new AbortController()]
+  const startMs = performance.now()
+  const times = [] as number[]
+  const over = new AbortController()
   let mib = 0
   const visit = async () => {
     for (; !over.signal.aborted; await pause(20)) {

@@ -36,7 +36,8 @@ export async function cutTable(bench: Bench): Promise<void> {
     Promise.all(rigs.map(rig => cut(rig.hosts, rig.handMade, HOSTS + CUT_HOST))),
   ])
   bench.each('cut', { ours, theirs })
-  const [out, failed] = [ours.map(times => times.out), ours.map(times => times.failed)]
+  const out = ours.map(times => times.out)
+  const failed = ours.map(times => times.failed)
   const serfs = theirs.map(times => times.failed)
   console.log(head(`host cut to …, ms (n=${RIGS})`, 'hand-made'))
   console.log(

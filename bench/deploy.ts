@@ -25,7 +25,8 @@ interface Round {
 
 export async function deployTable(bench: Bench): Promise<void> {
   chmodSync(tmpdir(), 0o711) // it is this run's own folder, and the application's user must pass it
-  const [plain, withWorker] = [await roundsOf(false), await roundsOf(true)]
+  const plain = await roundsOf(false)
+  const withWorker = await roundsOf(true)
   bench.each('deploy', { plain, withWorker })
   const valuesOf = (key: keyof Round) =>
     [withWorker.map(round => round[key]), plain.map(round => round[key])] as const
@@ -55,7 +56,8 @@ export async function nextjsTable(): Promise<void> {
   for (const name of ['first deploy', 'changed line']) {
     setNextVersion(folder, name)
     fleet.commit('shop', 'next')
-    const [bytesBefore, linesBefore] = [await bytes(), fleet.migrations().length]
+    const bytesBefore = await bytes()
+    const linesBefore = fleet.migrations().length
     const { status, output } = await fleet.muster('shop', ['deploy'])
     if (status !== 0) throw new Error(output)
     const lines = fleet.migrations().slice(linesBefore)
@@ -102,7 +104,8 @@ async function roundsOf(hasWorker: boolean): Promise<Round[]> {
   const rounds: Round[] = []
   for (let round = 1; round <= ROUNDS; round++) {
     fleet.commit('shop', `v${round}`)
-    const [bytesBefore, startMs] = [await bytes(), performance.now()]
+    const bytesBefore = await bytes()
+    const startMs = performance.now()
     await deploy()
     const seconds = (performance.now() - startMs) / 1_000
     rounds.push({ seconds, kilobytes: ((await bytes()) - bytesBefore) / 1_000 })

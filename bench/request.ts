@@ -54,7 +54,8 @@ async function startMakes(tier: CostTier): Promise<Make[]> {
     { name: 'Muster through wireguard-go', pool: { from: far.from }, pids: far.pids },
   ]
   for (const { name, pool, pids } of ours) {
-    const [bind, host] = [nextSite(), makes.length + 1]
+    const bind = nextSite()
+    const host = makes.length + 1
     const balancer = {
       stats: false,
       frontends: { http: { bind, pool: 'web' } },

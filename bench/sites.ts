@@ -25,11 +25,13 @@ export async function sitesTable(bench: Bench): Promise<void> {
   await pause(SECONDS * 1_000)
   console.log(head(`the agent with ${SITES} sites, % of a core`, 'HAProxy'))
   for (const perSecond of RATES) {
-    const [agentMs, workerMs] = [cpuMs(agent), cpuMs(worker)]
+    const agentMs = cpuMs(agent)
+    const workerMs = cpuMs(worker)
     if (perSecond === 0) await pause(SECONDS * 1_000)
     else await wrk(tier.directory, { url: tier.site, method: 'GET', seconds: SECONDS, perSecond })
     const percentOf = (pid: number, beforeMs: number) => (cpuMs(pid) - beforeMs) / (SECONDS * 10)
-    const [ours, theirs] = [percentOf(agent, agentMs), percentOf(worker, workerMs)]
+    const ours = percentOf(agent, agentMs)
+    const theirs = percentOf(worker, workerMs)
     console.log(row(`${perSecond} requests a second`, [ours], [theirs], 1))
     bench.ratio(`${SITES} sites, ${perSecond} requests a second: agent / HAProxy`, ours / theirs)
   }

@@ -8,7 +8,8 @@ export function row(
   theirs: readonly number[],
   digits = 0,
 ): string {
-  const [a, b] = [median(ours), median(theirs)]
+  const a = median(ours)
+  const b = median(theirs)
   if (theirs.length === 0)
     return `${name.padEnd(42)}${a.toFixed(digits).padStart(11).padEnd(33)}   ${range(ours, digits)}`
   const cells = [a.toFixed(digits), b.toFixed(digits), ratio(a, b)].map(cell => cell.padStart(11))

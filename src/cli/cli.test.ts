@@ -260,7 +260,8 @@ test('an imported service can join a cluster and a pool, and without those optio
 })
 
 test('an import inside a symlinked directory such as current keeps the symlink in its paths', async () => {
-  const [before, dir] = [process.cwd(), mkdtempSync(join(tmpdir(), 'muster-cli-'))]
+  const before = process.cwd()
+  const dir = mkdtempSync(join(tmpdir(), 'muster-cli-'))
   onTestFinished(() => {
     process.chdir(before)
     vi.unstubAllEnvs()
@@ -277,7 +278,8 @@ test('an import inside a symlinked directory such as current keeps the symlink i
 
 test("an import only replaces the configuration file of Muster's running HAProxy after the agent has been stopped", async () => {
   const dir = mkdtempSync(join(tmpdir(), 'muster-cli-'))
-  const [path, master] = [join(dir, 'haproxy.cfg'), join(dir, 'haproxy-master.sock')]
+  const path = join(dir, 'haproxy.cfg')
+  const master = join(dir, 'haproxy-master.sock')
   const state = 'LoadState=loaded\\nActiveState=active\\n'
   writeFileSync(join(dir, 'systemctl'), `#!/bin/sh\nprintf '${state}'\n`, { mode: 0o755 })
   writeFileSync(path, 'present')

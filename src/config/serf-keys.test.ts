@@ -81,7 +81,8 @@ test("this test has a sample for every key of Serf's configuration files", () =>
 test.each(Object.entries(SAMPLES))(
   'the key %s in a Serf file changes the configuration or is listed as a key without effect',
   (key, sample) => {
-    const [plain, given] = [load({}), load({ [key]: sample })]
+    const plain = load({})
+    const given = load({ [key]: sample })
     if (WITHOUT_EFFECT.includes(key)) expect({ ...given, warnings: [] }).toEqual(plain)
     else if (key === 'syslog_facility')
       expect(load({ [key]: sample, enable_syslog: true })).toMatchObject({

@@ -76,7 +76,8 @@ test('an operator can append services to the generated file, and add a pool to t
 })
 
 test('a cluster can be created with existing keys', async () => {
-  const [key, balancerKey] = [Buffer.alloc(32, 7), Buffer.alloc(32, 8)]
+  const key = Buffer.alloc(32, 7)
+  const balancerKey = Buffer.alloc(32, 8)
   write('/keys', `${key.toString('base64')}\n${balancerKey.toString('base64')}\n`)
   await configure({ ...BALANCER, ...(await readKeyFileOption({ keyFile: join(root, 'keys') })) })
   expect([...(written().cluster.keys?.[0] ?? [])]).toEqual([...key])
@@ -159,7 +160,8 @@ test("a program that already listens on the load balancer's port is named in the
 })
 
 test("a modified haproxy.cfg is detected by comparing it with the package's checksum", async () => {
-  const [path, original] = ['/etc/haproxy/haproxy.cfg', 'global\n']
+  const path = '/etc/haproxy/haproxy.cfg'
+  const original = 'global\n'
   const md5 = createHash('md5').update(original).digest('hex')
   const fields = [
     'Package: haproxy',
@@ -220,7 +222,8 @@ test('a host can be set up while the host that it joins is down', async () => {
 })
 
 test("the shell's working directory is reported without resolving symlinks such as current", () => {
-  const [before, current] = [process.cwd(), join(root, 'current')]
+  const before = process.cwd()
+  const current = join(root, 'current')
   symlinkSync('usr', current)
   process.chdir(current)
   vi.stubEnv('PWD', current)

@@ -96,6 +96,7 @@ export function computeActStats({ name, counts }: Act): ActStats {
 }
 
 function computeKindStats({ histogram, ...counts }: Counts): KindStats {
-  const [p50Ms, p99Ms] = [histogram.quantileMs(0.5), histogram.quantileMs(0.99)]
+  const p50Ms = histogram.quantileMs(0.5)
+  const p99Ms = histogram.quantileMs(0.99)
   return { ...counts, latencies: { p50Ms, p99Ms, maxMs: histogram.maxMs } }
 }

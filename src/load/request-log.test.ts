@@ -6,7 +6,8 @@ const reset = { kind: 'bad', error: 'ECONNRESET', mayHaveRun: true } as const
 
 test('every request is counted exactly once, as good, lost or unknown', () => {
   const log = new RequestLog('r')
-  const [a, b] = [log.start('close', 0), log.start('close', 0)]
+  const a = log.start('close', 0)
+  const b = log.start('close', 0)
   log.finish(a, good, 5)
   log.finish(b, reset, 5)
   log.finish(b, good, 6)
@@ -35,7 +36,8 @@ test('a POST without a response counts as unknown only if it was in flight durin
 
 test('a GET that fails during a kill counts as lost, and so does a POST that definitely did not run', () => {
   const log = new RequestLog('r')
-  const [get, post] = [log.start('close', 0), log.start('post', 0)]
+  const get = log.start('close', 0)
+  const post = log.start('post', 0)
   log.killBegins()
   log.killEnds()
   log.finish(get, reset, 1)
@@ -147,7 +149,9 @@ test('a slow response that was mostly delayed by the load generator itself is co
 
 test('a request that another server responded to does not count as in flight on the killed server', () => {
   const log = new RequestLog('r')
-  const [elsewhere, there, broken] = [log.start('post', 0), log.start('post', 0), log.start('post', 0)]
+  const elsewhere = log.start('post', 0)
+  const there = log.start('post', 0)
+  const broken = log.start('post', 0)
   log.killBegins('web-2')
   expect(log.stats(0).atKills).toBe(3)
   log.finish(elsewhere, good, 1)

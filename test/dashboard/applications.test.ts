@@ -104,7 +104,8 @@ test('the dashboard shows a build with its last lines of output, and opens the l
   tags: 'slow',
 }, async () => {
   await using fleet = await DeployTier.open([1], { dashboard: { listen: '0.0.0.0:7375' } })
-  const [domain, gate] = [`http://${fleet.tier.ip(1)}`, `${fleet.tier.directory}/gate`]
+  const domain = `http://${fleet.tier.ip(1)}`
+  const gate = `${fleet.tier.directory}/gate`
   const web = { command: 'node app.js', domains: domain, env: { ...fleet.env, TOKEN: '${TOKEN}' } }
   const deploy = (services: object) => {
     fleet.configure('shop', [1], services)

@@ -16,7 +16,8 @@ const pidOf = async (agent: TierAgent) => (await agent.status()).services[0]?.pi
 
 async function standUp(tier: Tier) {
   const lb = tier.balancer(cluster, {}, LONG_TIMEOUT_CHECK)
-  const [first, second] = [tier.backend('web-2', 2, { cluster }), tier.backend('web-3', 3, { cluster })]
+  const first = tier.backend('web-2', 2, { cluster })
+  const second = tier.backend('web-3', 3, { cluster })
   await untilReady(lb, ['web-2', 'web-3'])
   return { lb, first, second }
 }

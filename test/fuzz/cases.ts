@@ -50,7 +50,9 @@ export async function runCases(
   onCase: (nth: number) => void,
   isOver: () => boolean = () => false,
 ): Promise<JobResult | Escape> {
-  let [accepted, refused, slowest] = [0, 0, { nth: from, ms: 0 }]
+  let accepted = 0
+  let refused = 0
+  let slowest = { nth: from, ms: 0 }
   const start = from - (from % target.stateCases)
   let run = target.start(stateRandom(seed, start))
   for (let nth = start; nth < from + count && !isOver(); nth++) {

@@ -59,7 +59,9 @@ export class CrewMember {
     const worker = this.#worker ?? (await this.#started())
     Atomics.store(this.#at, CASE, -1)
     return new Promise<Outcome>((resolve, reject) => {
-      let [last, sinceMs, sinceCpuMs] = [-1, performance.now(), cpuMs()]
+      let last = -1
+      let sinceMs = performance.now()
+      let sinceCpuMs = cpuMs()
       const settle = (act: () => void) => {
         clearInterval(watch)
         worker.off('message', onResult).off('error', onError).off('exit', onExit)

@@ -100,7 +100,8 @@ export class TestAuthority implements AsyncDisposable {
   }: AuthorityOptions): Promise<void> {
     const tier = this.#tier
     const at = (port: number) => `${this.#ip}:${port}`
-    const [certificate, privateKey] = [this.settings.ca, this.#path('tls.key')]
+    const certificate = this.settings.ca
+    const privateKey = this.#path('tls.key')
     await tier.exec(
       'openssl',
       'req',

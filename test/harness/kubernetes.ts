@@ -140,7 +140,8 @@ export class Kubernetes {
   }
 
   async #startServers(): Promise<void> {
-    const [ip, key] = [this.#tier.ip(1), join(this.#tier.directory, 'accounts.key')]
+    const ip = this.#tier.ip(1)
+    const key = join(this.#tier.directory, 'accounts.key')
     const server = this.#run('kube-apiserver', {
       'etcd-servers': this.#etcd.url,
       'bind-address': ip,

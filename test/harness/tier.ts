@@ -199,7 +199,8 @@ export class Tier implements AsyncDisposable {
     given: readonly string[] = [],
     env: Record<string, string> = {},
   ): ClusterAgent {
-    const [address, rpc] = [this.gossip(host), `${this.ip(host)}:${this.ports.rpc}`]
+    const address = this.gossip(host)
+    const rpc = `${this.ip(host)}:${this.ports.rpc}`
     const program = kind === 'serf' ? [programPath('serf')] : [this.node, this.program]
     const own = ['agent', `-node=${name}`, `-bind=${address}`, `-rpc-addr=${rpc}`]
     const flags = [...this.flags, ...(kind === 'serf' ? withRetryJoin(given) : given)]
@@ -303,10 +304,8 @@ export class Tier implements AsyncDisposable {
     check: object = { http: '/' },
     settings: object = {},
   ): TierAgent {
-    const [site, stats] = [
-      `${this.#hosts.siteIp}:${this.ports.site}`,
-      `${this.ip(1)}:${this.ports.stats}`,
-    ]
+    const site = `${this.#hosts.siteIp}:${this.ports.site}`
+    const stats = `${this.ip(1)}:${this.ports.stats}`
     return this.muster('lb', 1, {
       node: { tags: { role: 'balancer' } },
       cluster,

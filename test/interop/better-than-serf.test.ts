@@ -275,7 +275,8 @@ test.concurrent('a cluster re-forms without its seed after all members were down
 
 test.concurrent("a node that missed a key change is reported in its own log, in the cluster's log and by doctor (serf#579)", async () => {
   const key = () => randomBytes(16).toString('base64')
-  const [old, fresh] = [key(), key()]
+  const old = key()
+  const fresh = key()
   await using cluster = Tier.ofAgents('-profile=local')
   const flags = (name: string) => {
     const path = join(cluster.directory, `${name}.keyring`)

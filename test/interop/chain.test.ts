@@ -93,10 +93,8 @@ test('a classic template refuses a Serf agent whose name would break hand-made h
   await tier.serf('plain', 2, ['-tag', 'role=backend', '-join', tier.gossip(1)])
   await untilReady(balancer, ['plain'])
   const files = () => readdirSync(tier.directory, { recursive: true, encoding: 'utf8' }).map(String)
-  const [before, configuration] = [
-    files(),
-    readFileSync(join(balancer.directory, 's/haproxy.cfg'), 'utf8'),
-  ]
+  const before = files()
+  const configuration = readFileSync(join(balancer.directory, 's/haproxy.cfg'), 'utf8')
   const evil = await Promise.all(
     NAMES.map((name, at) =>
       tier.serf(name, 10 + at, ['-tag', 'role=backend', '-join', tier.gossip(1)]),

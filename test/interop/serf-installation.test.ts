@@ -137,7 +137,8 @@ test("Muster starts from a Serf installation's unchanged files and data, and Ser
     await serf('tags', '-set', 'dc=east')
     await serf('event', 'deploy')
     await handled('user deploy')
-    const [row, clock] = [await self(), await clockOf()]
+    const row = await self()
+    const clock = await clockOf()
     expect(row).toEqual([{ name: 'web-1', addr: `${IP}:7946`, tags: { dc: 'east' }, status: 'alive' }])
     await end(real, 'INT')
 

@@ -35,7 +35,8 @@ function nextIp(): string {
 
 async function realSerf(name: string, ...args: string[]): Promise<RealAgent> {
   const ip = nextIp()
-  const [at, rpc] = [`${ip}:17946`, `${ip}:17373`]
+  const at = `${ip}:17946`
+  const rpc = `${ip}:17373`
   const common = [
     'agent',
     '-node',
@@ -169,7 +170,8 @@ test('a Serf agent is shown as left after leaving, as failed after being killed,
   const { serf, events, at } = await ours('muster')
   // With `-join`, an agent exits if the response is late.
   const joining = ['-retry-join', at, '-retry-interval', '1s']
-  const [leaver, victim] = [await realSerf('leaver', ...joining), await realSerf('victim', ...joining)]
+  const leaver = await realSerf('leaver', ...joining)
+  const victim = await realSerf('victim', ...joining)
   await until(
     () => statusOf(serf, 'leaver') === 'alive' && statusOf(serf, 'victim') === 'alive',
     'both here',

@@ -332,7 +332,8 @@ async function watch(act: () => Promise<void>, name = SHOP): Promise<string[]> {
   const ended = new AbortController()
   const acting = act().finally(() => ended.abort())
   const [moves, lost]: [string[], string[]] = [[], []]
-  let [count, cached] = [0, { ip: '', untilMs: 0 }]
+  let count = 0
+  let cached = { ip: '', untilMs: 0 }
   for (; !ended.signal.aborted; await pause(100), count++) {
     const ip = await activeIp(name)
     if (ip !== moves.at(-1)) moves.push(ip)

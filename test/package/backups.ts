@@ -20,7 +20,9 @@ import {
   setUpHosts,
 } from './backups/site.ts'
 
-const [shop, blog, wiki] = [new Application('shop'), new Application('blog'), new Application('wiki')]
+const shop = new Application('shop')
+const blog = new Application('blog')
+const wiki = new Application('wiki')
 const ALL = [shop, blog, wiki]
 const PSQL = 'docker exec -u postgres $(docker ps -qf name=shop_db) psql -At'
 const MARIADB = 'docker exec $(docker ps -qf name=blog_db) mariadb -proot shop -N'
@@ -210,7 +212,8 @@ async function migration(): Promise<void> {
     const { host } = await each.volume()
     await host.sh(`${client} "CREATE TABLE large AS SELECT repeat('x', 200) AS text FROM ${rows}"`)
     const list = () => host.sh(`ls /var/lib/muster/apps/${each.name}/backups/restic/snapshots`)
-    const [before, failed] = [await list(), each.type('backup', 1)]
+    const before = await list()
+    const failed = each.type('backup', 1)
     await host.sh(`until pid=$(pgrep -f '^restic.* backup --host=${each.name}'); do sleep 0.02; done; kill -STOP $pid
       until ${client} "SELECT 1 FROM ${isDumping}" | grep 1; do sleep 0.1; done
       ${client} 'DROP TABLE large; SELECT 42' >dropped.$pid 2>&1 &

@@ -199,7 +199,8 @@ process.exitCode = failed.length > 0 ? 1 : 0
 
 async function tryExample(name: string, example: Example): Promise<void> {
   console.log(`\n=== ${name}`)
-  const [folder, domain] = [join(FILES, 'home', name), `${name}.example.org`]
+  const folder = join(FILES, 'home', name)
+  const domain = `${name}.example.org`
   const type = (command: string) => onLaptop(`mkdir -p ${name} && cd ${name} && { ${command}\n}`)
   const site: Site = { type, ask: (path, method, headers) => ask(domain, path, method, headers) }
   for (const image of example.images ?? []) makeImage(image)
@@ -285,7 +286,8 @@ async function underLoad(
   work: () => Promise<unknown>,
 ): Promise<void> {
   const faults: string[] = []
-  let [count, isOver] = [0, false]
+  let count = 0
+  let isOver = false
   const counted = async (path: string, method = 'GET', cookie = '') => {
     const response = await ask(path, method, {
       cookie,

@@ -95,7 +95,8 @@ async function greedy(): Promise<void> {
     await deploy('shop-forks', { worker: worker('idle') })
     writeFileSync(`${FILES}/greedy`, '')
     await deploy('shop-spin', { worker: { ...worker('spin'), cpus: 0.1, pids_limit: 20 } })
-    const [startMs, before] = [performance.now(), await cpuSecondsOf('app.py spin$')]
+    const startMs = performance.now()
+    const before = await cpuSecondsOf('app.py spin$')
     await eventually(
       () => cpuSecondsOf('app.py spin$'),
       seconds => seconds > before + 0.5,

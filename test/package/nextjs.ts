@@ -17,10 +17,8 @@ const DOMAIN = 'shop.example.org'
 /** The folder of test/booted/site.sh. It is /mnt on the hosts. */
 const FILES = process.env['SITE_FILES'] ?? ''
 const FOLDER = join(FILES, 'home/shop')
-const [TWO_HOSTS, THREE_HOSTS] = [
-  ['lb-1', 'web-1'],
-  ['lb-1', 'web-1', 'web-2'],
-]
+const TWO_HOSTS = ['lb-1', 'web-1']
+const THREE_HOSTS = ['lb-1', 'web-1', 'web-2']
 /** A visitor leaves his page after these clicks. */
 const CLICKS = { count: 3, pauseMs: 300 }
 

@@ -360,7 +360,8 @@ test("every directory of a module is listed in the module's import order", () =>
 
 test('a directory of a module imports only directories that come before it in the order', () => {
   const wrong = local.flatMap(({ file, to }) => {
-    const [name, from] = [moduleOf(file), file.replace(/^src\//, '')]
+    const name = moduleOf(file)
+    const from = file.replace(/^src\//, '')
     if (name !== moduleOf(to) || isExempt(from) || isExempt(to)) return []
     const folders = foldersOf(from)
     return folders.indexOf(folderOf(to)) > folders.indexOf(folderOf(from))

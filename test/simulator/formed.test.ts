@@ -58,7 +58,8 @@ test('in an undisturbed cluster nobody is declared dead, and each member sends a
 
 test('all members learn of a join, a leave and a crash within twice the theoretical time', () => {
   // The theoretical times for 60 members, from the formulas in docs/internals/simulation.md.
-  const [gossipMs, crashMs] = [864, 10_560]
+  const gossipMs = 864
+  const crashMs = 10_560
   const cluster = new SimulatedCluster({ members: 60, seed: 2, formed: true })
   cluster.clock.advance(10_000)
   cluster.start('m61').join(cluster.member('m1').address)

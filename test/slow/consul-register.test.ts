@@ -212,7 +212,8 @@ test('the entry moves to the next Consul agent if the first one hangs, and only 
 test("a token without write access is reported, a new token needs no restart, and a frozen Consul doesn't block a stop", async () => {
   await using tier = await Tier.open()
   const consul = await Consul.start(tier, { hasAcls: true })
-  const [weak, good] = [join(tier.directory, 'weak.token'), join(tier.directory, 'good.token')]
+  const weak = join(tier.directory, 'weak.token')
+  const good = join(tier.directory, 'good.token')
   writeFileSync(weak, await consul.token('service "web" { policy = "read" }'))
   writeFileSync(good, await consul.token('service "web" { policy = "write" }'))
   const providers = { consul: { address: consul.address, token_file: weak } }

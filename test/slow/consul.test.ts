@@ -176,7 +176,8 @@ test("TLS with a client certificate can be configured in the settings or with Co
   const config = { ...files, verify_incoming_https: true, ports: { https: 8501 } }
   const consul = await Consul.start(tier, { config })
   await register(consul, 3001)
-  const [address, listed] = [`${consul.ip}:8501`, [`${consul.ip}:3001 ready`]]
+  const address = `${consul.ip}:8501`
+  const listed = [`${consul.ip}:3001 ready`]
   const withDeadFirst = { address: [`${tier.ip(99)}:8501`, address], ...files }
   await untilListed(await follow(scope, { settings: { consul: withDeadFirst } }), listed)
 

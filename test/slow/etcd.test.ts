@@ -15,7 +15,9 @@ import type { PoolContext } from '../../src/balancer/providers/provider.ts'
 import { untilListed, untilUnknown } from '../support/follow-provider.ts'
 import { poolContext } from '../support/provider-conformance.ts'
 
-const [A, B, C] = ['10.0.0.1:3000', '10.0.0.2:3000', '10.0.0.3:3000']
+const A = '10.0.0.1:3000'
+const B = '10.0.0.2:3000'
+const C = '10.0.0.3:3000'
 const ready = (...addresses: string[]) => addresses.map(address => `${address} ready`)
 const ROOT = '--user=root:root'
 

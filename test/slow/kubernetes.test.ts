@@ -295,10 +295,8 @@ describe('in a shared Kubernetes cluster', () => {
       )
       return write('secrets/token', made.status.token)
     }
-    const [secrets, mounted] = [
-      join(tier.directory, 'secrets'),
-      '/run/secrets/kubernetes.io/serviceaccount',
-    ]
+    const secrets = join(tier.directory, 'secrets')
+    const mounted = '/run/secrets/kubernetes.io/serviceaccount'
     mkdirSync(secrets)
     write('secrets/ca.crt', readFileSync(cluster.files.ca_file, 'utf8'))
     write('secrets/namespace', 'prod')

@@ -152,7 +152,8 @@ test('tags select among the jobs of a service, and a job is scaled only if the c
   const nomad = await Nomad.start(tier)
   await nomad.run({ name: 'blue', host: 2, tags: ['live'] })
   await nomad.run({ name: 'green', host: 3 })
-  const [blue, green] = [`${tier.ip(2)}:3000 ready`, `${tier.ip(3)}:3000 ready`]
+  const blue = `${tier.ip(2)}:3000 ready`
+  const green = `${tier.ip(3)}:3000 ready`
   const both = await follow(scope, at(nomad))
   await untilListed(both, [blue, green])
   await expect(both.workload?.observe(NEVER)).rejects.toThrow('choose one with from.nomad.job')

@@ -71,7 +71,8 @@ async function sendBursts(name: keyof typeof APPLICATIONS, pool: object, count: 
     tier.muster(`web-${host}`, host, { cluster: { join: [tier.gossip(1)] }, services: { web } })
   }
   await untilReady(balancer, ['web-2', 'web-3'])
-  let [sent, failed] = [0, 0]
+  let sent = 0
+  let failed = 0
   for (let burst = 1; burst <= BURSTS; burst++) {
     const agent = new Agent({ keepAlive: true })
     const visit = async () => {

@@ -155,7 +155,8 @@ describe.each(STORES)('$registry', ({ registry, start, fields }) => {
     const providers = { [registry]: { address: store.server.address } }
     const pools = { web: { check: LONG_TIMEOUT_CHECK, from: { [registry]: '/services/web' } } }
     const balancer = tier.balancer({}, { providers }, undefined, { pools })
-    const [first, second] = [agent(tier, store, 2), agent(tier, store, 3)]
+    const first = agent(tier, store, 2)
+    const second = agent(tier, store, 3)
     const untilAnswering = (wanted: string) =>
       eventually(
         () => askMany(tier.site),
@@ -208,7 +209,8 @@ describe.each(STORES)('$registry', ({ registry, start, fields }) => {
     await using scope = new Scope()
     const store = await start(tier)
     await store.protect()
-    const [address, password_file] = [[store.server.address], join(tier.directory, 'password')]
+    const address = [store.server.address]
+    const password_file = join(tier.directory, 'password')
     writeFileSync(password_file, 'sesame\n')
     const stranger = await registrar(scope, 'a', { address })
     await expect(stranger.set(1)).rejects.toThrow(`providers.${registry}.user`)

@@ -233,7 +233,8 @@ describe("with Docker's API on a port without TLS", () => {
   test('the task of a node that is down stays listed as lost until another task replaces it', async () => {
     await swarm.createService('web', '--replicas=2', '--replicas-max-per-node=1', HOST_PORT)
     await swarm.createService('moves', '--replicas=2', HOST_PORT)
-    const [provider, moves] = [await follow('web'), await follow('moves')]
+    const provider = await follow('web')
+    const moves = await follow('moves')
     const on = (host: number, state: string) => new RegExp(`^${tier.ip(host)}:\\d+ ${state}$`)
     for (const each of [provider, moves])
       await untilListed(each, [on(MANAGER, 'ready'), on(WORKER, 'ready')])

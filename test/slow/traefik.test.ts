@@ -26,7 +26,8 @@ function server(tier: Tier, host: number, service = {}): TierAgent {
 async function startTraefik(tier: Tier, edge: TierAgent): Promise<void> {
   const output = await eventually(() => tier.ask(edge, 'dashboard', '--traefik'), Boolean)
   const providers = /^providers:\n( .*\n)+/m.exec(output)?.[0]
-  const [routes, file] = [join(tier.directory, 'routes.yml'), join(tier.directory, 'traefik.yml')]
+  const routes = join(tier.directory, 'routes.yml')
+  const file = join(tier.directory, 'traefik.yml')
   writeFileSync(routes, 'http: { routers: { web: { rule: "PathPrefix(`/`)", service: web@http } } }')
   const lines = [
     'global: { checkNewVersion: false, sendAnonymousUsage: false }',

@@ -120,10 +120,12 @@ function goodDeploysOf({ acts }: History): Act[] {
 }
 
 function checkRequests(history: History): Failure[] {
-  const [executions, logs] = [byId(history.executions), byId(history.logs)]
+  const executions = byId(history.executions)
+  const logs = byId(history.logs)
   const failures: Failure[] = []
   for (const request of history.requests) {
-    const [runs, records] = [executions.get(request.id) ?? [], logs.get(request.id) ?? []]
+    const runs = executions.get(request.id) ?? []
+    const records = logs.get(request.id) ?? []
     const fail = (text: string, excuse?: Excuse) =>
       failures.push({ text: `${text}: ${describe(request, runs)}`, excuse })
     if (request.method === 'POST' && runs.length > 1) fail('a POST ran twice')
@@ -389,7 +391,8 @@ function checkUsage({ usage, after }: History): string[] {
     (['memoryMib', 'descriptors', 'diskMib'] as const).flatMap(measure => {
       const values = usage.filter(({ host }) => host === name).map(sample => sample[measure])
       const third = Math.floor(values.length / 3)
-      const [middle, last] = [median(values.slice(third, 2 * third)), median(values.slice(2 * third))]
+      const middle = median(values.slice(third, 2 * third))
+      const last = median(values.slice(2 * third))
       return last <= middle + GROWTH_MAX[measure]
         ? []
         : `not flat: ${measure} of ${name}, from ${middle} to ${last}`

@@ -156,7 +156,8 @@ export class Nemesis {
   }
 
   async #command(act: Omit<Act, 'startMs' | 'endMs'>, ...args: string[]): Promise<number> {
-    const [startMs, what] = [Date.now(), [act.kind, act.application, act.version].join(' ').trim()]
+    const startMs = Date.now()
+    const what = [act.kind, act.application, act.version].join(' ').trim()
     this.#say(`${what} begins`)
     const { status, output } = await muster(act.application ?? 'shop', ...args)
     this.#history.acts.push({ ...act, startMs, endMs: Date.now(), status })
@@ -179,10 +180,8 @@ export class Nemesis {
 
   /** Cuts one host, or a balancer with a server, from the others. Visitors and the operator reach all. */
   async #split(random: Random): Promise<void> {
-    const [balancer, server] = [
-      chosen(this.#site.balancers, random),
-      chosen(this.#site.servers, random),
-    ]
+    const balancer = chosen(this.#site.balancers, random)
+    const server = chosen(this.#site.servers, random)
     const side = chosen([[balancer], [server], [balancer, server]], random)
     const [here, there] = [side, this.#hosts.filter(host => !side.includes(host))].map(
       hosts => `{ ${hosts.map(({ name }) => `"${name}"`).join()} }`,
@@ -207,7 +206,8 @@ export class Nemesis {
   }
 
   async #losePackets(random: Random): Promise<void> {
-    const [host, percent] = [chosen(this.#hosts, random), chosen([1, 3, 5], random)]
+    const host = chosen(this.#hosts, random)
+    const percent = chosen([1, 3, 5], random)
     const rules = ['iifname', 'oifname'].map(
       way => `${way} "${host.name}" numgen random mod 100 < ${percent} drop`,
     )
@@ -257,7 +257,8 @@ export class Nemesis {
   }
 
   async #jumpClock(random: Random): Promise<void> {
-    const [host, offset] = [chosen(this.#hosts, random), chosen(['+90', '-90', '+2h', '-2h'], random)]
+    const host = chosen(this.#hosts, random)
+    const offset = chosen(['+90', '-90', '+2h', '-2h'], random)
     await this.#fault('clock-jump', [host], async () => {
       this.#say(`the clock of ${host.name} is at ${offset}`)
       await host.setClock(offset)
@@ -272,7 +273,8 @@ export class Nemesis {
     work: () => Promise<void>,
     more: Pick<Act, 'pid'> = {},
   ): Promise<void> {
-    const [startMs, hosts] = [Date.now(), hit.map(({ name }) => name)]
+    const startMs = Date.now()
+    const hosts = hit.map(({ name }) => name)
     this.#say(`${[kind, ...hosts].join(' ')} begins`)
     await work()
     this.#history.acts.push({ kind, hosts, startMs, endMs: Date.now(), ...more })

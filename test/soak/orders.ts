@@ -69,7 +69,8 @@ export class Orders {
 
   /** Runs an edit, and records it. */
   async edit(kind: Edit['kind']): Promise<Edit> {
-    const [startMs, version] = [Date.now(), ++this.#count]
+    const startMs = Date.now()
+    const version = ++this.#count
     const next = { ...this.#current, ...this.#changeFor(kind), version }
     const { status, refusals } =
       kind === 'rollback' ? await this.#type(kind, 'rollback') : await this.#deploy(kind, next)
@@ -138,7 +139,8 @@ export class Orders {
   #fileFor({ database, process, volume, folder, image, isReordered }: Choices): object {
     const servers = this.#servers.map(({ ip }) => ip)
     const settings = siteSettingsOf(this.#site)
-    const [command, prefix] = ['python3 orders.py', `${database.toUpperCase()}_SERVICE`]
+    const command = 'python3 orders.py'
+    const prefix = `${database.toUpperCase()}_SERVICE`
     return {
       name: NAME,
       hosts: [...(isReordered ? servers.toReversed() : servers), ...settings.balancers],

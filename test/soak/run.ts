@@ -71,11 +71,9 @@ export async function soakSite({
   }
   const folder = `test-logs/soak-${seed}`
   mkdirSync(folder, { recursive: true })
-  const [nemesis, visitors, ending] = [
-    new Nemesis(site, history, say),
-    new Visitors(balancers, history, provider),
-    new AbortController(),
-  ]
+  const nemesis = new Nemesis(site, history, say)
+  const visitors = new Visitors(balancers, history, provider)
+  const ending = new AbortController()
   const save = () => {
     history.executions = linesOf(`${FILES}/executions`).map(line => JSON.parse(line) as Execution)
     history.logs = recordsOf(logServer, hosts)

@@ -46,7 +46,8 @@ export class Visitors {
   }
 
   async #ask(number: number): Promise<void> {
-    const [id, startMs] = [`r${number}`, Date.now()]
+    const id = `r${number}`
+    const startMs = Date.now()
     const application = number % 3 === 0 ? 'blog' : 'shop'
     const method = number % 4 === 0 ? 'POST' : 'GET'
     const agent = number % 5 === 0 ? this.#agents.closing : this.#agents.keeping

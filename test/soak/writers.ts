@@ -9,7 +9,8 @@ const PATIENCE_MS = 15_000
 
 /** Writes to each store meanwhile, one row at a time. No number is sent twice. */
 export async function whileWriting(ledger: Ledger, work: () => Promise<unknown>): Promise<void> {
-  const [{ writes }, ending] = [ledger, new AbortController()]
+  const { writes } = ledger
+  const ending = new AbortController()
   ledger.rows = undefined
   const write = async (store: Store) => {
     let number = writes.length

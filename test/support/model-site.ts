@@ -692,7 +692,8 @@ export class ModelSite {
   #complete(label: string, name: string, offer: Switch['offer']): void {
     const host = this.host(label)
     const own = host.application(name)
-    const [deploy, release] = [{ ...offer, atMs: 0 }, own.stored.get(offer.release)]
+    const deploy = { ...offer, atMs: 0 }
+    const release = own.stored.get(offer.release)
     assert(release, `${label} lacks the release`)
     own.complete = [deploy, ...computeEarlierDeploys(deploy, own.complete)]
     if (changesDatabaseRelease(deploy, own)) own.databases = offer.databases ?? offer.release

@@ -53,7 +53,8 @@ export async function offerFor(
     ...client,
   })
   await proposeApplication(project, draft)
-  const [{ services, secrets }, text] = [draft, draft.text()]
+  const { services, secrets } = draft
+  const text = draft.text()
   expect(
     withSecrets(readApplication([{ path: 'muster.yaml', text }], secrets), secrets, () => '').unset,
   ).toEqual([])

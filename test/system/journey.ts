@@ -158,7 +158,8 @@ async function runAsPlanned(command: string): Promise<string[]> {
     console.log(`$ muster ${command} ${options}\n${text}`)
     return { steps: JSON.parse(json).steps as object[], lines: text.split('\n') }
   }
-  const [planned, ran] = [await typeWith('-o json --dry-run'), await typeWith('-o json')]
+  const planned = await typeWith('-o json --dry-run')
+  const ran = await typeWith('-o json')
   assert(ran.steps.length > 0, 'NO step has run')
   assert.deepEqual(ran.steps, planned.steps)
   say(`the ${ran.steps.length} steps of the dry run have run`)

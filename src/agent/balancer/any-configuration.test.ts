@@ -19,7 +19,8 @@ const certificate = join(directory, 'site.pem')
 const file = join(directory, 'muster.yaml')
 
 beforeAll(() => {
-  const [key, crt] = [join(directory, 'key'), join(directory, 'crt')]
+  const key = join(directory, 'key')
+  const crt = join(directory, 'crt')
   const make = [
     'req',
     '-x509',

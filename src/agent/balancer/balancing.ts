@@ -194,7 +194,8 @@ export class Balancing implements BalancerForDrains {
   }
 
   #fileLimitAlerts(): RaisedAlert[] {
-    const [wanted, limit] = [this.settings().max_connections, this.balancer.fileLimit()]
+    const wanted = this.settings().max_connections
+    const limit = this.balancer.fileLimit()
     return wanted === undefined || limit === undefined ? [] : [{ code: 'open-files', wanted, ...limit }]
   }
 

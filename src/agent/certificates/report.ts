@@ -49,7 +49,8 @@ export function describeCertificates({
   clock,
 }: ReportDeps): CertificateMessage[] {
   const aheadMs = computeClockAheadMs({ certificates, serf })
-  const [node, nowMs] = [serf.local().name, clock.wallMs() - aheadMs]
+  const node = serf.local().name
+  const nowMs = clock.wallMs() - aheadMs
   // If this host's clock is ahead, it may have tried to renew a certificate that isn't due yet. Hide
   // that order's error, because the real problem is the clock.
   const managed = (certificates?.status() ?? []).map(status =>

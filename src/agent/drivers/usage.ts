@@ -72,7 +72,9 @@ export function readProcessMemoryBytes(
   pids: readonly number[],
   { shmBytes = 0, proc = '/proc' } = {},
 ): number {
-  let [anonymousKb, proportionalSharedKb, sharedKb] = [0, 0, 0]
+  let anonymousKb = 0
+  let proportionalSharedKb = 0
+  let sharedKb = 0
   for (const pid of pids) {
     const status = readText(`${proc}/${pid}/status`)
     const rollup = pids.length > 1 ? readText(`${proc}/${pid}/smaps_rollup`) : '' // slow for large processes

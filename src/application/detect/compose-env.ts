@@ -51,7 +51,8 @@ export async function buildComposeEnvFile(
     ...passed.map(name => `$${name}`),
     ...Object.values(declared).map(({ value }) => value.match(/\$\{\w+\}/g) ?? []),
   ]
-  const [variables, decided]: [Variables, Record<string, string>] = [{}, {}]
+  const variables: Variables = {}
+  const decided: Record<string, string> = {}
   for (const [, name, sign = '', word = ''] of texts
     .join('\n')
     .matchAll(/\$\$|\$\{?([A-Za-z_]\w*)(?::?([-?+])([^{}$\n]*))?/g)) {

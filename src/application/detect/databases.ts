@@ -306,7 +306,8 @@ export async function addRedis(
     volumes: ['redis:/data'],
     env: { PASSWORD: password },
   }
-  const [HOST, PORT] = ['${REDIS_SERVICE_HOST}', '${REDIS_SERVICE_PORT}']
+  const HOST = '${REDIS_SERVICE_HOST}'
+  const PORT = '${REDIS_SERVICE_PORT}'
   const url = `redis://${password && `:${password}@`}${HOST}:${PORT}`
   const fields: Record<string, string> = { HOST, PORT, ADDR: `${HOST}:${PORT}`, PASS: password }
   const env = all.flatMap(([name, { value }]) => {

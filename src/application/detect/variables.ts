@@ -70,10 +70,8 @@ export function isRemote({ value, isPrivate }: Variable): boolean {
  * has the same value.
  */
 export function readEnvFileVariables(project: Project, path: string, { client }: Draft): Variables {
-  const [directory, name] = [
-    client.files.in(posix.join(project.path, posix.dirname(path))),
-    posix.basename(path),
-  ]
+  const directory = client.files.in(posix.join(project.path, posix.dirname(path)))
+  const name = posix.basename(path)
   const isExample = (file: string) =>
     name === '.env'
       ? EXAMPLE_FILE.test(file)

@@ -400,7 +400,8 @@ export function readApplication(
     ) === undefined
   const { name, include, wireguard, runtimes } = checked
   const packages = [...new Set([...checked.packages, ...services.flatMap(listWebServerPackages)])]
-  const [secondFile, place] = [files[1]?.path, merged.place]
+  const secondFile = files[1]?.path
+  const place = merged.place
   return {
     name,
     hosts,

@@ -34,10 +34,8 @@ export function createDownloadCommands(
 ): BuildCommand[] {
   const { current } = applicationPaths(stateDir, name)
   return Object.entries(downloads).map(([language, version]) => {
-    const [directory, cache] = [
-      resolveDownloadDirectory(language, current),
-      `${current}/home/${DOWNLOADS_CACHE}/${language}`,
-    ]
+    const directory = resolveDownloadDirectory(language, current)
+    const cache = `${current}/home/${DOWNLOADS_CACHE}/${language}`
     // Use Temurin for Java, because the builds from mise's default vendor only get fixes for six
     // months.
     const tool = `${language}@${language === 'java' ? 'temurin-' : ''}${version}`

@@ -18,7 +18,8 @@ export function deriveAcmeAccount(secret: string): AcmeAccount {
   const curve = createECDH('prime256v1')
   curve.setPrivateKey(scalar)
   const point = curve.getPublicKey() // the byte 4, then x and y
-  const [x, y] = [point.toString('base64url', 1, 33), point.toString('base64url', 33)]
+  const x = point.toString('base64url', 1, 33)
+  const y = point.toString('base64url', 33)
   const publicKey = { crv: 'P-256', kty: 'EC', x, y } // RFC 7638 requires the fields in this order
   const key = createPrivateKey({
     format: 'jwk',

@@ -36,7 +36,8 @@ export function readCertificate(host: string, pem: string): Certificate | undefi
   const leaf = parseLeafCertificate(pem)
   if (authority === undefined || leaf === undefined) return undefined
   if (leaf.subjectAltName?.split(', ').includes(`DNS:${host}`) !== true) return undefined
-  const [startsAtMs, endsAtMs] = [Date.parse(leaf.validFrom), Date.parse(leaf.validTo)]
+  const startsAtMs = Date.parse(leaf.validFrom)
+  const endsAtMs = Date.parse(leaf.validTo)
   if (!(startsAtMs < endsAtMs)) return undefined
   // Renew after 60 % to 67 % of the lifetime, because Let's Encrypt recommends two thirds with some
   // jitter. The jitter is derived from the fingerprint, so that all load balancers compute the same

@@ -2,7 +2,9 @@ import { expect, test } from 'vitest'
 import { HostState } from './host-state.ts'
 import { makeProblem, OrderError, type OrderProblem } from './problem.ts'
 
-const [MINUTE, HOUR, DAY] = [60_000, 3_600_000, 86_400_000]
+const MINUTE = 60_000
+const HOUR = 3_600_000
+const DAY = 86_400_000
 const NO_ADDRESS = makeProblem('acme-no-address', '')
 
 const newState = () => new HostState('example.org', 'https://authority', 0)
@@ -74,7 +76,8 @@ test('`muster apply` shortens the backoff, but not a delay that the authority re
 })
 
 test('another load balancer adopts the backoff, adjusted to its own clock, and retries before the one that failed', () => {
-  const [failed, other] = [newState(), newState()]
+  const failed = newState()
+  const other = newState()
   failForAWeek(failed, 'acme-refused')
   other.mergeAttempt({ host: failed.host, attempt: failed.attempt }, HOUR)
   expect(other.nextOrderMs('other')).toBe(failed.nextOrderMs('other') + HOUR)

@@ -2,7 +2,10 @@ import { type Certificate, shouldReplace, lifetimeMs, readCertificate } from './
 import type { OrderError, OrderProblem, SelfCheck } from './problem.ts'
 import type { OrderAttempt, SharedHost } from './shared-state.ts'
 
-const [SECOND, MINUTE, HOUR, DAY] = [1_000, 60_000, 3_600_000, 86_400_000]
+const SECOND = 1_000
+const MINUTE = 60_000
+const HOUR = 3_600_000
+const DAY = 86_400_000
 
 /**
  * The delay after each successive failed attempt. Let's Encrypt allows five failures per hour for each
@@ -31,7 +34,8 @@ const PAUSE_SHARE_MAX = 1 / 20
  */
 const OWN_PAUSE_FACTOR = 1.1
 /** The time until a self-check is repeated, after it failed and after it passed. */
-const [FAILED_SELF_CHECK_MS, PASSED_SELF_CHECK_MS] = [10 * SECOND, 5 * MINUTE]
+const FAILED_SELF_CHECK_MS = 10 * SECOND
+const PASSED_SELF_CHECK_MS = 5 * MINUTE
 const RETRY_AFTER_MS_MAX = 7 * DAY
 /** The time within which a new domain usually gets its first certificate. */
 const FIRST_CERTIFICATE_MS = 30 * SECOND

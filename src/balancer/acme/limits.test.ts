@@ -1,7 +1,8 @@
 import { expect, test } from 'vitest'
 import { type Applicant, Limits } from './limits.ts'
 
-const [MINUTE, HOUR] = [60_000, 3_600_000]
+const MINUTE = 60_000
+const HOUR = 3_600_000
 const NOW = 1e12
 const LETS_ENCRYPT = 'https://acme-v02.api.letsencrypt.org/directory'
 
@@ -49,7 +50,8 @@ test.for([
 ] as const)(
   'the "%s" limit of five also applies to a renewal, even on another load balancer with a different clock',
   ([limit, waitMs]) => {
-    const [own, other] = [new Limits(LETS_ENCRYPT), new Limits(LETS_ENCRYPT)]
+    const own = new Limits(LETS_ENCRYPT)
+    const other = new Limits(LETS_ENCRYPT)
     const name = applicant('shop.test', { isRenewal: true })
     for (let count = 0; count < 5; count++) own.spend(limit, name, NOW)
     other.merge(own.toJSON(), HOUR)

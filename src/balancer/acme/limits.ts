@@ -1,6 +1,7 @@
 import * as z from 'zod'
 
-const [HOUR, WEEK] = [3_600_000, 7 * 86_400_000]
+const HOUR = 3_600_000
+const WEEK = 7 * 86_400_000
 
 /**
  * The rate limits of Let's Encrypt (letsencrypt.org/docs/rate-limits). Each is a token bucket that

@@ -178,7 +178,8 @@ test('a drain finishes immediately in a cluster without load balancers', async (
 
 test('a drain waits for sticky clients until 30 minutes after their last request, even if a reload loses that time', async () => {
   const clock = hurriedClock()
-  const [clickMs, reloadMs] = [600_000, 900_000]
+  const clickMs = 600_000
+  const reloadMs = 900_000
   const ask: QueryBalancers = async () => {
     const isKnown = clock.nowMs() >= clickMs && clock.nowMs() < reloadMs
     const quietMs = isKnown ? clock.nowMs() - clickMs : 1_800_000

@@ -28,7 +28,8 @@ function send(port: number, text: string): Promise<void> {
 test('the access log names the member that served a request, even after the member is gone', async () => {
   const log = logFile()
   const { start, port } = await rig({}, { accessLog: log.path })
-  const [first, second] = [await web('127.0.21.2'), await web('127.0.21.3')]
+  const first = await web('127.0.21.2')
+  const second = await web('127.0.21.3')
   const balancer = await start()
   for (const { server } of [first, second]) {
     balancer.setServers([server])

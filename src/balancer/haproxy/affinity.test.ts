@@ -109,7 +109,8 @@ test("if a page's server drains or dies, its requests go to the other servers, a
 
 test('a second load balancer follows the cookie, even though its servers are in different slots', async () => {
   const { servers } = await startServers()
-  const [first, second] = [await shopWith(servers), await shopWith(servers.toReversed())]
+  const first = await shopWith(servers)
+  const second = await shopWith(servers.toReversed())
   for (const _ of servers) {
     await Promise.all([first.deploy(), second.deploy()])
     const { server, cookie } = await first.ask(PAGE)

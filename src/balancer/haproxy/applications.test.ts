@@ -89,7 +89,8 @@ test('each POST gets its own server connection, and an early response to an uplo
 })
 
 test('with protocol h2, a gRPC stream waits for a server, works in both directions, and ends with trailers', async () => {
-  const [ip, port] = ['127.0.21.2', freshPort()]
+  const ip = '127.0.21.2'
+  const port = freshPort()
   const grpc = createServer().on('stream', stream => {
     stream.on('error', () => undefined).respond({ ':status': 200 }, { waitForTrailers: true })
     stream.on('wantTrailers', () => stream.sendTrailers({ 'grpc-status': '0' })).pipe(stream)

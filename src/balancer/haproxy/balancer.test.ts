@@ -486,7 +486,8 @@ test.each(['slots', 'named'] as const)(
   async template => {
     const { start } = await rig({ template, reloadSpacingMs: 1 })
     const first = await start()
-    const [a, b] = [await web('127.0.21.2'), await web('127.0.21.3')]
+    const a = await web('127.0.21.2')
+    const b = await web('127.0.21.3')
     first.setServers([a.server, b.server])
     await until(() => [a, b].every(({ server }) => stateOf(first, server) === 'ready'))
     a.http.closeAllConnections()
@@ -507,7 +508,8 @@ test.each(['slots', 'named'] as const)(
   async template => {
     const { start, config } = await rig({ template, reloadSpacingMs: 1 })
     const first = await start()
-    const [a, b] = [await web('127.0.21.2'), await web('127.0.21.3')]
+    const a = await web('127.0.21.2')
+    const b = await web('127.0.21.3')
     first.setServers([a.server, b.server])
     await until(() => [a, b].every(({ server }) => stateOf(first, server) === 'ready'))
     a.http.closeAllConnections()

@@ -321,7 +321,8 @@ export class Balancer implements AsyncDisposable {
    */
   async setMaintenance(pages: MaintenancePages, author: Author): Promise<void> {
     const { config } = this.#parts.reconciler.layout
-    const [path, text] = [maintenancePath(config), maintenanceMap(pages, config)]
+    const path = maintenancePath(config)
+    const text = maintenanceMap(pages, config)
     await writeIfChanged(path, text)
     if (!(await this.setFiles(new Map([[path, text]]), author))) await this.reload(author)
   }

@@ -48,7 +48,8 @@ test('a header name keeps its case, and a large cookie is accepted', async () =>
   const servers = await serversWith(1, ({ rawHeaders }, response) =>
     response.setHeader('set-cookie', 'x'.repeat(20_000)).end(rawHeaders.join()),
   )
-  const [cases, cookies] = [extraOf('Preserve the case of header names'), extraOf('Large cookies')]
+  const cases = extraOf('Preserve the case of header names')
+  const cookies = extraOf('Large cookies')
   const site = await siteWith(servers, { extra: { ...cases, global: [cases.global, cookies.global] } })
   expect(await curl('-H', 'SOAPAction: a', site.http)).toContain('SOAPAction')
 })

@@ -7,7 +7,8 @@ import { until } from '../../../test/harness/wait.ts'
 afterEach(endAll)
 
 const UUID = expect.stringMatching(/^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/) as unknown
-const [VISITOR, PROXY] = ['127.0.8.1', '127.0.9.1']
+const VISITOR = '127.0.8.1'
+const PROXY = '127.0.9.1'
 
 /**
  * Starts a site whose servers record every request ID header, however it is spelled. The first attempt
@@ -43,7 +44,8 @@ test.each([[[]], [[PROXY]]])(
   async proxies => {
     const { ask, http, https } = await siteWithIds(proxies)
     const forged = ['X-Request-Id: mine', 'X_Request_Id: mine', 'Host: Shop.Test:8080']
-    const [first, second] = [await ask(http, VISITOR, ...forged), await ask(https, VISITOR, ...forged)]
+    const first = await ask(http, VISITOR, ...forged)
+    const second = await ask(https, VISITOR, ...forged)
     for (const found of [first, second])
       expect(found).toEqual({ id: UUID, host: 'shop.test', seen: [found.id] })
     expect(first.id).not.toBe(second.id)

@@ -215,7 +215,8 @@ test.each([1, 4])(
     const { servers, runsOf } = await application(serverCount)
     const site = await siteWith(servers)
     for (const scheme of ['http', 'https'] as const) {
-      const [url, runs] = [`/close?${scheme}`, serverCount > 1 || seesResets() ? 2 : 3]
+      const url = `/close?${scheme}`
+      const runs = serverCount > 1 || seesResets() ? 2 : 3
       expect([await secondRequest(site[scheme], url), runsOf(url)]).toEqual(['502', runs])
       expect([await secondRequest(site[scheme], url), runsOf(url)]).toEqual(['502', runs + 1])
     }
@@ -281,7 +282,8 @@ test.each([
 })
 
 test('open GETs still succeed after their only server is killed and restarted', async () => {
-  const [ip, port] = ['127.0.21.2', freshPort()]
+  const ip = '127.0.21.2'
+  const port = freshPort()
   const startServer = async (onRequest: string) => {
     const code = `require('http').createServer((_, response) => { ${onRequest} }).listen(${port}, '${ip}', () => console.log())`
     const child = spawn(process.execPath, ['-e', code], { stdio: ['ignore', 'pipe', 'inherit'] })
@@ -320,7 +322,8 @@ test.each([
     const start = async (host: number) => {
       const { server, http } = await web(`127.0.21.${host}`, freshPort(), onRequest)
       if (scheme === 'http') return { server, http }
-      const [https, port] = [createServer({ key: pem, cert: pem }, onRequest), freshPort()]
+      const https = createServer({ key: pem, cert: pem }, onRequest)
+      const port = freshPort()
       endings.push(async () => https.close().closeAllConnections())
       await once(https.listen(port, server.ip), 'listening')
       return { server: { ...server, port }, http: https }

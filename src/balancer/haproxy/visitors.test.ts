@@ -168,7 +168,8 @@ test("a trusted proxy's idle connection stays open for longer than AWS's idle ti
 })
 
 test('IPv6 clients are served, and IPv4 client addresses keep their usual form', async () => {
-  const [both, ipv6] = [freshPort(), freshPort()]
+  const both = freshPort()
+  const ipv6 = freshPort()
   await siteWith(await echoServers(), { frontends: { www: { bind: [`:${both}`, `[::]:${ipv6}`] } } })
   for (const port of [both, ipv6]) {
     expect(await headersSeen(`http://[::1]:${port}`, '::1')).toEqual(own('::1', 'http'))

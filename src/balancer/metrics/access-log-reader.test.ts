@@ -8,7 +8,8 @@ const LINE_BYTES = 128
 /** Reads one second of an access log with 10,000 requests, of which every fourth has the status 502. */
 function readSecond(hasFailures: boolean) {
   let end = 0
-  let [readLines, parsedLines] = [0, 0]
+  let readLines = 0
+  let parsedLines = 0
   const readLogs = ({ after }: LogQuery): ServiceLogPage => {
     const first = Math.floor((after?.get(ACCESS_LOG) ?? end) / LINE_BYTES)
     const count = Math.min(2_000, end / LINE_BYTES - first)

@@ -26,7 +26,8 @@ async function twoBalancers() {
       return network.respond()
     })
   const start = async (name: string) => {
-    const [directory, scope] = [mkdtempSync(join(tmpdir(), 'counts-')), new Scope()]
+    const directory = mkdtempSync(join(tmpdir(), 'counts-'))
+    const scope = new Scope()
     const store = scope.use(new TrafficStore(directory, { clock, log: silentLog }))
     onTestFinished(() =>
       scope[Symbol.asyncDispose]().then(() => rmSync(directory, { recursive: true })),
@@ -57,7 +58,8 @@ async function twoBalancers() {
     }
     return { exchange, count }
   }
-  const [a, b] = [await start('a'), await start('b')]
+  const a = await start('a')
+  const b = await start('b')
   /**
    * Simulates `seconds` seconds, in each of which `a` gets `ofA` requests and `b` gets `ofB` requests.
    * @returns the traffic of the pool on `b`, as `a` knows it

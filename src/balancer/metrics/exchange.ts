@@ -289,7 +289,8 @@ async function askBalancer(
 ): Promise<Counts | Absence> {
   const options = { timeoutMs: RESPONSE_TIMEOUT_MS, purpose }
   const { responses, failures } = await peers.askEach([name], 'GET /internal/counts', query, options)
-  const [response, failure] = [responses.get(name), failures.get(name)]
+  const response = responses.get(name)
+  const failure = failures.get(name)
   if (failure === undefined) return z.validate(Counts, response) ? Counts.parse(response) : 'invalid'
   if (failure instanceof KeyNeededError) return 'no-key'
   return failure instanceof InvalidResponseError ? 'invalid' : 'silent'

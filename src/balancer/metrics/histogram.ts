@@ -61,7 +61,8 @@ export function computePercentiles(
  */
 export function serializeHistogram(histogram: Histogram): number[] {
   if (histogram.size === 0) return []
-  const [first, last] = [Math.min(...histogram.keys()), Math.max(...histogram.keys())]
+  const first = Math.min(...histogram.keys())
+  const last = Math.max(...histogram.keys())
   const countAt = (_: unknown, index: number) => Math.round(histogram.get(first + index) ?? 0)
   return [first, ...Array.from({ length: last - first + 1 }, countAt)]
 }

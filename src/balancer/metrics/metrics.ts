@@ -193,7 +193,8 @@ export class Metrics {
     const areClientsDue = this.#sampleCount % CLIENTS_INTERVAL_S === 1
     const visitors = areClientsDue ? await notableVisitors() : undefined
     const poolReadings = await this.#poolSampler.read()
-    const [atMs, wallMs] = [clock.nowMs(), Math.round(clock.wallMs())]
+    const atMs = clock.nowMs()
+    const wallMs = Math.round(clock.wallMs())
     const spanMs = Math.round(atMs - (this.#lastAtMs ?? atMs))
     this.#lastAtMs = atMs
     this.#sampleCount++

@@ -61,7 +61,8 @@ export class PoolSampler {
   > {
     const backends = await this.#readCounters()
     const changes = this.#computeChanges(backends)
-    const [waitingBefore, waiting] = [this.#waiting, this.#deps.balancer.countWaiting()]
+    const waitingBefore = this.#waiting
+    const waiting = this.#deps.balancer.countWaiting()
     this.#last = new Map(backends.map(row => [row.backend, row]))
     this.#waiting = waiting
     const refused = this.#deps.balancer.countRefused() - this.#refused
@@ -177,7 +178,8 @@ function computeCounterChange(before: BackendTotals | undefined, now: BackendTot
   const since = (name: Exclude<keyof BackendTotals, 'backend'>) =>
     Math.max(0, now[name] - (before?.[name] ?? 0))
   const brokenOff = Math.min(since('responseErrors'), since('serverAborts'))
-  const [errors, clientAborts] = [since('errors'), since('clientAborts')]
+  const errors = since('errors')
+  const clientAborts = since('clientAborts')
   // `failed` is the larger of `failedAtOnce` and `brokenOff` rather than their sum, because a
   // connection that the server resets before responding is included in both.
   const failedAtOnce = errors + Math.max(0, since('unanswered') - clientAborts)
@@ -286,7 +288,8 @@ function failedByVisitor(logged: LoggedRequests | undefined, poolOf: PoolLookup)
   const pools = new Map<string | undefined, Map<string, number>>()
   const add = (request: AccessRecord, weight: number) => {
     if (request.isLimited || toRequestFailure(request) === undefined) return
-    const [pool, clientKey] = [poolOf(request.pool), toClientKey(request.client)]
+    const pool = poolOf(request.pool)
+    const clientKey = toClientKey(request.client)
     const counts = pools.get(pool) ?? new Map<string, number>()
     pools.set(pool, counts.set(clientKey, (counts.get(clientKey) ?? 0) + weight))
   }

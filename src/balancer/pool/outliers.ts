@@ -462,7 +462,8 @@ function isWorse(comparison: Comparison, peerCount: number): boolean {
 export function failsMoreOften({ bad, good, peersBad: signed, peersGood }: Comparison): boolean {
   // The count can be negative, because the peers may have responded to requests from before the period.
   const peersBad = Math.max(0, signed)
-  const [serverTotal, peers] = [bad + good, peersBad + peersGood]
+  const serverTotal = bad + good
+  const peers = peersBad + peersGood
   const difference = bad / serverTotal - peersBad / peers
   const pooled = (bad + peersBad) / (serverTotal + peers)
   const variance = pooled * (1 - pooled) * (1 / serverTotal + 1 / peers)

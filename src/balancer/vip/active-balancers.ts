@@ -110,7 +110,8 @@ export class ActiveBalancers {
    *   balancer may be active
    */
   problems(mayHaveUnseenBalancers: boolean, nowMs: number): AddressProblem[] {
-    const [ip, conflict] = [this.#ip, this.conflict(nowMs)]
+    const ip = this.#ip
+    const conflict = this.conflict(nowMs)
     const isVacant = !mayHaveUnseenBalancers && this.vacantMs(nowMs) >= NONE_ACTIVE_AFTER_MS
     return [
       ...(isVacant ? [{ code: 'vip-none-active', ip } as const] : []),

@@ -44,10 +44,8 @@ function startHook(domains = ['shop.example.org']) {
 }
 
 test('the active load balancer repeats its activate call, but less often if it has 100 domains', async () => {
-  const [single, many] = [
-    startHook(),
-    startHook(Array.from({ length: 100 }, (_, i) => `${i}.example.org`)),
-  ]
+  const single = startHook()
+  const many = startHook(Array.from({ length: 100 }, (_, i) => `${i}.example.org`))
   expect([await single.next(ACTIVE), await single.next(ACTIVE)]).toEqual(['0 activate', '10 activate'])
   expect([await many.next(ACTIVE), await many.next(ACTIVE)]).toEqual(['0 activate', '100 activate'])
 })

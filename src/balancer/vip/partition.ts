@@ -141,7 +141,8 @@ export class PartitionDetector {
 
   #listUnreachedBalancers(hosts: readonly ClusterHost[], nowMs: number): UnreachedBalancer[] {
     const others = this.#others
-    const [fresh, reached] = [others.freshReports(nowMs), others.reached(nowMs)]
+    const fresh = others.freshReports(nowMs)
+    const reached = others.reached(nowMs)
     const sharing = others
       .reports()
       .filter(({ node, addresses }) =>

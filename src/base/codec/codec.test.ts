@@ -245,7 +245,10 @@ test('LZW data that never clears its full table is decompressed completely', () 
   // Each literal adds a code to the table, up to the last code, 4095. After that, codes are twelve bits
   // wide and add nothing to the table.
   const out: number[] = []
-  let [bits, bitCount, width, hi] = [0, 0, 9, 257]
+  let bits = 0
+  let bitCount = 0
+  let width = 9
+  let hi = 257
   const write = (code: number) => {
     bits |= code << bitCount
     for (bitCount += width; bitCount >= 8; bitCount -= 8) {

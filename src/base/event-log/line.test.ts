@@ -87,7 +87,8 @@ test('a receipt that is split over several records produces the same pools as ap
   fc.assert(
     fc.property(fc.array(change, { maxLength: 600, size: 'max' }), changes => {
       const bodies = fitEntry({ ...receipt, changes } as EventLogEntry)
-      const [folded, oneByOne] = [new Pools({ isComplete: true }), new Pools({ isComplete: true })]
+      const folded = new Pools({ isComplete: true })
+      const oneByOne = new Pools({ isComplete: true })
       for (const body of bodies) {
         const json = JSON.stringify({ index: 1, at: 1, ...body })
         expect(Buffer.byteLength(json)).toBeLessThanOrEqual(RECORD_BYTES_MAX)

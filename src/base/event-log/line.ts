@@ -43,7 +43,9 @@ export function readHead(line: Buffer): RecordHead | undefined {
   if (line.length > LINE_BYTES_MAX) return undefined
   const match = HEAD.exec(line.toString('latin1', 0, HEAD_BYTES_MAX))
   if (match === null) return undefined
-  const [index, at, kind] = [Number(match[1]), Number(match[2]), match[3] as RecordHead['kind']]
+  const index = Number(match[1])
+  const at = Number(match[2])
+  const kind = match[3] as RecordHead['kind']
   if (index > INDEX_MAX || !Number.isSafeInteger(at) || !KINDS.has(kind)) return undefined
   const checksum = Number.parseInt(line.toString('latin1', 0, CHECKSUM_BYTES - 1), 16)
   return crc32(line.subarray(CHECKSUM_BYTES)) === checksum ? { index, at, kind } : undefined

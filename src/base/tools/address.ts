@@ -69,7 +69,8 @@ export function createNetworkMatcher(
   // Cache the matcher and its results, because many pools (50, for example) may allow the same hosts,
   // and every pass checks them again. Node's check takes 8 µs, whereas a cache lookup takes 0.02 µs.
   return getOrCompute(NETWORK_MATCHERS, networks.join(), () => {
-    const [isInside, results] = [createBlockListMatcher(networks), new Map<string, boolean>()]
+    const isInside = createBlockListMatcher(networks)
+    const results = new Map<string, boolean>()
     return (ip: string) => getOrCompute(results, ip, () => isInside(ip))
   })
 }

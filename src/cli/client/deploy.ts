@@ -140,7 +140,8 @@ async function attemptDeploy(
       ? { application: declared, unset: [] }
       : withSecrets(declared, readInterpolationVariables(), path => readFileSync(path, 'utf8'))
   const common = buildCommonIntent(application, options)
-  const [pace, signal] = [parseRolloutOptions(options), interruptSignal()]
+  const pace = parseRolloutOptions(options)
+  const signal = interruptSignal()
   process.umask(0o022) // the file modes in a release must not depend on the user's umask
   using terminal = new Terminal(application, options)
   using deployment = new Deployment(application.name, pace, terminal, signal)

@@ -203,7 +203,8 @@ export async function prepareHaproxyTakeover(
   const state = await readUnitState('haproxy')
   if (state === undefined) return []
   if (state !== 'active') return ['systemctl mask haproxy'] // so that it doesn't start at boot
-  const [path, master] = [join(state_dir, 'haproxy.cfg'), join(run_dir, 'haproxy-master.sock')]
+  const path = join(state_dir, 'haproxy.cfg')
+  const master = join(run_dir, 'haproxy-master.sock')
   await makeDirectory(join(state_dir, 'services'), 0o700) // with the same mode that the agent uses
   await writeFileAtomic(`${path}.new`, initialConfig) // a running agent would revert any change to `path` itself
   return [
@@ -228,7 +229,8 @@ function buildNewFiles(
     force = false,
   }: ImportOptions & { key?: string | undefined; balancerKey?: string | undefined },
 ): Files {
-  const [path, templatePath] = [join(directory, 'muster.yaml'), join(directory, TEMPLATE)]
+  const path = join(directory, 'muster.yaml')
+  const templatePath = join(directory, TEMPLATE)
   const yaml = addToMusterYaml(imported, {
     path,
     text: thisHost.readFile(path),

@@ -84,7 +84,8 @@ async function rotateKey(client: RpcClient): Promise<KeySummary> {
   const members = await client.members()
   const namesOf = (status: string) =>
     members.filter(member => member.status === status).map(({ name }) => printable(name))
-  const [failed, left] = [namesOf('failed'), namesOf('left')]
+  const failed = namesOf('failed')
+  const left = namesOf('left')
   if (failed.length > 0)
     throw new RefusedError(
       `the key was not changed: ${formatCount(failed.length, 'failed member')} would be locked out (${failed.join(', ')}). Wait for them to return, or remove them from the cluster: muster force-leave NAME`,

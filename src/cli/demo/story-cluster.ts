@@ -34,7 +34,8 @@ export class StoryCluster {
     const dashboard = { listen: `${sandbox.ip(1)}:${dashboardPort}` }
     this.balancer = sandbox.startBalancer('slots', { dashboard })
     this.hosts = Array.from({ length: HOSTS }, (_, index) => {
-      const [name, host] = [`host-${index + 1}`, index + 2]
+      const name = `host-${index + 1}`
+      const host = index + 2
       return sandbox.addHost(name, host, {
         services: { web: buildServiceConfig(sandbox, name, host) },
       })

@@ -66,6 +66,7 @@ function parseDate(text: string): number | undefined {
  * otherwise. The `--at` option accepts both formats.
  */
 export function formatTime(ms: number, nowMs: number): string {
-  const [text, today] = [formatLocalIso(ms), formatLocalIso(nowMs).slice(0, 10)]
+  const text = formatLocalIso(ms)
+  const today = formatLocalIso(nowMs).slice(0, 10)
   return text.startsWith(today) ? text.slice(11) : text.replace('T', ' ')
 }

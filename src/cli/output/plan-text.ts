@@ -89,7 +89,8 @@ function describeVirtualIpChanges(settings: PlanReport['settings']): string[] {
   if (change === undefined && !settings.some(({ path }) => path.startsWith('balancer.failover.')))
     return []
   const toStringList = (value: unknown) => [value ?? []].flat().map(String)
-  const [before, after] = [toStringList(change?.from), toStringList(change?.to)]
+  const before = toStringList(change?.from)
+  const after = toStringList(change?.to)
   const lines = [
     ...after
       .filter(ip => !before.includes(ip))

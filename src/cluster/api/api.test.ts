@@ -285,7 +285,8 @@ test('the client does not load zod, and the servers start without loading the re
     )
     return atStart.flatMap(file => (file.type === 'chunk' ? file.moduleIds : [])).join('\n')
   }
-  const [client, servers] = [await filesOf('index.ts'), await filesOf('../../agent/routes.ts')]
+  const client = await filesOf('index.ts')
+  const servers = await filesOf('../../agent/routes.ts')
   expect(servers).toContain('/zod/')
   expect(client).not.toContain('/zod/')
   expect(servers).toContain('drivers/server.ts')

@@ -115,7 +115,8 @@ function memberChangeText(event: string, before: Fields, after: Fields): string 
   const changes: string[] = []
   if (before['address'] !== after['address'])
     changes.push(`${toText(before['address'])} → ${toText(after['address'])}`)
-  const [oldTags, newTags] = [toFields(before['tags']), toFields(after['tags'])]
+  const oldTags = toFields(before['tags'])
+  const newTags = toFields(after['tags'])
   const keys = Object.keys({ ...oldTags, ...newTags }).filter(key => oldTags[key] !== newTags[key])
   changes.push(...keys.slice(0, TAGS_SHOWN).map(key => tagChangeText(key, oldTags[key], newTags[key])))
   if (keys.length > TAGS_SHOWN) changes.push(`${keys.length - TAGS_SHOWN} more tags`)

@@ -107,11 +107,9 @@ export function alertHeadline({ summary, errorLine }: Pick<Alert, 'summary' | 'e
  * agents are returned in `sources`, which the caller must display with the alert.
  */
 export function toPlainAlert(alert: Alert): Alert & { readonly sources: readonly string[] } {
-  const [summary, description, advice] = [
-    unquoteAgents(alert.summary),
-    unquoteAgents(alert.description),
-    unquoteAgents(alert.next.advice),
-  ]
+  const summary = unquoteAgents(alert.summary)
+  const description = unquoteAgents(alert.description)
+  const advice = unquoteAgents(alert.next.advice)
   const sources = [...new Set([summary, description, advice].flatMap(part => part.sources))]
   return {
     ...alert,

@@ -12,7 +12,8 @@ import { ALL_ROUTES } from '../../agent/routes.ts'
 
 test('a member cannot relay a stream from one load balancer to another load balancer', async () => {
   await using scope = new Scope()
-  const [ip, port] = ['127.0.0.1', allocateFreePort(systemRandom)]
+  const ip = '127.0.0.1'
+  const port = allocateFreePort(systemRandom)
   // The impostor shares the load balancer's address, so every connection to the impostor reaches the
   // load balancer.
   const members = ['lb-1', 'impostor'].map(name => ({ name, ip, port: 1, status: 'alive' }))

@@ -24,7 +24,8 @@ async function twoAgents(
 ) {
   const port = allocateFreePort(systemRandom)
   const memberOf = (name: string, ip: string) => ({ name, ip, port: 1, status: 'alive' })
-  const [a, b] = [memberOf('a', '127.0.0.1'), memberOf('b', '127.0.0.2')]
+  const a = memberOf('a', '127.0.0.1')
+  const b = memberOf('b', '127.0.0.2')
   const members = [a, b, memberOf('gone', '127.0.0.3')]
   const time = { nowMs: 0 }
   const clock = { ...systemClock, nowMs: () => time.nowMs }

@@ -26,7 +26,8 @@ test('maps converge regardless of the order in which they receive entries, and o
   })
   fc.assert(
     fc.property(fc.array(entry, { minLength: 2 }), entries => {
-      const [first, second] = [new ReplicatedMap(), new ReplicatedMap()]
+      const first = new ReplicatedMap()
+      const second = new ReplicatedMap()
       for (const next of entries) first.merge([next], NOW)
       for (const next of [...entries.toReversed(), ...entries]) second.merge([next], 0)
       expect(second.entries()).toEqual(first.entries())
@@ -55,7 +56,8 @@ test('maps whose combined entries exceed the limits converge after a few exchang
 })
 
 test("a host whose clock is set to 1970 accepts other hosts' entries, and can overwrite them", () => {
-  const [right, wrong] = [new ReplicatedMap(), new ReplicatedMap()]
+  const right = new ReplicatedMap()
+  const wrong = new ReplicatedMap()
   right.write('web', '1', 'z', NOW)
   wrong.merge(right.entries(), 0)
   wrong.write('web', '2', 'a', 0)
@@ -65,7 +67,8 @@ test("a host whose clock is set to 1970 accepts other hosts' entries, and can ov
 
 test('an entry with the highest stamp that a map accepts can be overwritten a moment later', () => {
   const forged = (stamp: number) => [{ key: 'web', value: '0', stamp, writer: 'thief' }]
-  const [first, second] = [new ReplicatedMap(), new ReplicatedMap()]
+  const first = new ReplicatedMap()
+  const second = new ReplicatedMap()
   expect(first.merge(forged(NOW + CENTURY_MS + 1), NOW)).toEqual([])
   for (const map of [first, second]) expect(map.merge(forged(NOW + CENTURY_MS), NOW)).toHaveLength(1)
   first.write('web', '5', 'a', NOW)
@@ -79,7 +82,8 @@ test('a write to a full map succeeds even if its entries are from the future, an
     ...entriesOf(valuesOfWriter, 'x', '1'),
     ...entriesOf(values - valuesOfWriter, 'y', '1'),
   ].map(entry => ({ ...entry, stamp: NOW + CENTURY_MS - 1_000 }))
-  const [map, other] = [new ReplicatedMap(forged), new ReplicatedMap(forged)]
+  const map = new ReplicatedMap(forged)
+  const other = new ReplicatedMap(forged)
   expect(() => map.write('long', `"${'1'.repeat(entryBytes)}"`, 'z', NOW)).toThrow(REFUSED)
   const writers = ['z', 'x', 'z']
   for (const [index, writer] of writers.entries()) map.write(`drain/${index}`, '2', writer, NOW)

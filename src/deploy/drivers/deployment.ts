@@ -157,7 +157,9 @@ export class Deployment implements DeployDriver, Disposable {
   async run(steps: readonly Step[]): Promise<Outcome | 'overtaken' | undefined> {
     this.#work.signal.throwIfAborted()
     this.begun.push(...steps)
-    const [work, trees, { hosts }] = [this.#work, this.#trees, this.#facts]
+    const work = this.#work
+    const trees = this.#trees
+    const { hosts } = this.#facts
     const stepsOfKind = <Kind extends Step['kind']>(...kinds: Kind[]) =>
       steps.filter((step): step is StepOf<Kind> => kinds.some(kind => kind === step.kind))
     const holders = Object.fromEntries(filterMembers(hosts).map(({ label, agent }) => [label, agent]))
@@ -253,7 +255,8 @@ export class Deployment implements DeployDriver, Disposable {
     holders: TreesByHost,
     onLine: (line: string) => void,
   ): Promise<void> {
-    const [work, trees] = [this.#work, this.#trees]
+    const work = this.#work
+    const trees = this.#trees
     const { databases = [] } = steps[0]?.input ?? {}
     const builtBefore = trees.built.length
     try {

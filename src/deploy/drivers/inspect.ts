@@ -151,7 +151,8 @@ async function surveyHost(connection: Connection | Error | undefined, name: stri
  */
 async function askBalancers(session: Session, application: ApplicationSpec, withChecks: boolean) {
   const connections = new Map<string, Connection>()
-  const [hosts, problems] = [new Map<string, Inspection>(), new Map<string, string>()]
+  const hosts = new Map<string, Inspection>()
+  const problems = new Map<string, string>()
   const labelsOf = (specs: readonly HostSpec[]) =>
     specs.map(({ destination }) => toHostLabel(destination))
   const ask = async (labels: readonly string[]) => {

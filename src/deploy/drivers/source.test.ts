@@ -144,7 +144,8 @@ test('Git LFS pointers are detected, and a changed .gitignore is not reported as
 test('the running commit is compared with the local commit using the Git history', async () => {
   const commit = (script: string) =>
     String(execFileSync('sh', ['-ec', `${script}; ${COMMIT}; git rev-parse --short HEAD`])).trim()
-  const [first, second] = [commit('touch a'), commit('touch b')]
+  const first = commit('touch a')
+  const second = commit('touch b')
   expect(await compareCommit(`${first}-dirty`)).toBe('included')
   sh(`git reset -q --hard ${first}`)
   expect(await compareCommit(second)).toBe('newer')

@@ -286,7 +286,8 @@ function copyPath(from: string, to: string, path: string): void {
 }
 
 function removePath(directory: string, path: string): void {
-  const [stats, target] = [lstatInside(directory, path), join(directory, relative('.', path))]
+  const stats = lstatInside(directory, path)
+  const target = join(directory, relative('.', path))
   if (stats?.isDirectory()) rmSync(target, { recursive: true })
   else if (stats !== undefined) unlinkSync(target) // in some versions of Node, `rmSync` follows symlinks
 }

@@ -69,7 +69,8 @@ export class Trees {
     // Give each build a unique tag, because two builds of the same sources can produce different
     // images.
     const prefix = step.input.prefix + randomBytes(6).toString('hex')
-    const [cwd, folder] = [join(this.#work.folder, 'code'), join(this.#work.folder, prefix)]
+    const cwd = join(this.#work.folder, 'code')
+    const folder = join(this.#work.folder, prefix)
     output.say(`building the image of ${step.service} for ${step.platform}`)
     await buildImage(step, toImageName(application, `${prefix}.`) ?? '', folder, {
       cwd,

@@ -28,7 +28,9 @@ export function listReleaseChanges(before: Release | undefined, after: Release):
   const { services: old, ...oldSections } = before === undefined ? none : stripBuildNames(before)
   const { services: next, ...sections } = stripBuildNames(after)
   const serviceChanges = Object.keys({ ...next, ...old }).flatMap((fullName): Change | [] => {
-    const [name, was, is] = [toShortName(fullName), old[fullName], next[fullName]]
+    const name = toShortName(fullName)
+    const was = old[fullName]
+    const is = next[fullName]
     if (before === undefined || was === undefined) return { name, how: 'new' }
     if (is === undefined) return { name, how: 'removed' }
     const isRebuilt = !isDeepStrictEqual(

@@ -138,7 +138,8 @@ test('repeating a restore does not restore again, and a rollback does not return
 })
 
 test('after a move is interrupted at any step, repeating it or rolling back keeps all rows', async () => {
-  const [start, move] = [await deployed(), { ...db({ hosts: 'c' }), version: 2 }]
+  const start = await deployed()
+  const move = { ...db({ hosts: 'c' }), version: 2 }
   const { steps } = start.plan(move)
   for (let count = 0; count < steps.length; count++)
     for (const next of [move, { ...move, kind: 'rollback', to: 'c1' }] as const) {

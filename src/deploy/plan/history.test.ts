@@ -68,7 +68,8 @@ test('a rollback uses a release that only a non-balancer host claims to have onl
 })
 
 test("a load balancer can't be rolled back to a release that only other hosts got, because its passwords are missing", () => {
-  const [lb, db] = [hostWith('lb', [3, 1]), hostWith('db', [3, 1])]
+  const lb = hostWith('lb', [3, 1])
+  const db = hostWith('db', [3, 1])
   const promoted = hostWith('web', [3, 1], { isBalancer: true })
   const sourceAmong = (...hosts: Member[]) =>
     resultOf(new History(hosts, SHOP).target('1'.repeat(12))).host
@@ -87,7 +88,8 @@ test("a lying host cannot move a service to itself to get the service's secrets"
 })
 
 test('a rollback finds a host that was renamed in muster.yaml', () => {
-  const [lb, renamed] = [hostWith('lb', [3, 1]), hostWith('db2', [3, 1])]
+  const lb = hostWith('lb', [3, 1])
+  const renamed = hostWith('db2', [3, 1])
   const history = new History([lb, renamed], applicationOn('lb', 'db2'))
   expect(
     resultOf(history.resolveCurrentOrigin(resultOf(history.target(undefined)), [])).services[0]?.hosts,

@@ -60,7 +60,8 @@ export class History {
       host.agent.application.complete.map((deploy, index) => {
         const release = host.agent.releases[index]
         const { origin, hosts: ips = {}, balancers = [], volumes = [] } = release ?? {}
-        const [name, isTrusted] = [releaseNameOf(deploy.release), host.agent.isBalancer]
+        const name = releaseNameOf(deploy.release)
+        const isTrusted = host.agent.isBalancer
         return {
           name,
           deploy,

@@ -134,10 +134,9 @@ function buildNeighborSite(
   const { intent, facts, members } = site
   const { name } = summary
   const hosts = members.flatMap(host => {
-    const [label, told] = [
-      findLabelInApplication(site, summary, host) ?? `${host.label} of ${intent.application.name}`,
-      facts.neighbours[name]?.[host.label],
-    ]
+    const label =
+      findLabelInApplication(site, summary, host) ?? `${host.label} of ${intent.application.name}`
+    const told = facts.neighbours[name]?.[host.label]
     if (!host.muster || !told || !(lacking.includes(host) || findApplicationOnHost(host, name)))
       return []
     const { application, releases, trees, running } = told

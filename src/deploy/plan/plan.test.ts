@@ -38,7 +38,8 @@ interface Row {
 
 const PUBLIC: Row['networks'] & object = ['public', 'public', 'public']
 const ROLLBACK = { kind: 'rollback' } as const
-const [V2, V3] = [{ version: 2 }, { version: 3 }]
+const V2 = { version: 2 }
+const V3 = { version: 3 }
 const ALL = 'store a b c, switch'
 const file = (keys: object) => ({ file: keys })
 const web = (settings: object, keys: object = {}) =>

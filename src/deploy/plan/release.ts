@@ -100,7 +100,8 @@ function computeRunningRelease(
   host: Member,
   keepsDatabases: boolean,
 ): Release {
-  const [{ release }, { running }] = [partOf(host), host.agent]
+  const { release } = partOf(host)
+  const { running } = host.agent
   return keepsDatabases && origin && running ? withDatabases(release, running) : release
 }
 

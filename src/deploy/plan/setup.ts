@@ -166,7 +166,8 @@ function* planJoins(
   const first = members.some(balances) ? undefined : fresh.find(balances)
   const names = new Map<HostFacts, string>()
   for (const host of new Set([first ?? [], fresh].flat())) {
-    const [bind, isBalancer] = [ips.get(host), balances(host)]
+    const bind = ips.get(host)
+    const isBalancer = balances(host)
     const name = chooseNodeName(site, host, bind, [...names.values()])
     names.set(host, name)
     const input = {

@@ -57,7 +57,8 @@ export function* checkSource(
 function locateRunningValue(members: readonly Member[], setting: readonly string[]) {
   const [section, service = '', key, name = ''] = setting
   const { label: host = '', agent } = members.find(isRunningBalancer) ?? members[0] ?? {}
-  const [origin, deploy] = [agent?.releases[0]?.origin, agent?.application.complete[0]]
+  const origin = agent?.releases[0]?.origin
+  const deploy = agent?.application.complete[0]
   if (agent === undefined || origin === undefined || deploy === undefined) return undefined
   if (section !== 'services' || key === 'basic_auth')
     return {

@@ -131,10 +131,8 @@ export type ApplicationSummary = z.output<typeof Summary>
 
 export function summarizeApplication(name: string, release: Release): ApplicationSummary {
   const { hosts = {}, balancers = [], lacks = [], origin, settings } = release
-  const [domains, ports] = [
-    listPublicDomains(settings.balancer?.pools ?? {}),
-    Object.values(origin?.ports ?? {}),
-  ]
+  const domains = listPublicDomains(settings.balancer?.pools ?? {})
+  const ports = Object.values(origin?.ports ?? {})
   return { name, hosts, balancers, domains, ports, lacks, hasRoutes: hasRoutes(release) }
 }
 
@@ -247,10 +245,8 @@ export function parseSystem(output: string, languages: readonly string[]): Syste
     ([key]) => key,
   )
   const words = (key: string) => (lines.get(key) ?? []).flatMap(line => line.slice(1))
-  const [all, text] = [
-    (key: string) => words(key).filter(Boolean),
-    (key: string) => words(key).join(' '),
-  ]
+  const all = (key: string) => words(key).filter(Boolean)
+  const text = (key: string) => words(key).join(' ')
   const [state = '', version = ''] = all('muster')
   const isBroken = /^(half-|unpacked)/.test(state)
   return parseResponse(System, {

@@ -110,7 +110,8 @@ export class BroadcastQueue {
    * queued.
    */
   #findSortedIndex(item: Queued): number {
-    let [low, high] = [0, this.#queue.length]
+    let low = 0
+    let high = this.#queue.length
     while (low < high) {
       const middle = (low + high) >> 1
       if (isBefore(this.#queue[middle] as Queued, item)) low = middle + 1

@@ -52,7 +52,8 @@ export class TimerQueue {
     let index = 0
     for (;;) {
       let childIndex = 2 * index + 1
-      const [child, sibling] = [heap[childIndex], heap[childIndex + 1]]
+      const child = heap[childIndex]
+      const sibling = heap[childIndex + 1]
       if (child !== undefined && sibling !== undefined && isBefore(sibling, child)) childIndex++
       const earlierChild = heap[childIndex]
       if (earlierChild === undefined || isBefore(last, earlierChild)) break

@@ -13,7 +13,10 @@ export function findVersionIncompatibility(
 ): string | undefined {
   // The version ranges that every alive member understands. `p` stands for memberlist's protocol, and
   // `d` for the delegate's (Serf's).
-  let [pMin, pMax, dMin, dMax] = [0, 255, 0, 255]
+  let pMin = 0
+  let pMax = 255
+  let dMin = 0
+  let dMax = 255
   const narrow = ([pLowest, pHighest, , dLowest, dHighest]: Versions) => {
     pMin = Math.max(pMin, pLowest)
     pMax = Math.min(pMax, pHighest)

@@ -17,7 +17,8 @@ function member(name: string): SerfMember {
   return { name, ...address, tags: {}, status: 'alive', ...versions, statusLTime: 0, goneAtMs: 0 }
 }
 
-const [a, b] = [member('a'), member('b')]
+const a = member('a')
+const b = member('b')
 
 function coalescer(options = {}) {
   const clock = new VirtualClock()

@@ -240,7 +240,8 @@ test('regular expressions match as they do in RegExp wherever RE2 and JavaScript
     'c',
   ]
   for (const expression of expressions) {
-    const [ours, theirs] = [new LinearRegex(expression), new RegExp(expression, 'u')]
+    const ours = new LinearRegex(expression)
+    const theirs = new RegExp(expression, 'u')
     for (const text of texts)
       expect([expression, text, ours.test(text)]).toEqual([expression, text, theirs.test(text)])
   }

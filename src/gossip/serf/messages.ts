@@ -17,7 +17,9 @@ const { bool, bytes, cappedUint, emptyAsNil, list, map, optional, record, text, 
  * harmless, because `LamportClock.witness` refuses such high times anyway.
  */
 const lamportTime = cappedUint(Number.MAX_SAFE_INTEGER)
-const [uint8, uint16, uint32] = [uint(0xff), uint(0xffff), uint(0xffff_ffff)]
+const uint8 = uint(0xff)
+const uint16 = uint(0xffff)
+const uint32 = uint(0xffff_ffff)
 const payload = emptyAsNil(bytes)
 
 /** Returns the wire type of a msgpack map that is represented as a plain object in JavaScript. */

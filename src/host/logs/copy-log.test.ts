@@ -10,7 +10,9 @@ import type { LogSink } from './sink.ts'
  * test can make the write fail or hang.
  */
 function startCopy(before: (signal: AbortSignal) => unknown) {
-  const [clock, source, stop] = [new VirtualClock(), new MemoryLog(), new AbortController()]
+  const clock = new VirtualClock()
+  const source = new MemoryLog()
+  const stop = new AbortController()
   const written: string[] = []
   const failures = new Set<string>()
   const write: LogSink['write'] = async (lines, signal) => {

@@ -45,7 +45,9 @@ export function splitMessageText(text: string, bytesMax: number): string[] {
   const safe = text.replace(/[^\t\n -~\x80-\uffff]/g, escapeControl)
   if (safe.length * ESCAPE_BYTES <= bytesMax) return [safe]
   const pieces: string[] = []
-  let [start, end, bytes] = [0, 0, 0]
+  let start = 0
+  let end = 0
+  let bytes = 0
   for (const character of safe) {
     const size = countBytes(character.codePointAt(0) ?? 0)
     if (bytes + size > bytesMax) {

@@ -66,7 +66,8 @@ export function computeNextRunMs(
  * one.
  */
 function localTimeToEpochMs(localMs: number, offsetAt: (ms: number) => number): number {
-  const [before, after] = [offsetAt(localMs - DAY_MS), offsetAt(localMs + DAY_MS)]
+  const before = offsetAt(localMs - DAY_MS)
+  const after = offsetAt(localMs + DAY_MS)
   if (offsetAt(localMs - before) === before) return localMs - before
   let ms = localMs - after
   while (offsetAt(ms) !== after && ms < localMs - before) ms += 60_000 - (ms % 60_000)

@@ -11,7 +11,8 @@ const DEFAULT = 'global\n  stats timeout 30s\n\ndefaults\n  mode http\n  timeout
 
 test("muster init stops the package's haproxy.service, unless it is configured to serve something", async () => {
   const directory = mkdtempSync(join(tmpdir(), 'muster-idle-'))
-  const [config, master] = [join(directory, 'haproxy.cfg'), join(directory, 'master.sock')]
+  const config = join(directory, 'haproxy.cfg')
+  const master = join(directory, 'master.sock')
   let haproxy: ChildProcess | undefined
   onTestFinished(() => {
     haproxy?.kill()

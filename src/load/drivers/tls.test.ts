@@ -15,7 +15,8 @@ import { startLoad } from './load.ts'
 /** Creates a self-signed certificate. */
 function selfSigned(): { key: Buffer; cert: Buffer } {
   const directory = mkdtempSync(join(tmpdir(), 'prove-tls-'))
-  const [key, cert] = [join(directory, 'key'), join(directory, 'cert')]
+  const key = join(directory, 'key')
+  const cert = join(directory, 'cert')
   const made = [
     '-x509',
     '-newkey',

@@ -35,10 +35,8 @@ test('a deploy in progress switches servers before workers, and neither removes 
 
 test('a deploy in progress neither adds nor changes a scheduled service', () => {
   const scheduled = (v: number) => ({ schedule: '@daily', weight: v })
-  const [old, next] = [
-    releaseOf(1, 'a', { mail: scheduled(1) }),
-    releaseOf(2, 'a', { mail: scheduled(2), backup: scheduled(2) }),
-  ]
+  const old = releaseOf(1, 'a', { mail: scheduled(1) })
+  const next = releaseOf(2, 'a', { mail: scheduled(2), backup: scheduled(2) })
   const tried = { release: 'next', stage: 'all', tries: [] } as const
   const { services } = computeReleaseSetSettings({ complete: 'old', tried, hasWorkers: false }, id =>
     id === 'old' ? old : next,

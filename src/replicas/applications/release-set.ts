@@ -307,7 +307,8 @@ function isScheduled({ schedule }: Service): boolean {
  * maximum is 0, because nothing would be tested.
  */
 function withPreviousScaleMode(service: Service, old: Service | undefined): Service {
-  const [max, oldMax] = [sharedMaxOf(service), sharedMaxOf(old ?? {})]
+  const max = sharedMaxOf(service)
+  const oldMax = sharedMaxOf(old ?? {})
   const fits = max !== 0 && oldMax !== 0 && (old ?? service).port === service.port
   if ((max === undefined) === (oldMax === undefined) || !fits) return service
   const { scale: _, ...others } = service
@@ -342,7 +343,8 @@ function mergeBalancerSettings(
   after: Release,
   movesDomains: boolean,
 ): Settings['balancer'] {
-  const [old, next] = [before.settings.balancer, after.settings.balancer]
+  const old = before.settings.balancer
+  const next = after.settings.balancer
   if (next === undefined) return old
   const pools = { ...old?.pools }
   for (const [name, pool] of Object.entries(next.pools))

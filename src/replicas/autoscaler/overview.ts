@@ -78,7 +78,8 @@ export class Overview {
 
   #sources(): ReplicaSources {
     const { serf, overrides, demands, problems } = this.#deps
-    const [self, localProblems] = [serf.local().name, problems()]
+    const self = serf.local().name
+    const localProblems = problems()
     return {
       members: serf.members().map(toPeer),
       demands: demands?.() ?? [],

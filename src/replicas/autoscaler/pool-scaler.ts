@@ -238,7 +238,8 @@ function sumCpuUsage(
   locals: ReadonlyMap<string, LocalReplicas>,
 ): Pick<PoolSecond, 'cpu' | 'cpuWait' | 'areHostsBusy'> & { readonly backlog: number } {
   const responses = [...byHost.values()]
-  const [measured, backlog] = [sumOf(responses, 'measured'), sumOf(responses, 'backlog')]
+  const measured = sumOf(responses, 'measured')
+  const backlog = sumOf(responses, 'backlog')
   if (measured === 0) return { cpu: undefined, backlog }
   const silent = [...locals].flatMap(([host, local]) => (byHost.has(host) ? [] : local))
   const factor = 1 + sumOf(silent, 'serving') / measured

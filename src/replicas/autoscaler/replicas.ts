@@ -108,7 +108,8 @@ function buildServiceReplicas(
 ): Replicas {
   const { detailOf } = sources
   const balancers = balancersOf(sources.members)
-  const [hosts, lostHosts]: [ReplicaHost[], ReplicaHost[]] = [[], []]
+  const hosts: ReplicaHost[] = []
+  const lostHosts: ReplicaHost[] = []
   for (const { name: node, status, locals: own } of members) {
     const host = withHostName(own.get(name) as LocalReplicas, node)
     // Use the load balancers' view too, because they notice a failed host a few seconds before gossip

@@ -326,7 +326,8 @@ describe('connections that stay open', () => {
    */
   const wantedAfter = (concurrency: number | undefined, kind: 'inFlight' | 'tunnels') => {
     const rule = new ScalingRule()
-    let [open, wanted] = [0, 1]
+    let open = 0
+    let wanted = 1
     for (let index = 0; index < 320; index++) {
       const arrived = index === 305 ? 100 : index % 10 === 0 ? 2 : 0
       open += arrived

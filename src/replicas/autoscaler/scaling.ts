@@ -195,7 +195,8 @@ export class Scaling {
       ),
     )
     for (const [name, scaler] of this.#scalers) {
-      const [ours, theirs] = [localCounts.get(name), others.get(name)]
+      const ours = localCounts.get(name)
+      const theirs = others.get(name)
       const ready = pools.get(name)?.ready ?? 0
       const isDeploying = this.#deps.isDeploying(scaler.pool.service ?? name)
       const isIdle =

@@ -10,7 +10,8 @@ import {
 import { DAY_MS, HOUR_MS, isDue, isLate } from './rules.ts'
 import type { Snapshot } from './schema.ts'
 
-const [DISK, QUARTER_MS] = [1_000, HOUR_MS / 4]
+const DISK = 1_000
+const QUARTER_MS = HOUR_MS / 4
 
 /**
  * A model of a snapshot store in which nothing is deduplicated, as happens with the dumps of a busy

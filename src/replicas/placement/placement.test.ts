@@ -193,7 +193,8 @@ test('an unresponsive host whose servers are down is replaced after 300 ms', () 
 })
 
 test('a host is not replaced if it responds, if any load balancer can reach it, or if it only runs workers', () => {
-  const [answering, reached] = [hostAtRest(), hostAtRest()]
+  const answering = hostAtRest()
+  const reached = hostAtRest()
   const worker = hostAtRest({ pool: undefined })
   for (const host of [answering, reached, worker]) host.peers.push(balancer('lb', ['a']))
   reached.peers.push(balancer('lb-2'))

@@ -51,7 +51,8 @@ test('a single client cannot hide a bad release by causing errors on the old ser
 })
 
 test('a page that fails in both releases is ignored, and does not hide errors on other pages', () => {
-  const [broken, pay] = [visits(crowd(9), 'GET /icon', 500), visits(crowd(3), 'POST /pay', 500)]
+  const broken = visits(crowd(9), 'GET /icon', 500)
+  const pay = visits(crowd(3), 'POST /pay', 500)
   expect(ratesOf({ before: [broken], new: [broken] }).verdict().state).toBe('good')
   expect(
     ratesOf({ before: [broken, worked('POST /pay')], new: [broken, pay] }).verdict(),

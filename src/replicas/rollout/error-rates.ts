@@ -93,7 +93,8 @@ export class ErrorRates {
    */
   #findNewErrors(): Visit[] {
     const byPage = (version: Version) => groupBy(this.#visits[version].all(), ({ page }) => page)
-    const [fresh, others] = [byPage('new'), [byPage('before'), byPage('old')]]
+    const fresh = byPage('new')
+    const others = [byPage('before'), byPage('old')]
     const isWorseOn = (pages: readonly string[], errors: readonly Visit[]) => {
       const visitsOf = (all: typeof fresh) => pages.flatMap(page => all.get(page) ?? [])
       const share = countClients(errors) / countClients(visitsOf(fresh))

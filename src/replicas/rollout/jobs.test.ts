@@ -199,7 +199,8 @@ test('after an agent is killed, the next agent records the end of its deploy exa
   const killed = standUp(HANGS_AT_B, saved)
   await killed.begin()
   await killed.runUntil(() => killed.steps.includes('b'))
-  const [next, later] = [standUp({}, saved), standUp({}, saved)]
+  const next = standUp({}, saved)
+  const later = standUp({}, saved)
   await next.jobs.load()
   await later.jobs.load()
   expect([...next.history, ...later.history]).toEqual([expect.stringContaining('its agent was killed')])

@@ -12,7 +12,9 @@ const STAGE_OF = { web: 'servers', api: 'servers', jobs: 'all' }
  * @param running for each host, the service name of every replica that it runs
  */
 async function eventsOf(running: Record<string, string[]>, unchangedHost = ''): Promise<DeployEvent[]> {
-  const [clock, hosts, never] = [new VirtualClock(), Object.keys(running), new AbortController().signal]
+  const clock = new VirtualClock()
+  const hosts = Object.keys(running)
+  const never = new AbortController().signal
   const state = { id: 'id', service: 'shop', user: 'ann', since: '' }
   const record = new DeployRecord({ ...state, hosts: [], unchanged: hosts, missed: [] })
   const tried = new Map<string, string[]>()

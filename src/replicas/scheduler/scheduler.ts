@@ -523,10 +523,8 @@ export class Scheduler {
         this.#locals.get(service.name) ?? [],
         listUndrainedPeerReplicas(this.#peers, service.name),
       ].flat()
-      const [serving, coming] = [
-        sumOf(locals, 'serving'),
-        sumOf(locals, 'starting') + sumOf(locals, 'capacity'),
-      ]
+      const serving = sumOf(locals, 'serving')
+      const coming = sumOf(locals, 'starting') + sumOf(locals, 'capacity')
       if (serving >= (locals[0]?.desired ?? 0) || (serving > 0 && coming === 0))
         this.#placed.add(service)
     }

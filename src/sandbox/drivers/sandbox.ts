@@ -134,7 +134,8 @@ export class Sandbox implements AsyncDisposable {
   /** Starts the load balancer's agent, or restarts it after it was killed. */
   startBalancer(template: SandboxTemplate = this.#template, more: AgentSections = {}): SandboxAgent {
     this.#template = template
-    const [site, stats] = [`${this.ip(1)}:${this.ports.site}`, `${this.ip(1)}:${this.ports.stats}`]
+    const site = `${this.ip(1)}:${this.ports.site}`
+    const stats = `${this.ip(1)}:${this.ports.stats}`
     if (template === 'classic')
       writeFileSync(this.#templatePath, handWrittenTemplate({ site, stats, webPort: this.ports.web }))
     else if (template === 'file' && !existsSync(this.#templatePath)) this.writeTemplate(0)

@@ -80,7 +80,8 @@ export const FAULTS: Readonly<Record<string, Fault>> = {
   },
   'certificate expired': {
     cause: async ({ tier, lb, hosts }) => {
-      const [pem, file] = [join(tier.directory, 'old.pem'), join(lb.directory, 'muster.yaml')]
+      const pem = join(tier.directory, 'old.pem')
+      const file = join(lb.directory, 'muster.yaml')
       const request = `openssl req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=shop.example -keyout ${pem}`
       execFileSync(
         'sh',

@@ -67,7 +67,8 @@ async function eventsOf(url: string, key: string): Promise<unknown[]> {
 
 /** Starts a load balancer with a certificate, and one server. */
 async function standUp(tier: Tier) {
-  const [ip, pem] = [tier.ip(1), join(tier.directory, 'site.pem')]
+  const ip = tier.ip(1)
+  const pem = join(tier.directory, 'site.pem')
   const newKey = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-nodes', '-keyout', pem]
   await tier.exec('openssl', 'req', '-x509', ...newKey, '-out', pem, '-subj', '/CN=example.test')
   const http = { bind: `${ip}:8080`, pool: 'web', tls: { bind: `${ip}:8443`, certificates: [pem] } }
@@ -209,7 +210,8 @@ async function shareAddress(): Promise<void> {
 
 /** Deploys a release with a migration. */
 async function deployApplication(lb: string): Promise<void> {
-  const [application, release] = ['shop', '0123456789ab']
+  const application = 'shop'
+  const release = '0123456789ab'
   const { stateDir, node } = await ask(lb, 'GET /internal/application', { application })
   await ask(lb, 'GET /internal/single-points', { application })
   const paths = applicationPaths(stateDir, application)
@@ -245,7 +247,8 @@ async function deployApplication(lb: string): Promise<void> {
 }
 
 async function useBackups(lb: string, ip: string): Promise<void> {
-  const [application, password] = ['shop', 'a'.repeat(32)]
+  const application = 'shop'
+  const password = 'a'.repeat(32)
   const { stateDir } = await ask(lb, 'GET /internal/application', { application })
   await new Repository(stateDir, application).writeSettings({
     password,

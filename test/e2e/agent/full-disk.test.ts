@@ -13,7 +13,8 @@ const APP = `require('http').createServer((q, a) => {
 
 test('a service can still write its log on a full disk, and `muster doctor` and `muster status` report the disk', async () => {
   await using tier = await Tier.open()
-  const [state, app] = [join(tier.directory, 'web-1/s'), join(tier.directory, 'app.cjs')]
+  const state = join(tier.directory, 'web-1/s')
+  const app = join(tier.directory, 'app.cjs')
   await tier.exec('sh', '-c', `mkdir -p ${state} && mount -t tmpfs -o size=4m tmpfs ${state}`)
   writeFileSync(app, APP)
   const web = { command: [process.execPath, app, tier.ip(1)], port: 3000 }
@@ -60,7 +61,8 @@ test('a replica that starts on a full disk gets space for its log', async () => 
 
 test('a log sink receives the access log even when the disk is full', { tags: 'slow' }, async () => {
   await using tier = await Tier.open()
-  const [state, file] = [join(tier.directory, 'lb/s'), join(tier.directory, 'all.json')]
+  const state = join(tier.directory, 'lb/s')
+  const file = join(tier.directory, 'all.json')
   await tier.exec('sh', '-c', `mkdir -p ${state} && mount -t tmpfs -o size=8m tmpfs ${state}`)
   const pools = { web: { hold: { time: '0s' } } }
   tier.balancer({}, { log: { ship: { file } } }, {}, { pools })
@@ -79,7 +81,8 @@ test('a log sink that keeps up receives every line even when the disk with the l
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
-  const [state, app] = [join(tier.directory, 'web-1/s'), join(tier.directory, 'app.cjs')]
+  const state = join(tier.directory, 'web-1/s')
+  const app = join(tier.directory, 'app.cjs')
   const file = join(tier.directory, 'all.json')
   await tier.exec('sh', '-c', `mkdir -p ${state} && mount -t tmpfs -o size=4m tmpfs ${state}`)
   writeFileSync(app, APP)

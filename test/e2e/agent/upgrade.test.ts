@@ -323,7 +323,8 @@ test('the systemd unit is valid, and the signals with which it restarts or reloa
 
 /** Writes a new self-signed certificate, followed by its key, to the file `pem`. */
 function makeCertificate(pem: string): void {
-  const [key, crt] = [`${pem}.key`, `${pem}.crt`]
+  const key = `${pem}.key`
+  const crt = `${pem}.crt`
   const what = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-nodes', '-subj', '/CN=site']
   execFileSync(
     programPath('openssl'),

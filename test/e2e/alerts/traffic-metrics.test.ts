@@ -60,7 +60,8 @@ test('the metrics cover both load balancers, lose no counts during a reload, and
 
   // Keep sending requests during the reload. The last requests before the switch are counted only by
   // the old HAProxy worker.
-  let [sent, isReloaded] = [0, false]
+  let sent = 0
+  let isReloaded = false
   const reload = apiRequest(lb.socket, 'POST /v1/apply', { reload: true }).finally(
     () => (isReloaded = true),
   )

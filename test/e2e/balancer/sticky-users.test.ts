@@ -52,10 +52,8 @@ class Users {
 
   constructor(host: string) {
     this.#host = host
-    const [kept, fresh] = [
-      new Agent({ keepAlive: true, maxSockets: 32 }),
-      new Agent({ keepAlive: false }),
-    ]
+    const kept = new Agent({ keepAlive: true, maxSockets: 32 })
+    const fresh = new Agent({ keepAlive: false })
     this.all = Array.from({ length: USERS }, (_, at) => ({
       name: `user-${at}`,
       cookies: new Map(),
@@ -93,7 +91,8 @@ class Users {
   }
 
   async #run(): Promise<void> {
-    let [turn, sent] = [0, 0]
+    let turn = 0
+    let sent = 0
     const startedAtMs = performance.now()
     while (!this.#isOver) {
       const due = ((performance.now() - startedAtMs) * PER_SECOND) / 1_000
@@ -156,7 +155,8 @@ function take(user: User, response: IncomingMessage, text: string): string | und
     if (name !== undefined && value !== undefined) user.cookies.set(name, value)
   }
   const { sessionViews, host } = JSON.parse(text) as { sessionViews: number; host: string }
-  const [wanted, before] = [user.views + 1, user.server]
+  const wanted = user.views + 1
+  const before = user.server
   user.views = sessionViews
   user.server = host
   return sessionViews === wanted
@@ -236,7 +236,8 @@ class Changes {
  * their users, while web-14 joins and leaves.
  */
 async function round(changes: Changes, at: number, midway: () => Promise<void>): Promise<void> {
-  const [drained, other] = [KEPT[at % 3] as string, KEPT[at % 2] as string]
+  const drained = KEPT[at % 3] as string
+  const other = KEPT[at % 2] as string
   await changes.joins('web-14')
   await changes.weighs('web-14', 2 + at)
   await changes.weighs('web-13', 2 + at)

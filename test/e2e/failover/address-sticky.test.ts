@@ -10,7 +10,8 @@ import { apiRequest } from '../../../src/cluster/api/index.ts'
 import { StickySite, strayed, type User } from '../../support/drivers/sticky-site.ts'
 
 /** Host numbers on the LAN: that of the test process, and that of the first simulated user. */
-const [CLIENT, FIRST_USER] = [254, 100]
+const CLIENT = 254
+const FIRST_USER = 100
 const USERS_PER_ROUND = 6
 
 async function isHeard(balancer: Machine, by: Machine): Promise<boolean> {
@@ -53,7 +54,8 @@ test('sessions that are sticky by cookie, client address, header or hash keep th
       ])
     // Half of the users stay idle during the move, because each request sends the user's stick table
     // entry to the other load balancers again.
-    const [browsing, silent] = [site.usersAt(ips.slice(0, 3)), site.usersAt(ips.slice(3))]
+    const browsing = site.usersAt(ips.slice(0, 3))
+    const silent = site.usersAt(ips.slice(3))
     users.push(...browsing, ...silent)
     await strayed([...browsing, ...silent], tier.address)
     let hasMoved = false

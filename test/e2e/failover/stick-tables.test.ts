@@ -162,7 +162,8 @@ test('the users of a removed server are spread over the others, even if another 
 }, async () => {
   await using tier = await Tier.open()
   using site = await StickySite.start(tier.ip(9), ['header'])
-  const [first, second] = [startBalancer(tier, site, 1), startBalancer(tier, site, 2)]
+  const first = startBalancer(tier, site, 1)
+  const second = startBalancer(tier, site, 2)
   for (const balancer of [first, second]) await site.untilReady(balancer)
   const users = site.usersAt(ips(tier, 100, 140))
   await strayed(users, tier.ip(1))

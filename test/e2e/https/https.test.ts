@@ -427,7 +427,8 @@ test('a new certificate is served even if the disk is full and another certifica
   await using tier = await Tier.open()
   await using authority = await TestAuthority.start(tier)
   await authority.point(NAME, [1])
-  const [own, state] = [join(tier.directory, 'own.pem'), join(tier.directory, 'lb-1/s')]
+  const own = join(tier.directory, 'own.pem')
+  const state = join(tier.directory, 'lb-1/s')
   await makeCertificate(own, 'other.example.test')
   // Put the certificates on a separate file system. Otherwise, any file that the agent replaces could
   // free up space for them.
@@ -621,7 +622,8 @@ test('a wildcard certificate is validated through a DNS hook, and works with a c
 }, async () => {
   await using tier = await Tier.open()
   await using authority = await TestAuthority.start(tier)
-  const [hook, template] = [join(tier.directory, 'hook'), join(tier.directory, 'own.hbs')]
+  const hook = join(tier.directory, 'hook')
+  const template = join(tier.directory, 'own.hbs')
   const write = (crt: string) =>
     writeFileSync(
       template,

@@ -83,7 +83,8 @@ test('domains and their certificates are added and removed without a reload', {
   await using tier = await Tier.open()
   await using authority = await TestAuthority.start(tier)
   for (const name of ['a.test', 'b.test']) await authority.point(name, [1])
-  const [ip, root] = [tier.ip(1), await authority.root()]
+  const ip = tier.ip(1)
+  const root = await authority.root()
   const balancer = startBalancer(tier, 1, authority.settings, ['a.test'])
   await untilValid(balancer, 1)
   changeBalancer(balancer, balancerOf(tier, 1, ['b.test']))
@@ -109,7 +110,8 @@ async function saveCertificates(
 ): Promise<string> {
   const signingAlgorithm = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' }
   const makeKeys = () => crypto.subtle.generateKey(signingAlgorithm, true, ['sign', 'verify'])
-  const [rootKeys, keys] = [await makeKeys(), await makeKeys()]
+  const rootKeys = await makeKeys()
+  const keys = await makeKeys()
   const extensions = [new BasicConstraintsExtension(true)]
   const root = await X509CertificateGenerator.createSelfSigned(
     { name: 'CN=root', keys: rootKeys, signingAlgorithm, extensions },

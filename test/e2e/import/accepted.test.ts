@@ -51,7 +51,8 @@ test('HAProxy accepts every imported file, with one server in each pool', async 
 
 test('no setting that an import writes is reported as unused', async () => {
   await using tier = await Tier.open()
-  const [path, template] = [join(tier.directory, 'muster.yaml'), join(tier.directory, 'own.hbs')]
+  const path = join(tier.directory, 'muster.yaml')
+  const template = join(tier.directory, 'own.hbs')
   for (const file of CONFIGS) {
     const { template: source, pools = new Map() } = importFile(file, hostWith())
     if (source === undefined) continue
@@ -80,7 +81,8 @@ test('the table of server options lists every option that HAProxy knows, and whe
 
 test('an import lists all the lines that HAProxy rejects at once, and lists the pools when they are fixed', async () => {
   await using tier = await Tier.open()
-  const [path, directory] = [join(tier.directory, 'old.cfg'), join(tier.directory, 'new')]
+  const path = join(tier.directory, 'old.cfg')
+  const directory = join(tier.directory, 'new')
   const importWith = (lines: string) => {
     const pg = 'listen pg\n  bind :5432\n  server main 10.0.0.3:5432'
     writeFileSync(
@@ -113,7 +115,8 @@ test("a dry run prints no secrets, and services from a supervisord.conf in a use
 
 test("HAProxy doesn't load a user-writable haproxy.cfg as root until the operator accepts it", async () => {
   await using tier = await Tier.open()
-  const [path, script] = [join(tier.directory, 'old.cfg'), join(tier.directory, 'a.lua')]
+  const path = join(tier.directory, 'old.cfg')
+  const script = join(tier.directory, 'a.lua')
   const proof = join(tier.directory, 'ran')
   writeFileSync(script, `io.open('${proof}', 'w'):close()`)
   const importWith = async (line: string, ...options: string[]) => {

@@ -23,7 +23,8 @@ function followLogs(tier: Tier, { socket }: TierAgent) {
   const options = ['-f', '--all-hosts', '--since', '1h', '-o', 'json', '--socket', socket]
   const { child } = tier.run('follower', [process.execPath, MUSTER, 'logs', 'web', ...options])
   const lines: HostLine[] = []
-  let [rest, messages] = ['', '']
+  let rest = ''
+  let messages = ''
   child.stdout?.on('data', (chunk: Buffer) => {
     const texts = (rest + chunk.toString()).split('\n')
     rest = texts.pop() ?? ''

@@ -40,7 +40,8 @@ const untilUp = ({ process }: TierAgent) => process.untilOutput('the agent is up
 
 test('apply adds and changes a log sink, and no line is lost when the agent is killed or stopped', async () => {
   await using tier = await Tier.open()
-  const [first, second] = [join(tier.directory, 'first.json'), join(tier.directory, 'second.json')]
+  const first = join(tier.directory, 'first.json')
+  const second = join(tier.directory, 'second.json')
   let agent = tier.muster('n1', 1, { services })
   const shipTo = async (file: string | undefined) => {
     const path = join(agent.directory, 'muster.yaml')
@@ -93,7 +94,8 @@ test('an agent that stops while its log sink is down reports how much is unsent,
 
 test('balancer.access_log writes each request to a file, and apply can switch to another file', async () => {
   await using tier = await Tier.open()
-  const [first, second] = [join(tier.directory, 'first.log'), join(tier.directory, 'second.log')]
+  const first = join(tier.directory, 'first.log')
+  const second = join(tier.directory, 'second.log')
   const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK, { access_log: first })
   tier.backend('web-2', 2)
   await untilReady(balancer, ['web-2'])

@@ -118,7 +118,8 @@ test('the generated muster.yaml serves a static site, and an API whose data stay
       .replace(/^ +hosts: .*\n/m, ''),
   )
   fleet.commit('shop', 'v2')
-  let [count, isOver] = [1, false]
+  let count = 1
+  let isOver = false
   const write = async () => {
     for (let isLast = false; !isLast; count++) {
       isLast = isOver
@@ -218,7 +219,8 @@ test('the generated muster.yaml is based on the files that a deploy sends (P31)'
 
 test("if two hosts wrote the same files, one host's files stay in use and the other's are saved in a snapshot", async () => {
   await using fleet = await DeployTier.open([1, 2])
-  const [a, b] = [fleet.destination(1), fleet.destination(2)]
+  const a = fleet.destination(1)
+  const b = fleet.destination(2)
   const web = { command: 'mkdir -p store; echo a >store/notes.db; exec node server.js', domains: '*' }
   const files = {
     'server.js':

@@ -31,7 +31,8 @@ function withMigration(tier: Tier, script: string, more: object = {}) {
 
 test.concurrent('a deploy runs the migration once before any service starts, and starts nothing if the migration fails', async () => {
   await using tier = await Tier.open()
-  const [first, second] = [await start(tier, 1), await start(tier, 2)]
+  const first = await start(tier, 1)
+  const second = await start(tier, 2)
 
   const broken = 'echo adding a column; echo "Error: table is locked" >&2; exit 3'
   const failed = await runDeploy([second, first], withMigration(tier, broken))
@@ -57,7 +58,8 @@ test.concurrent("Ctrl-C stops a migration, but killing the agent doesn't", {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
-  const [first, second] = [await start(tier, 1), await start(tier, 2)]
+  const first = await start(tier, 1)
+  const second = await start(tier, 2)
   const endless = withMigration(tier, ENDLESS)
 
   const interrupted = await beginDeploy([second, first], endless)

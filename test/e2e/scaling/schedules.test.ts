@@ -73,7 +73,8 @@ test.concurrent(
       () => alertOn(second),
       alert => /had not finished/.test(alert?.description ?? ''),
     )
-    const [count, held] = [runsIn(tier).length, await lastRunOn(second)]
+    const count = runsIn(tier).length
+    const held = await lastRunOn(second)
     const [lost, survivor] = held?.host === first.name ? [first, second] : [second, first]
     await tier.signal(lost.name, 'KILL')
     await until(() => runsIn(tier).length > count)

@@ -11,7 +11,8 @@ import { eventually, until } from '../../harness/wait.ts'
 
 test('a surplus worker can finish its job unless someone asks for a stop, after which doctor suggests raising stop.timeout', async () => {
   await using tier = await Tier.open()
-  const [lines, done] = [join(tier.directory, 'lines'), join(tier.directory, 'done')]
+  const lines = join(tier.directory, 'lines')
+  const done = join(tier.directory, 'done')
   const finish = `echo signal >> ${lines}; until rm ${done}; do sleep 0.1; done 2>&-; echo done >> ${lines}; exit`
   const command = `trap '${finish}' TERM; echo start >> ${lines}; while :; do sleep 0.1; done`
   const jobs = { command, scale: 2, stop: { timeout: '200ms' } }

@@ -83,7 +83,8 @@ async function untilAlert({ socket }: TierAgent, reason: string): Promise<string
 test('only the load balancer and the host itself reach a server, until the setting that doctor suggests lets a neighbor in', async () => {
   await using site = await openSite()
   const { tier, machines, on, connect, server } = site
-  const [ip, ip6] = [tier.ip(2), machines.network.ip6(2)]
+  const ip = tier.ip(2)
+  const ip6 = machines.network.ip6(2)
   const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   const host = site.startHost({
     services: {

@@ -28,11 +28,14 @@ let tier: Tier
 let lb: TierAgent
 let web: TierAgent
 /** The URLs of the dashboard, of the load balancer's `api.listen`, and of the server's `api.listen`. */
-let [page, api, otherHost] = ['', '', '']
+let page = ''
+let api = ''
+let otherHost = ''
 
 beforeAll(async () => {
   tier = await Tier.open()
-  const [ip, pem] = [tier.ip(1), join(tier.directory, 'site.pem')]
+  const ip = tier.ip(1)
+  const pem = join(tier.directory, 'site.pem')
   ;[page, api, otherHost] = [`http://${ip}:7375`, `http://${ip}:7374`, `http://${tier.ip(2)}:7374`]
   const newKey = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-nodes', '-keyout', pem]
   await tier.exec('openssl', 'req', '-x509', ...newKey, '-out', pem, '-subj', `/CN=${HOST}`)
@@ -128,7 +131,8 @@ test('a key from another host is refused, and a host without the dashboard says 
 })
 
 test('each role is limited to its own endpoints, and no key gives access to configuration, certificates or keys', async () => {
-  const [operator, viewer] = [await keyFor(lb, page), await keyFor(lb, page, 'viewer')]
+  const operator = await keyFor(lb, page)
+  const viewer = await keyFor(lb, page, 'viewer')
   const metrics = /credentials: "(\w+)"/.exec(await tier.ask(lb, 'dashboard', '--metrics'))?.[1] ?? ''
   for (const path of ['/v1/report', '/v1/why', '/v1/logs?service=web&node=web-1']) {
     expect(await statusOf(page + path, { key: viewer }), path).toBe(200)
@@ -146,7 +150,8 @@ test('each role is limited to its own endpoints, and no key gives access to conf
 })
 
 test("each action is in the history once under the name of the key's user, even if it was refused", async () => {
-  const [key, viewer] = [await keyFor(lb, page), await keyFor(lb, page, 'viewer', 'wall')]
+  const key = await keyFor(lb, page)
+  const viewer = await keyFor(lb, page, 'viewer', 'wall')
   const act = (method: string, path: string) => statusOf(`${page}/v1/${path}&user=eve`, { method, key })
   expect(await statusOf(`${page}/v1/drain?server=web-1`, { method: 'POST', key: viewer })).toBe(403)
   expect(await act('POST', 'drain?server=web-1')).toBe(409) // refused because this is the pool's last server
@@ -192,7 +197,8 @@ test("hundreds of idle connections without a key don't lock out a user who has a
 })
 
 test('revoking a key closes its event stream, and other keys keep working', async () => {
-  const [key, other] = [await keyFor(lb, page, 'viewer', 'bob'), await keyFor(lb, page)]
+  const key = await keyFor(lb, page, 'viewer', 'bob')
+  const other = await keyFor(lb, page)
   const stream = await open(`${page}/v1/stream`, { key })
   expect(String(await once(stream, 'data'))).toMatch(/^event: report\ndata: \{/)
   const ended = text(stream).catch(() => 'cut off')
@@ -203,7 +209,8 @@ test('revoking a key closes its event stream, and other keys keep working', asyn
 })
 
 test("keys survive an agent restart but still expire, and the next agent starts even if the dashboard's port is taken", async () => {
-  const [key, old] = [await keyFor(lb, page), await keyFor(lb, page, 'operator', 'yesterday')]
+  const key = await keyFor(lb, page)
+  const old = await keyFor(lb, page, 'operator', 'yesterday')
   const events = text(await open(`${page}/v1/stream`, { key }))
   await apiRequest(lb.socket, 'POST /v1/handover')
   expect(await events).toMatch(/event: bye\ndata: \{"why":"handover"\}\n\n$/)

@@ -74,7 +74,8 @@ test('an agent refuses to start in a directory that belongs to another user', as
 
 test("commands use a muster directory in /tmp as the run directory only if it contains the agent's socket", async () => {
   await using tier = await Tier.open()
-  const [standard, own] = [join(tier.directory, 'run'), join(tier.directory, 'muster')]
+  const standard = join(tier.directory, 'run')
+  const own = join(tier.directory, 'muster')
   mkdirSync(own)
   expect(defaultRunDir(standard, own)).toBe(standard)
   writeFileSync(join(own, 'agent.sock'), '')

@@ -127,11 +127,9 @@ asRoot(
   async () => {
     await using tier = await Tier.open()
     const app = appDirectory(tier)
-    const [envFile, secret, path] = [
-      `${app}/.env`,
-      `${tier.directory}/secret`,
-      `${tier.directory}/m.yaml`,
-    ]
+    const envFile = `${app}/.env`
+    const secret = `${tier.directory}/secret`
+    const path = `${tier.directory}/m.yaml`
     writeFileSync(secret, 'TOKEN=of-root\n', { mode: 0o600 })
     const input = { files: [{ kind: 'file', path }] } as const
     const load = (service: object) => {
@@ -216,7 +214,8 @@ asRoot(
 
 test('a restart rereads env_file, and the plan names the file and the environment variables that changed', async () => {
   await using tier = await Tier.open()
-  const [envFile, seen] = [join(tier.directory, '.env'), join(tier.directory, 'seen')]
+  const envFile = join(tier.directory, '.env')
+  const seen = join(tier.directory, 'seen')
   writeFileSync(envFile, 'TOKEN=first\nOLD=1\n')
   const web = { command: `echo "$TOKEN $OLD$NEW" >>${seen}; exec sleep 600`, env_file: envFile }
   const agent = tier.muster('web-1', 1, { services: { web } })

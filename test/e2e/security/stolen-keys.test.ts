@@ -19,7 +19,10 @@ import { askPeer } from '../../support/ask-peer.ts'
 
 const NAME = 'shop.example.test'
 const keyOf = (byte: number) => Buffer.alloc(32, byte).toString('base64')
-const [CLUSTER, BALANCER, NEW_CLUSTER, NEW_BALANCER] = [keyOf(1), keyOf(2), keyOf(3), keyOf(4)]
+const CLUSTER = keyOf(1)
+const BALANCER = keyOf(2)
+const NEW_CLUSTER = keyOf(3)
+const NEW_BALANCER = keyOf(4)
 const cluster = { encrypt: CLUSTER, profile: 'local' }
 
 function startHttps(tier: Tier, authority: TestAuthority): TierAgent {

@@ -45,7 +45,8 @@ class Cluster {
   }
 
   addHost(): TierAgent {
-    const [name, host] = [`host-${this.hosts.length + 1}`, this.hosts.length + 2]
+    const name = `host-${this.hosts.length + 1}`
+    const host = this.hosts.length + 2
     const { web } = this.tier.services(name, host) as { web: { env: object } }
     const env = { ...web.env, PORT: undefined }
     const agent = this.tier.muster(name, host, {
@@ -88,7 +89,8 @@ class Cluster {
    * lowest count.
    */
   countServing(): () => Promise<number> {
-    let [fewest, isOver] = [Number.POSITIVE_INFINITY, false]
+    let fewest = Number.POSITIVE_INFINITY
+    let isOver = false
     const count = async () => {
       fewest = Math.min(fewest, (await readyIn(this.lb)).length)
     }
@@ -171,7 +173,8 @@ test('a restart replaces all replicas, starts the new ones first, and handles a 
   const fleet = new Cluster(tier, 3, { scale: 2 })
   await fleet.untilServing(2)
   fleet.putVersion('v2')
-  const [load, fewestServing] = [loadOn(tier), fleet.countServing()]
+  const load = loadOn(tier)
+  const fewestServing = fleet.countServing()
 
   const output = await tier.ask(fleet.lb, ...RESTART)
   expect(await fewestServing()).toBe(2)

@@ -57,7 +57,8 @@ interface Load {
 function startUsers(sites: readonly string[]): Load {
   const failed: string[] = []
   const posted: string[] = []
-  let [sent, isOver] = [0, false]
+  let sent = 0
+  let isOver = false
   const user = async (host: string, name: string, isSticky: boolean) => {
     const agent = new Agent({ keepAlive: isSticky })
     let cookie: string | undefined
@@ -155,7 +156,8 @@ async function standUp(tier: Tier, cluster: object, stop: object) {
 
 test('a rolling replacement of applications that die immediately on SIGTERM loses no request, even for sticky users', async () => {
   await using tier = await Tier.open()
-  const [cluster, stop] = [{ profile: 'local' }, { drain: '700ms' }]
+  const cluster = { profile: 'local' }
+  const stop = { drain: '700ms' }
   const { balancers, backends } = await standUp(tier, cluster, stop)
   const load = startUsers(BALANCERS.map(host => tier.ip(host)))
   for (const host of BACKENDS) {
@@ -174,7 +176,8 @@ test('a stopping server names a frozen load balancer and waits for it until the 
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
-  const [cluster, stop] = [{ profile: 'wan' }, { drain: '8s' }] // a frozen member counts as alive for 18 s
+  const cluster = { profile: 'wan' }
+  const stop = { drain: '8s' } // a frozen member counts as alive for 18 s
   const { balancers, backends } = await standUp(tier, cluster, stop)
   const [first, second, third] = balancers as [TierAgent, TierAgent, TierAgent]
   const haproxy = (await third.status()).balancer?.haproxy.pid as number

@@ -20,7 +20,8 @@ const TEXTS = [
 
 /** Returns a number at an edge: of a data type, or of the limits that rise with the clock. */
 export function extremeNumber(random: Random, min = 0, max = Number.MAX_SAFE_INTEGER): number {
-  const [ms, seconds] = [Date.now(), Math.floor(Date.now() / 1_000)]
+  const ms = Date.now()
+  const seconds = Math.floor(Date.now() / 1_000)
   const moving = [ms, seconds, ms + CENTURY_MS, seconds + CENTURY_MS / 1_000, 2 ** 30 + seconds - 1]
   const numbers = [min, 0, 1, 2, 200, 2 ** 31, 2 ** 32 - 1, max - 1, max, ...moving]
   return Math.max(min, Math.min(max, chosen(numbers, random)))

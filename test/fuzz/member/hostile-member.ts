@@ -186,7 +186,9 @@ export class HostileMember implements AsyncDisposable {
 
   #message(): PacketMessage {
     const { random, address } = this.#config
-    const [node, from, ltime] = [this.#name(), this.#name(), extremeNumber(random)]
+    const node = this.#name()
+    const from = this.#name()
+    const ltime = extremeNumber(random)
     const incarnation = extremeNumber(random, 0, 2 ** 32 - 1)
     const payload = Buffer.from(extremeText(random, 400))
     const query = (name: string, body: Uint8Array) => {

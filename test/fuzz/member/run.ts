@@ -113,7 +113,9 @@ async function watch(agent: TierAgent, { seconds, signal }: AttackConfig) {
   void agent.process.exited.then(() => (hasEnded = true))
   const pid = pidOf(agent)
   const firstMib = await memoryMibOf(pid)
-  let [silenceMs, wallMsMax, mibMax] = [0, 0, firstMib]
+  let silenceMs = 0
+  let wallMsMax = 0
+  let mibMax = firstMib
   let readSilence: ReturnType<typeof timeSilence> | undefined
   const look = async () => {
     readSilence ??= timeSilence(pid)

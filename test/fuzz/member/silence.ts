@@ -12,9 +12,11 @@ export const SILENCE_MS_MAX = 4_000
  * computed, was blocked or was stopped. If the kernel keeps no such numbers, it equals `wallMs`
  */
 export function timeSilence(pid: number): () => { wallMs: number; ownMs: number } {
-  const [before, startMs] = [timesOf(pid), performance.now()]
+  const before = timesOf(pid)
+  const startMs = performance.now()
   return () => {
-    const [wallMs, after] = [performance.now() - startMs, timesOf(pid)]
+    const wallMs = performance.now() - startMs
+    const after = timesOf(pid)
     // Both processes can wait at once, and that time is subtracted twice. The CPU time counts in any case.
     const queuedMs = Math.max(0, after.queuedMs - before.queuedMs)
     const ownMs = Math.max(after.cpuMs - before.cpuMs, wallMs - queuedMs)

@@ -26,7 +26,8 @@ export interface HookOutcome {
 const STEPS = 8
 const FAULTS_MAX = 2
 /** All waits end within the first time. Nothing may move in the second. */
-const [SETTLE_MS, REST_MS] = [70_000, 25_000]
+const SETTLE_MS = 70_000
+const REST_MS = 25_000
 
 /** Begins or repairs one fault at a time, and judges each move that follows. @param print gets a line for each event */
 export async function runHook(seed: number, print?: (line: string) => void): Promise<HookOutcome> {
@@ -78,7 +79,8 @@ class Judge {
     const isWhole = () => site.reaches(host, other) && site.reaches(other, host)
     const wasSeen =
       site.reaches(other, host, true) || site.reaches(host, other) || site.reaches(other, host)
-    const [startMs, wasWhole] = [site.clock.nowMs(), isWhole()]
+    const startMs = site.clock.nowMs()
+    const wasWhole = isWhole()
     site.toggle(host, kind)
     const hasClosedPort = BALANCERS.some(each => site.has(each, 'closed'))
     const boots = kind === 'dead' && !site.has(host, kind)

@@ -170,10 +170,8 @@ export class HookSite {
       ports: () => ({ httpPort: 80 }),
       wake: () => pass(),
     }
-    const [detector, portChecks] = [
-      new PartitionDetector(balancer.others, deps),
-      new PortChecks(balancer.others, deps),
-    ]
+    const detector = new PartitionDetector(balancer.others, deps)
+    const portChecks = new PortChecks(balancer.others, deps)
     const failover = new HookFailover(balancer.add(ip, undefined, clock.nowMs()), {
       ...deps,
       clock,
@@ -226,7 +224,8 @@ export class HookSite {
     const loop = () => {
       if (!isRunning()) return
       for (const host of this.hosts) {
-        const [works, last] = [this.reaches(name, host), seen.get(host)]
+        const works = this.reaches(name, host)
+        const last = seen.get(host)
         const isNoticed = last
           ? last.isUp === works || clock.nowMs() - last.atMs > NOTICE_MS / (works ? 2 : 1)
           : works

@@ -17,7 +17,8 @@ interface Ended {
  */
 function sim(args: readonly string[], interruptAt?: string): Promise<Ended> {
   const child = spawn(process.execPath, [...SIM, ...args])
-  let [out, told] = ['', '']
+  let out = ''
+  let told = ''
   child.stdout.on('data', (chunk: Buffer) => void (out += chunk.toString()))
   child.stderr.on('data', (chunk: Buffer) => {
     told += chunk.toString()

@@ -174,7 +174,8 @@ export class Host {
     const { timeoutMs = 5_000, signal } = options
     const travel = (from: Host, target: Host, arrive: () => void) => {
       if (from === target) return arrive()
-      const [out, into] = [from.faults, target.faults]
+      const out = from.faults
+      const into = target.faults
       if (out.cut + out.mute + into.cut + into.deaf > 0) return
       const isLossy = out.lossy + into.lossy > 0
       for (let copies = isLossy ? random.below(3) : 1; copies > 0; copies--)

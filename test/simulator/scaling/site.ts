@@ -70,7 +70,10 @@ export function runSite(run: SiteRun, scalerFor: (replicas: number) => Scaler): 
   const site = new Site(run, first)
   const scaler = scalerFor(first)
   const seconds = run.trace.seconds - WARM_UP_SECONDS
-  let [number, direction, turns, replicaSeconds] = [first, 0, 0, 0]
+  let number = first
+  let direction = 0
+  let turns = 0
+  let replicaSeconds = 0
   for (let second = 0; second < run.trace.seconds; second++) {
     const wanted = withinLimits(scaler(site.serve(second)))
     site.scaleTo(wanted, second + 1)

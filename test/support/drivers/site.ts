@@ -20,7 +20,8 @@ export async function siteWith(
   sharesAddress = false,
 ) {
   const directory = temporaryDirectory()
-  const [port, tlsPort] = [freshPort(), freshPort()]
+  const port = freshPort()
+  const tlsPort = freshPort()
   const tls = { bind: `${SITE_IP}:${tlsPort}`, certificates: certificateIn(directory) }
   const www = { bind: `${SITE_IP}:${port}`, tls, pool: 'web', ...given.frontends?.['www'] }
   const accessLog = join(directory, 'access.log')

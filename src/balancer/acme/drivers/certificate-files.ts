@@ -101,7 +101,8 @@ export class CertificateFiles {
    */
   read(hosts: readonly string[], log: Log) {
     return inBatches(hosts, async host => {
-      const [pemPath, attemptPath] = [this.pemPath(host), this.#attemptPath(host)]
+      const pemPath = this.pemPath(host)
+      const attemptPath = this.#attemptPath(host)
       const stamp = await readChangeStamp(pemPath)
       const certificate = await readOrMoveAside(pemPath, text => readCertificate(host, text), log)
       if (certificate !== undefined) this.#saved.set(pemPath, { text: certificate.pem, stamp })

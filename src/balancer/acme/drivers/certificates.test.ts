@@ -163,7 +163,8 @@ test('a load balancer does not copy a certificate that is corrupted, is for anot
 
 test('a load balancer does not copy a certificate that no known authority signed, and the event log says so', async () => {
   const good = await orderCertificate(requestFor(HOST), ORDER_DEPS, NEVER)
-  const [certificate, key] = [join(tier.directory, 'forged.crt'), join(tier.directory, 'forged.key')]
+  const certificate = join(tier.directory, 'forged.crt')
+  const key = join(tier.directory, 'forged.key')
   await tier.exec(
     'openssl',
     'req',

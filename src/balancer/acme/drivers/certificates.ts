@@ -370,7 +370,8 @@ export class Certificates {
     const { node, clock } = this.#deps
     if (this.#localProblem !== undefined) return { ...this.#localProblem, by: node }
     if (!state.isDue(clock.wallMs())) return undefined
-    const [problem, wait] = [state.problem(node), this.#waits.get(state.host)]
+    const problem = state.problem(node)
+    const wait = this.#waits.get(state.host)
     const untilMs = Math.max(state.nextOrderMs(node), wait?.untilMs ?? 0)
     const retryInMs = Math.max(0, untilMs - clock.wallMs())
     if (problem !== undefined) return { ...problem, retryInMs }
@@ -632,7 +633,8 @@ export class Certificates {
         ? {}
         : await selfCheck(state.host, thumbprint, clock, AbortSignal.any([signal]))
       this.#selfChecking.delete(state)
-      const [isFirst, wasLikelyToFail] = [state.selfCheckAtMs === undefined, state.isLikelyToFail]
+      const isFirst = state.selfCheckAtMs === undefined
+      const wasLikelyToFail = state.isLikelyToFail
       state.recordSelfCheck(result, clock.wallMs())
       const isNews = state.isLikelyToFail
         ? isFirst && this.#selfChecking.size === 0
@@ -669,7 +671,8 @@ export class Certificates {
     const { files, clock, log, node } = this.#deps
     const { host, certificate: replaces } = state
     const settings = this.#settings
-    const [limits, applicant] = [this.#limits, this.#toApplicant(state)]
+    const limits = this.#limits
+    const applicant = this.#toApplicant(state)
     const attempt = state.beginAttempt(node, clock.wallMs())
     const onOrder = async (order: OrderAttempt['order']) => {
       attempt.order = order

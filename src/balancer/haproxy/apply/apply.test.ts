@@ -247,7 +247,8 @@ test('the cookie key and the entries of maps and ACLs are changed without a relo
 test('a certificate is replaced without a reload, and a file without a certificate is refused', async () => {
   const made = await rig()
   const directory = dirname(made.config.configPath)
-  const [template, pem] = [join(directory, 't.hbs'), join(directory, 'site.pem')]
+  const template = join(directory, 't.hbs')
+  const pem = join(directory, 'site.pem')
   await writeFile(template, classicTemplate({ bind: `127.0.21.1:${made.port} ssl crt ${pem}` }))
   await writeFile(pem, certificate(directory, 'first.example'))
   const balancer = await started({ ...made, start: () => rigWith(made, template) })
@@ -267,7 +268,8 @@ test('a certificate is replaced without a reload, and a file without a certifica
 test('a new certificate needs a reload only if the configuration has no `stats socket`', async () => {
   const made = await rig({ reloadSpacingMs: 1 })
   const directory = dirname(made.config.configPath)
-  const [template, pem] = [join(directory, 't.hbs'), join(directory, 'site.pem')]
+  const template = join(directory, 't.hbs')
+  const pem = join(directory, 'site.pem')
   const full = classicTemplate({ bind: `127.0.21.1:${made.port} ssl crt ${pem}` })
   await writeFile(template, full.replace(/^ *stats socket.*\n/m, ''))
   await writeFile(pem, certificate(directory, 'first.example'))
@@ -369,7 +371,8 @@ test('the status lists drift that was kept, until an apply reverts it', async ()
 test('with `drift: adopt`, a server that was manually put into maintenance stays there when another server joins', async () => {
   const made = await rig({ drift: 'adopt' })
   const balancer = await started(made)
-  const [a, b] = [await web('127.0.21.2'), await web('127.0.21.3')]
+  const a = await web('127.0.21.2')
+  const b = await web('127.0.21.3')
   const states = () => balancer.status().pools[0]?.servers.map(({ state }) => state) ?? []
   balancer.setServers([a.server])
   await until(() => states()[0] === 'ready')
@@ -385,7 +388,8 @@ test('with `drift: adopt`, a server that was manually put into maintenance stays
 test("a drain takes effect even if the server's weight was changed outside Muster", async () => {
   const made = await rig({ drift: 'adopt' })
   const balancer = await started(made)
-  const [a, b] = [await web('127.0.21.2'), await web('127.0.21.3')]
+  const a = await web('127.0.21.2')
+  const b = await web('127.0.21.3')
   balancer.setServers([a.server, b.server])
   await until(
     () => balancer.status().pools[0]?.servers.filter(({ state }) => state === 'ready').length === 2,
@@ -416,7 +420,8 @@ test("a drain takes effect even if the server's weight was changed outside Muste
 test('a server that is repeatedly put into maintenance by hand is left there for a while, and does not count as flapping', async () => {
   const made = await rig()
   const balancer = await started(made)
-  const [a, b] = [await web('127.0.21.2'), await web('127.0.21.3')]
+  const a = await web('127.0.21.2')
+  const b = await web('127.0.21.3')
   balancer.setServers([a.server, b.server])
   await until(
     () => balancer.status().pools[0]?.servers.filter(({ state }) => state === 'ready').length === 2,
@@ -531,7 +536,8 @@ async function rigWith(made: Rig, template: string): Promise<Balancer> {
 
 /** Creates a self-signed certificate, and returns it together with its key as PEM. */
 function certificate(directory: string, name: string): string {
-  const [key, crt] = [join(directory, 'new.key'), join(directory, 'new.crt')]
+  const key = join(directory, 'new.key')
+  const crt = join(directory, 'new.crt')
   const wanted = [
     '-newkey',
     'ec',
@@ -625,7 +631,8 @@ test('with a custom template that uses slots, members join and leave without a r
   await writeFile(template, lines)
   const own = await rig({ ...made.config, template: { path: template } }, { port: made.port })
   const first = await started(own)
-  const [a, b] = [await web('127.0.21.2'), await web('127.0.21.3')]
+  const a = await web('127.0.21.2')
+  const b = await web('127.0.21.3')
   first.setServers([a.server, b.server])
   const ready = (balancer: Balancer) =>
     (balancer.status().pools[0]?.servers ?? [])
@@ -649,7 +656,8 @@ test('with a custom template that uses slots, members join and leave without a r
 test('a server that is withdrawn while a reload is pending also gets no traffic after the reload', async () => {
   const made = await rig({ reloadSpacingMs: 1, pools: poolsOf({ web: { sticky: { key: 'first' } } }) })
   const balancer = await started(made)
-  const [a, b] = [await web('127.0.194.2'), await web('127.0.194.3')]
+  const a = await web('127.0.194.2')
+  const b = await web('127.0.194.3')
   balancer.setServers([a.server, b.server])
   await until(
     () => balancer.status().pools[0]?.servers.filter(({ state }) => state === 'ready').length === 2,
@@ -682,7 +690,9 @@ test.each(['adopt', 'restore'] as const)(
     const made = await rig({ reloadSpacingMs: 1, drift })
     const balancer = await started(made)
     const receipts = receiptsOf(balancer)
-    const [a, b, c] = [await web('127.0.194.2'), await web('127.0.194.3'), await web('127.0.194.4')]
+    const a = await web('127.0.194.2')
+    const b = await web('127.0.194.3')
+    const c = await web('127.0.194.4')
     const isReady = (count: number) =>
       until(
         () =>
@@ -767,7 +777,8 @@ test('a reload after an unknown reply from HAProxy keeps all drains, and is not 
   )
   const balancer = await started(made)
   const receipts = receiptsOf(balancer)
-  const [a, b] = [await web('127.0.194.2'), await web('127.0.194.3')]
+  const a = await web('127.0.194.2')
+  const b = await web('127.0.194.3')
   balancer.setServers([a.server, b.server])
   await until(
     () => balancer.status().pools[0]?.servers.filter(({ state }) => state === 'ready').length === 2,
@@ -805,7 +816,8 @@ test('an edited file is saved and replaced even if HAProxy has already loaded it
 test("a withdrawn server is taken out of rotation even if HAProxy's configuration file cannot be read or replaced", async () => {
   const made = await rig()
   const balancer = await started(made)
-  const [a, b] = [await web('127.0.194.2'), await web('127.0.194.3')]
+  const a = await web('127.0.194.2')
+  const b = await web('127.0.194.3')
   balancer.setServers([a.server, b.server])
   await until(
     () => balancer.status().pools[0]?.servers.filter(({ state }) => state === 'ready').length === 2,
@@ -825,7 +837,8 @@ test("a withdrawn server is taken out of rotation even if HAProxy's configuratio
 
 test('a template may have a `program` section, and files named in that section are not read as ACLs', async () => {
   const made = await rig({ reloadSpacingMs: 1 })
-  const [template, list] = [join(made.config.runDir, 't.hbs'), join(made.config.runDir, 'side.list')]
+  const template = join(made.config.runDir, 't.hbs')
+  const list = join(made.config.runDir, 'side.list')
   await writeFile(list, 'a\nb\n')
   const exposed = 'global\n.if version_atleast(3.2)\n  expose-deprecated-directives\n.endif\n'
   const text = classicTemplate({ bind: `127.0.194.1:${made.port}` }).replace('global\n', exposed)
@@ -838,7 +851,8 @@ test('a template may have a `program` section, and files named in that section a
 test('a server that is withdrawn while a reload is pending gets its own receipt, with the commands and causes', async () => {
   const made = await rig({ template: 'named', reloadSpacingMs: 1 })
   const balancer = await started(made)
-  const [a, b] = [await web('127.0.194.2'), await web('127.0.194.3')]
+  const a = await web('127.0.194.2')
+  const b = await web('127.0.194.3')
   balancer.setServers([a.server, b.server])
   await until(
     () => balancer.status().pools[0]?.servers.filter(({ state }) => state === 'ready').length === 2,
@@ -872,7 +886,8 @@ test('a server that is withdrawn while a reload is pending gets its own receipt,
 test('with `drift: adopt`, a manual change to a server is kept when other servers join, until an operator runs apply', async () => {
   const made = await rig({ drift: 'adopt' })
   const balancer = await started(made)
-  const [a, b] = [await web('127.0.21.2'), await web('127.0.21.3')]
+  const a = await web('127.0.21.2')
+  const b = await web('127.0.21.3')
   balancer.setServers([a.server])
   const ready = () =>
     balancer.status().pools[0]?.servers.filter(({ state }) => state === 'ready').length

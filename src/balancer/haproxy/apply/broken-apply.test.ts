@@ -89,7 +89,9 @@ async function world(template: 'slots' | 'named'): Promise<World> {
     const pids = [made.haproxyProcess.pid, balancer.status().haproxy.workerPid]
     for (const pid of pids) if (pid !== undefined) endProcess(pid)
   }
-  const [a, b, c] = [await web('127.0.21.2'), await web('127.0.21.3'), await web('127.0.21.4')]
+  const a = await web('127.0.21.2')
+  const b = await web('127.0.21.3')
+  const c = await web('127.0.21.4')
   return { made, balancer, control, servers: [a.server, b.server, c.server] }
 }
 

@@ -113,7 +113,8 @@ export class ConnectionLimits {
     { spanMs, servers, pools }: ConnectionSample,
     settings: Readonly<Record<string, LimitSettings>>,
   ): boolean {
-    const [workerless, overflows] = [this.#workerless, this.#overflows]
+    const workerless = this.#workerless
+    const overflows = this.#overflows
     this.#workerless = new Map()
     this.#overflows = new Map()
     const sentBefore = this.#sent.size
@@ -252,7 +253,8 @@ function updateOverflowLimit(
     return { slots: Math.ceil(slots), bestRate: before?.bestRate ?? 0, ageMs: 0, calmMs: 0 }
   }
   if (before === undefined) return undefined
-  const [ageMs, calmMs] = [before.ageMs + spanMs, queued > 0 ? 0 : before.calmMs + spanMs]
+  const ageMs = before.ageMs + spanMs
+  const calmMs = queued > 0 ? 0 : before.calmMs + spanMs
   if (calmMs >= OVERFLOW_CALM_MS || ageMs >= OVERFLOW_MS_MAX) return undefined
   const rate = (responses * 1_000) / spanMs
   // Also raise the limit if there were no responses at all, because long-polling requests may be

@@ -46,7 +46,8 @@ export class FloodWatch {
       const [busiest] = poolServers
         .filter(({ responses }) => responses > 0)
         .sort((a, b) => countPendingRequests(b) - countPendingRequests(a))
-      const [settings, address] = [pools[pool], parseHostPort(busiest?.address ?? '', 0)]
+      const settings = pools[pool]
+      const address = parseHostPort(busiest?.address ?? '', 0)
       if (
         settings === undefined ||
         address === undefined ||

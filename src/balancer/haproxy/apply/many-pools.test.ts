@@ -23,7 +23,8 @@ async function start(morePools = {}) {
   const pools = poolsOf({ web: {}, api: {}, a: {}, b: {}, c: {}, d: {}, ...morePools })
   const { config, port, start } = await rig({ pools }, { clock })
   const balancer = await start()
-  const [old, next] = [(await web('127.0.21.2')).server, (await web('127.0.21.3')).server]
+  const old = (await web('127.0.21.2')).server
+  const next = (await web('127.0.21.3')).server
   const setServers = async (...servers: WantedServer[]) => {
     balancer.setServers([{ ...old, pool: 'api' }, ...servers])
     const all = () => balancer.status().pools.flatMap(pool => pool.servers)

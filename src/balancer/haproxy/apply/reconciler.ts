@@ -275,7 +275,8 @@ export class Reconciler {
    */
   async run(signal: AbortSignal): Promise<number> {
     const { clock } = this.#deps
-    const [countBefore, fullPassMs] = [this.commandCount, this.#nextFullPassMs]
+    const countBefore = this.commandCount
+    const fullPassMs = this.#nextFullPassMs
     this.#nextFullPassMs = Number.NEGATIVE_INFINITY // so that a full pass follows if this one fails
     const partialPassResultMs =
       clock.nowMs() < fullPassMs ? await this.#runForChangedPools() : undefined
@@ -853,7 +854,8 @@ function hasServerChanged(
   before: Observation | undefined,
   now: Pick<Observation, 'servers'>,
 ): boolean {
-  const [old, server] = [before?.servers.get(key), now.servers.get(key)]
+  const old = before?.servers.get(key)
+  const server = now.servers.get(key)
   if (old === undefined || server === undefined) return false
   return old.admin !== server.admin || old.weight !== server.weight
 }

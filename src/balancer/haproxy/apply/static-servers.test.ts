@@ -41,11 +41,9 @@ test('a static server is listed only once when its host joins, and drains with t
     reloadSpacingMs: 1,
     ...settingsOf({ pools: { web: {}, api: {} }, frontends: { www: { bind: ':80', pool: 'web' } } }),
   })
-  const [page, second, other] = [
-    await web('127.0.21.41'),
-    await web('127.0.21.41'),
-    await web('127.0.21.42'),
-  ]
+  const page = await web('127.0.21.41')
+  const second = await web('127.0.21.41')
+  const other = await web('127.0.21.42')
   const path = join(made.config.runDir, 'own.hbs')
   await writeFile(path, template(made.port, page.server.port, second.server.port))
   Object.assign(made.config, { template: { path } })
@@ -117,7 +115,8 @@ async function balancerWith(lines: string) {
 test.for(['server parked ADDRESS check disabled', 'default-server disabled\n  server parked ADDRESS'])(
   'a static server stays disabled when its host joins, until the template no longer says: %s',
   async lines => {
-    const [old, parked] = [await web('127.0.21.44'), await web('127.0.21.45')]
+    const old = await web('127.0.21.44')
+    const parked = await web('127.0.21.45')
     const own = `  server old 127.0.21.44:${old.server.port}\n  ${lines}`
     const {
       path,

@@ -130,7 +130,8 @@ export function checkProtections(
       ['max_request_body'],
       'cannot be used with "protocol: h2", because gRPC calls don\'t declare their length',
     )
-  const [domains, redirected] = [pool.domains ?? [], pool.redirect_from ?? []]
+  const domains = pool.domains ?? []
+  const redirected = pool.redirect_from ?? []
   if (redirected.length > 0 && /[*/]/.test((domains[0] ?? '*').replace(PLAIN_HTTP_PREFIX, '')))
     report(
       ['redirect_from'],

@@ -165,7 +165,8 @@ export function readNotableClients(
       addressCount: Number(/\bused:(\d+)/.exec(table)?.[1] ?? 0),
     }
     const info = await session.command('show info')
-    const [used = 0, max = 0] = [parseInfoNumber(info, 'CurrConns'), parseInfoNumber(info, 'Maxconn')]
+    const used = parseInfoNumber(info, 'CurrConns') ?? 0
+    const max = parseInfoNumber(info, 'Maxconn') ?? 0
     // Allow a 5% margin, because the per-address limit can hold the number of connections just below
     // `NEARLY_FULL`.
     if (max === 0 || used < max * NEARLY_FULL * 0.95) return { full: undefined, ...known }
@@ -340,7 +341,8 @@ export function createServingPoolsQuery(sockets: Sockets, clock: Clock): QuerySe
 export function parseWorkerInfo(
   info: string,
 ): { readonly pid: number; readonly ageMs: number } | undefined {
-  const [pid, seconds] = [parseInfoNumber(info, 'Pid'), parseInfoNumber(info, 'Uptime_sec')]
+  const pid = parseInfoNumber(info, 'Pid')
+  const seconds = parseInfoNumber(info, 'Uptime_sec')
   return pid === undefined || seconds === undefined ? undefined : { pid, ageMs: seconds * 1_000 }
 }
 

@@ -200,7 +200,8 @@ test.each(['slots', 'named'] as const)(
       frontends: frontendsOf({ www: { bind: `${IP}:${port}`, pool: 'web' } }),
     })
     const balancer = await start()
-    let [isDying, broken] = [false, 0]
+    let isDying = false
+    let broken = 0
     const used = new WeakSet<Socket>()
     const asking: ServerResponse[] = []
     const { server } = await ledgerServer('127.0.182.36', response => {
@@ -564,7 +565,8 @@ test('if a server accepts a request but closes without responding, a GET is retr
   const silent = await ledgerServer('127.0.196.34', response => void response.destroy())
   const good = await ledgerServer('127.0.196.35')
   const addressOf = ({ server }: typeof good) => `${server.ip}:${server.port}`
-  let [addresses, looks] = [[addressOf(silent)], 0]
+  let addresses = [addressOf(silent)]
+  let looks = 0
   const { from } = await passing(() => (looks++, addresses))
   expect(await from({ method: 'POST', path: '/a', body: 'x' })).toMatchObject({ status: 502 })
   expect(await from({ path: '/b' })).toMatchObject({ status: 502 })

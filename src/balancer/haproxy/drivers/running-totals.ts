@@ -137,7 +137,8 @@ export class RunningTotals {
    * another thread takes too long to write one.
    */
   #warnOfDroppedLogs(info: string): void {
-    const [pid = 0, dropped = 0] = [parseInfoNumber(info, 'Pid'), parseInfoNumber(info, 'DroppedLogs')]
+    const pid = parseInfoNumber(info, 'Pid') ?? 0
+    const dropped = parseInfoNumber(info, 'DroppedLogs') ?? 0
     const lines = dropped - (pid === this.#warned.pid ? this.#warned.dropped : 0)
     const atMs = this.#options.clock.nowMs()
     if (lines <= 0 || atMs < this.#warned.atMs + WARNING_PAUSE_MS) return
@@ -189,7 +190,8 @@ export class RunningTotals {
     last.refused = Math.max(refused, last.refused)
     if (this.#workers.size > WORKERS_KEPT) this.#workers.delete(this.#workers.keys().next().value)
     for (const now of backends) {
-      const [before, total] = [last.backends.get(now.backend), this.#totals.get(now.backend)]
+      const before = last.backends.get(now.backend)
+      const total = this.#totals.get(now.backend)
       const sums = buildSums(name => (total?.[name] ?? 0) + now[name] - (before?.[name] ?? 0))
       this.#totals.set(now.backend, sums)
       last.backends.set(now.backend, now)

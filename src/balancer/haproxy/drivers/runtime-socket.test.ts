@@ -69,7 +69,8 @@ test('all waiting commands fail if HAProxy closes the connection', async () => {
     else socket.end('half a repl')
   })
   const session = await open()
-  const [first, second] = [session.command('show info'), session.command('show stat')]
+  const first = session.command('show info')
+  const second = session.command('show stat')
   await expect(first).rejects.toThrow('closed the connection')
   await expect(second).rejects.toThrow('closed the connection')
   await expect(session.command('show info')).rejects.toThrow(RuntimeSocketError)

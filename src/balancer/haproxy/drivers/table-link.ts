@@ -28,7 +28,10 @@ const HANDSHAKE_OK = '200\n'
  * Every message starts with a class and a type. These constants are the control class, followed by
  * three of its message types.
  */
-const [CONTROL, RESYNC_REQUEST, RESYNC_FINISHED, RESYNC_PARTIAL] = [0, 0, 1, 2]
+const CONTROL = 0
+const RESYNC_REQUEST = 0
+const RESYNC_FINISHED = 1
+const RESYNC_PARTIAL = 2
 /** Messages with this type or a higher one have a length and a body. */
 const TYPE_WITH_BODY = 128
 /**
@@ -67,7 +70,8 @@ export function linkTables(
   { socketPath, number }: { readonly socketPath: string; readonly number: number },
   clock: Clock,
 ): TableLink {
-  const [learned, ended] = [deferred<void>(), deferred<void>()]
+  const learned = deferred<void>()
+  const ended = deferred<void>()
   let resync: Timer | undefined
   let greeting = ''
   let hasReceivedData = false

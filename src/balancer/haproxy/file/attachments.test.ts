@@ -119,7 +119,8 @@ test('a pipe or a device is not read', async () => {
 test('a certificate in a directory is replaced without a reload', async () => {
   const made = await rig()
   const own = dirname(made.config.configPath)
-  const [certificates, template] = [join(own, 'certificates'), join(own, 't.hbs')]
+  const certificates = join(own, 'certificates')
+  const template = join(own, 't.hbs')
   const pem = join(certificates, 'site.pem')
   await mkdir(certificates)
   await writeFile(pem, certificate(own, 'first.example'))
@@ -137,7 +138,8 @@ test('a certificate in a directory is replaced without a reload', async () => {
 test('HAProxy gets a new certificate chain even if the chain changed while no agent was running', async () => {
   const made = await rig()
   const own = dirname(made.config.configPath)
-  const [template, pem] = [join(own, 't.hbs'), join(own, 'site.pem')]
+  const template = join(own, 't.hbs')
+  const pem = join(own, 'site.pem')
   const [leaf, first, second] = ['leaf', 'first', 'second'].map(name =>
     certificate(own, `${name}.example`),
   ) as [string, string, string]
@@ -255,7 +257,8 @@ function bodyOf(pem: string): string {
 const ORDER = { actor: 'operator', causes: [] }
 
 function certificate(own: string, name: string): string {
-  const [key, crt] = [join(own, `${name}.key`), join(own, `${name}.crt`)]
+  const key = join(own, `${name}.key`)
+  const crt = join(own, `${name}.crt`)
   const words = [
     'req',
     '-x509',

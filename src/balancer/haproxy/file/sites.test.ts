@@ -103,7 +103,8 @@ test('the first route that matches the host and path selects the pool, and witho
     serverIn('shop', '127.0.182.12'),
     serverIn('rest', '127.0.182.13'),
   ])
-  const [port, bare] = [freshPort(), freshPort()]
+  const port = freshPort()
+  const bare = freshPort()
   const routes = [
     { host: ['www.example.org', '*.example.net'], path: '/api', pool: 'api' },
     { host: ['*.example.org'], pool: 'shop' },
@@ -212,7 +213,8 @@ function certificateFor(name: string): string {
 
 test('each domain gets its own certificate, and a request without TLS is redirected to HTTPS', async () => {
   const server = await serverIn('web', '127.0.182.14')
-  const [port, secure] = [freshPort(), freshPort()]
+  const port = freshPort()
+  const secure = freshPort()
   const certificates = [certificateFor('a.example.org'), certificateFor('b.example.org')]
   const tls = { bind: `${SITE}:${secure}`, certificates, min_version: '1.3' as const }
   await site({
@@ -258,7 +260,8 @@ test("a TCP pool forwards bytes, and passes on the client's address with the PRO
     })
     socket.on('error', () => undefined)
   })
-  const [port, own] = [freshPort(), freshPort()]
+  const port = freshPort()
+  const own = freshPort()
   await new Promise<void>(listening => backend.listen(own, '127.0.182.15', listening))
   endings.push(async () => void backend.close())
   const pg: WantedServer = {
@@ -312,7 +315,8 @@ test("an extra line that sets X-Forwarded-Proto overrides Muster's value, for ex
 })
 
 test('with server_tls, only servers with a certificate from a trusted CA get requests', async () => {
-  const [own, foreign] = [certificateFor('web.internal'), certificateFor('web.internal')]
+  const own = certificateFor('web.internal')
+  const foreign = certificateFor('web.internal')
   const pem = readFileSync(own)
   const http = createHttps({ cert: pem, key: pem }, (asked, response) =>
     response.end(String(asked.headers['x-forwarded-for'])),
@@ -330,7 +334,8 @@ test('with server_tls, only servers with a certificate from a trusted CA get req
     state: 'ready',
     liveness: 'alive',
   })
-  const [good, bad] = [freshPort(), freshPort()]
+  const good = freshPort()
+  const bad = freshPort()
   const poolOf = (ca: string) => ({
     server_tls: { verify: 'required' as const, ca },
     hold: { time: '0s' },

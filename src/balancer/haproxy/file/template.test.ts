@@ -214,10 +214,8 @@ test('a byte order mark at the start of a template is removed, because HAProxy r
 
 test('a reloaded template renders the same file, and is checked against the new configuration', async () => {
   const source = '{{#if data.color}}\n  {{data.color}}{{"literal"}}\n{{/if}}\n'
-  const [colored, other] = [
-    { ...config, data: { color: 'red' } },
-    { ...config, data: { size: 1 } },
-  ]
+  const colored = { ...config, data: { color: 'red' } }
+  const other = { ...config, data: { size: 1 } }
   for (let time = 0; time < 2; time++) {
     const render = await compileTemplate(source, 'own.hbs', colored)
     expect(render(buildTemplateData(colored, [], new Map(), 1000))).toBe('  red\n')

@@ -157,10 +157,8 @@ test('a server that is known to be down stays out of rotation after a reload tha
 
 test('a server that a reload will rename keeps its traffic until the reload', () => {
   const ready = { weight: 1, admin: 'ready', maxconn: undefined } as const
-  const [first, second] = [
-    { ip: '10.0.0.1', port: 3001 },
-    { ip: '10.0.0.1', port: 3000 },
-  ]
+  const first = { ip: '10.0.0.1', port: 3001 }
+  const second = { ip: '10.0.0.1', port: 3000 }
   const loaded = parseStructure('backend web\n server web-1 10.0.0.1:3001 check\n')
   const running = { loaded, servers: new Map([['web/web-1', { ...ready, ...first }]]) }
   const config = parseStructure(

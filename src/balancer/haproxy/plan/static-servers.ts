@@ -117,7 +117,8 @@ export class StaticServers {
     this.keys.add(key)
     this.#names.add(name)
     const valueOf = (option: string) => new RegExp(`(?:^| )${option} (\\S+)`).exec(rest)?.[1]
-    const [cookie, id] = [valueOf('cookie'), valueOf('id')]
+    const cookie = valueOf('cookie')
+    const id = valueOf('id')
     if (cookie !== undefined) this.#names.add(cookie)
     if (id !== undefined) this.ids.add(Number(id))
   }

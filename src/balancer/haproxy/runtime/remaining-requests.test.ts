@@ -62,7 +62,8 @@ test("the ages of sessions are read in all of HAProxy's units", () => {
 })
 
 test('the requests of two workers are summed, keeping the oldest and the most recent request of either worker', () => {
-  const [x, y] = [new Map([['x', 1]]), new Map([['y', 2]])]
+  const x = new Map([['x', 1]])
+  const y = new Map([['y', 2]])
   const a = {
     sessions: 1,
     agesMs: [5_000],

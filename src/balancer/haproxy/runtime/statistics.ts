@@ -370,7 +370,8 @@ function toServerStatistics(row: StatRow) {
 const NO_DURATION = '18446744073709551615'
 
 function toCheckResult(row: StatRow) {
-  const [code, tookMs] = [row('check_code'), row('check_duration')]
+  const code = row('check_code')
+  const tookMs = row('check_duration')
   return {
     /** HAProxy's name for the result, such as `L7OK`. Empty before the first check. */
     status: row('check_status').replace(/^\* /, ''), // The prefix `* ` means that a check is in progress.

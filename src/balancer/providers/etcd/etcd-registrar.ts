@@ -22,7 +22,8 @@ export const createEtcdRegistrar: CreateRegistrar = (place, context) => {
       const found = new Map(pairs.map(pair => [pair.key.toString().slice(prefix.length), pair]))
       for (const instance of instances) {
         lease ??= await client.grantLease(TTL_MS, signal)
-        const [name, value] = [toStoredName(instance.id), encodeInstance(instance)]
+        const name = toStoredName(instance.id)
+        const value = encodeInstance(instance)
         const pair = found.get(name)
         found.delete(name)
         // If the key belongs to the previous agent's lease, writing it moves it to this lease without

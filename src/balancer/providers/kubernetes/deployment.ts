@@ -100,7 +100,8 @@ export class DeploymentWorkload implements Workload {
       throw new Error(`namespace ${await this.#api.namespace()} has no service ${serviceName}`)
     const wanted = Object.entries(service.spec.selector ?? {})
     if (wanted.length === 0) throw new Error(`service ${serviceName} has no selector; set ${SETTING}`)
-    const [selector, nowMs] = [JSON.stringify(wanted), this.#clock.nowMs()]
+    const selector = JSON.stringify(wanted)
+    const nowMs = this.#clock.nowMs()
     if (this.#lastSearch?.selector === selector && nowMs - this.#lastSearch.atMs < SEARCH_EVERY_MS)
       return this.#lastSearch.name
     this.#lastSearch = undefined

@@ -144,9 +144,7 @@ async function readPem(item: KubeconfigEntry, key: string): Promise<string | und
 async function readAuthorizationHeader(user: KubeconfigEntry): Promise<string | undefined> {
   const token = await readToken(resolvePath(user, 'tokenFile'), getOptionalString(user, 'token'))
   if (token !== undefined) return `Bearer ${token}`
-  const [name, password = ''] = [
-    getOptionalString(user, 'username'),
-    getOptionalString(user, 'password'),
-  ]
+  const name = getOptionalString(user, 'username')
+  const password = getOptionalString(user, 'password') ?? ''
   return name && `Basic ${Buffer.from(`${name}:${password}`).toString('base64')}`
 }

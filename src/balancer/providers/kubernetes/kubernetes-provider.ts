@@ -86,7 +86,8 @@ class KubernetesRegistry implements Registry {
       yield { slices: [...slices.values()], isNewWatch: true }
       const timeoutSeconds =
         WATCH_SECONDS.min + this.#random.below(WATCH_SECONDS.max - WATCH_SECONDS.min + 1)
-      const [beganMs, query] = [this.#clock.nowMs(), { labelSelector, resourceVersion, timeoutSeconds }]
+      const beganMs = this.#clock.nowMs()
+      const query = { labelSelector, resourceVersion, timeoutSeconds }
       let hasAnswered = false
       for await (const events of this.#api.watch('endpointslices', query, Event, signal)) {
         for (const event of events) {

@@ -244,7 +244,9 @@ export class ZooKeeperClient {
 function parseMultiResult({ code, body }: ZooKeeperReply): number {
   if (code !== CODE.ok) return code
   for (;;) {
-    const [type, isDone] = [body.int(), body.flag(), body.int()]
+    const type = body.int()
+    const isDone = body.flag()
+    body.int() // the header's error code
     if (type !== -1 || isDone) return CODE.ok
     const stepCode = body.int()
     if (stepCode !== CODE.ok) return stepCode

@@ -57,7 +57,8 @@ class ZooKeeperRegistrar implements Registrar {
     const surplus = new Set(names?.filter(name => isInstanceIdOfNode(this.#node, name)))
     for (const instance of instances) {
       const name = toStoredName(instance.id)
-      const [path, data] = [`${this.#path}/${name}`, this.#encodeInstance(name, instance)]
+      const path = `${this.#path}/${name}`
+      const data = this.#encodeInstance(name, instance)
       const found = surplus.delete(name) ? await client.data(path) : undefined
       if (found === undefined) await client.createEphemeral(path, data)
       else if (!found.isOwn) await client.replaceEphemeral(path, data)

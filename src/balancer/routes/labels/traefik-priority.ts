@@ -108,14 +108,16 @@ function outranks(rival: RankedRoute, own: RankedRoute): boolean {
 
 /** Returns true if the load balancer could send requests to `route` that also match `rival`. */
 function canShadow(route: LabeledRoute, rival: LabeledRoute): boolean {
-  const [path, other] = [route.path ?? '', rival.path ?? '']
+  const path = route.path ?? ''
+  const other = rival.path ?? ''
   if (coversPath(other, path)) return !excludesPath(rival, path)
   return route.host !== rival.host && coversPath(path, other) && !excludesPath(route, other)
 }
 
 /** Returns the parts of `route` that don't overlap with `rival`. */
 function subtractRoute(route: LabeledRoute, rival: LabeledRoute): LabeledRoute[] {
-  const [path, other] = [route.path ?? '', rival.path ?? '']
+  const path = route.path ?? ''
+  const other = rival.path ?? ''
   const except = [...(route.except ?? []), other]
   const outside =
     coversPath(other, path) || except.length > EXCEPTIONS_MAX ? [] : [{ ...route, except }]

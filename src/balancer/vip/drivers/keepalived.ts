@@ -241,7 +241,8 @@ export class Keepalived {
     this.memory.text = text
     this.memory.instances = {}
     for (const instance of instances) {
-      const [name, json] = [toInstanceName(instance.ip), JSON.stringify(instance)]
+      const name = toInstanceName(instance.ip)
+      const json = JSON.stringify(instance)
       this.memory.instances[name] = { isArmed: instance.isArmed, state: before[name]?.state }
       if (this.#instanceJson.get(name) !== json) this.#changedAtMs.set(name, this.#deps.clock.nowMs())
       this.#instanceJson.set(name, json)

@@ -222,7 +222,8 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
    * that load balancer works, because it could be older than the polled report.
    */
   receiveReport(body: unknown): void {
-    const [{ others }, nowMs] = [this.#balancer, this.#deps.clock.nowMs()]
+    const { others } = this.#balancer
+    const nowMs = this.#deps.clock.nowMs()
     const { data } = report.safeParse(body)
     if (data === undefined || [this.#deps.node.name, ...others.reached(nowMs)].includes(data.node))
       return
@@ -368,7 +369,8 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
   }
 
   #checkMoveToSelf({ ip, isForced }: MoveRequest): MoveTarget | MoveRefusal {
-    const [address, to] = [this.#addresses.get(ip), this.#deps.node.name]
+    const address = this.#addresses.get(ip)
+    const to = this.#deps.node.name
     const notActive = {
       code: 'move-not-active',
       ip,
@@ -389,7 +391,8 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
    */
   async #moveToSelf(request: MoveRequest): Promise<MoveTarget> {
     const { ip, isForced } = request
-    const [address, target] = [this.#addresses.get(ip), this.#checkMoveToSelf(request)]
+    const address = this.#addresses.get(ip)
+    const target = this.#checkMoveToSelf(request)
     if ('code' in target) throw new MoveRefusedError(target)
     if (!(address instanceof HookedAddress)) return target
     const { hook } = address.failover
@@ -430,7 +433,8 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
     )
     const canWork = this.#host.problems.length === 0 && this.#state === 'running'
     for (const [ip, address] of this.#addresses) {
-      const [wanted, facts] = [decided.get(ip), addresses.get(ip)]
+      const wanted = decided.get(ip)
+      const facts = addresses.get(ip)
       if (wanted === undefined || facts === undefined) this.#remove(address)
       else address.apply(wanted, facts, canWork, nowMs)
     }

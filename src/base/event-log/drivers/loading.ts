@@ -62,7 +62,8 @@ async function loadNewest(segment: Segment | undefined): Promise<NewestSegment> 
 async function readNewest(segment: Segment): Promise<NewestSegment> {
   const pools = new Pools()
   const result = { ...EMPTY, lastIndex: segment.firstIndex - 1 }
-  let [minAt, maxAt] = [Number.POSITIVE_INFINITY, Number.NEGATIVE_INFINITY]
+  let minAt = Number.POSITIVE_INFINITY
+  let maxAt = Number.NEGATIVE_INFINITY
   let completeBytes = 0
   for await (const lines of readLines(segment.path))
     for (const { bytes, endOffset, isIncomplete } of lines) {

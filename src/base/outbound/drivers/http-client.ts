@@ -225,7 +225,8 @@ export class HttpClient {
         timedOutAfterMs = ms
         sent.destroy()
       })
-    const [connecting, answering] = [giveUpAfter(CONNECT_MS_MAX), giveUpAfter(timeoutMs)]
+    const connecting = giveUpAfter(CONNECT_MS_MAX)
+    const answering = giveUpAfter(timeoutMs)
     const abort = () => void sent.destroy()
     const close = () => {
       connecting.cancel()

@@ -52,7 +52,8 @@ export async function findLocalPortProblem(
 
 function mayBeThisHost(remoteIp: string, localIp: string): boolean {
   const plain = (ip: string) => canonicalIp(ip.replace(/%.*/, '')) ?? ip
-  const [remote, local] = [plain(remoteIp), plain(localIp)]
+  const remote = plain(remoteIp)
+  const local = plain(localIp)
   if (remote === local || /^127\.|^::1$/.test(remote)) return true
   const hostIps = Object.values(networkInterfaces()).flatMap((all = []) =>
     all.map(({ address }) => plain(address)),

@@ -46,7 +46,8 @@ test('the first write to a path removes the temporary files of killed processes,
 
 test("a temporary file with this process's PID is removed if it is older than the process", async () => {
   const directory = await mkdtemp(join(tmpdir(), 'atomic-'))
-  const [old, current] = [`file.${process.pid}-7.tmp`, `file.${process.pid}.tmp`]
+  const old = `file.${process.pid}-7.tmp`
+  const current = `file.${process.pid}.tmp`
   for (const name of [old, current]) await writeFile(join(directory, name), 'half of i')
   await utimes(join(directory, old), 1, 1)
   await removeLeftoverTemporaries(join(directory, 'file'))

@@ -92,7 +92,8 @@ export async function waitForLock(
  * different file in another mount namespace.
  */
 export function findLockHolders(path: string): number[] {
-  const [name, { dev, ino }] = [basename(realpathSync(path)), statSync(path)]
+  const name = basename(realpathSync(path))
+  const { dev, ino } = statSync(path)
   const isFile = (link: string) => {
     // Compare names first, because `stat` can hang on a network file system.
     if (basename(readlinkSync(link)) !== name) return false

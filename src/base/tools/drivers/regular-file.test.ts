@@ -7,7 +7,8 @@ import { readRegularFile } from './regular-file.ts'
 
 test('a pipe, a device, a directory and a file that is too large are refused at once, with the reason', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'rf-'))
-  const [pipe, text] = [join(directory, 'pipe'), join(directory, 'text')]
+  const pipe = join(directory, 'pipe')
+  const text = join(directory, 'text')
   execFileSync('mkfifo', [pipe])
   await writeFile(text, 'four')
   for (const path of [pipe, '/dev/zero', directory])

@@ -21,7 +21,8 @@ async function load(): Promise<Keys> {
 
 test("a link lasts 10 minutes, a viewer's key lasts 30 days, and a metrics key never expires", async () => {
   const first = await load()
-  const [early, late] = [await first.add('viewer', 'anna'), await first.add('viewer', 'anna')]
+  const early = await first.add('viewer', 'anna')
+  const late = await first.add('viewer', 'anna')
   const metrics = await first.add('metrics', 'anna')
   const keys = await load() // Simulates a restart of the agent.
   nowMs = 599_999

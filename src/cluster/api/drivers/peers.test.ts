@@ -57,7 +57,8 @@ test('an agent without the cluster key can neither send requests to another agen
 
 test('an open connection gets no response after its key was removed, unless its agent has the new key', async () => {
   await using scope = new Scope()
-  const [keys, honestKeys] = [[KEY], [KEY]]
+  const keys = [KEY]
+  const honestKeys = [KEY]
   const address = await startPeer(scope, keys)
   using thief = new PeerClient({ keys: [KEY] }, ALL_ROUTES, systemClock)
   using honest = new PeerClient({ keys: honestKeys }, ALL_ROUTES, systemClock)

@@ -99,7 +99,8 @@ export async function runBuild<T>(
   onBuilt: (directory: string) => Promise<T>,
 ): Promise<T> {
   const { application, layer, user, disk } = options
-  const [app, home] = [`${layer}/current/app`, `${layer}/current/home`]
+  const app = `${layer}/current/app`
+  const home = `${layer}/current/home`
   const scratch = [app, home, `${layer}/current/tmp`, `${layer}/data`]
   const result = `${layer}/result`
   await killApplicationProcesses(application, user, BUILD_LABEL) // left over from a deploy that was killed
@@ -165,7 +166,8 @@ function computeCacheKey({ entries }: LocalTree, commands: readonly BuildCommand
  */
 function linkCaches({ layer, user }: BuildOptions): void {
   for (const path of CACHES) {
-    const [link, cache] = [`${layer}/current/home/${path}`, `${layer}/current/caches/${path}`]
+    const link = `${layer}/current/home/${path}`
+    const cache = `${layer}/current/caches/${path}`
     for (const directory of [cache, posix.dirname(link)]) mkdirSync(directory, { recursive: true })
     chownSync(cache, user.uid, user.gid)
     symlinkSync(posix.relative(posix.dirname(link), cache), link)

@@ -13,7 +13,9 @@ import { HostFiles } from './host-files.ts'
 /** A user ID that no real user has. */
 const ID = 65_431
 const USER = { name: String(ID), uid: ID, gid: ID, groups: [ID], home: '/' }
-const [RUNNING, EARLIER, GONE] = ['a'.repeat(12), 'b'.repeat(12), 'c'.repeat(12)]
+const RUNNING = 'a'.repeat(12)
+const EARLIER = 'b'.repeat(12)
+const GONE = 'c'.repeat(12)
 
 afterEach(endAll)
 

@@ -116,7 +116,8 @@ export class HostState {
    *   fails in that case.
    */
   async files(fallbackStateDir?: string): Promise<HostFiles> {
-    const [application, socket] = [this.#application, this.#socket]
+    const application = this.#application
+    const socket = this.#socket
     if (this.#files !== undefined) return this.#files
     const { stateDir, dockerSocket } =
       fallbackStateDir === undefined
@@ -249,10 +250,8 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
   },
   async ownVolumes({ stateDir }, { host, application }) {
     const { data } = await host.files(stateDir)
-    const [{ volumes, deploy }, found] = [
-      readVolumes(data.stateDir, application),
-      await inspectVolumes(data, {}),
-    ]
+    const { volumes, deploy } = readVolumes(data.stateDir, application)
+    const found = await inspectVolumes(data, {})
     return {
       volumes: volumes.filter(
         each => each.deploy === deploy && found[each.name]?.hasFiles && !found[each.name]?.isLost,
@@ -443,7 +442,8 @@ async function store(request: RequestFor<'store'>, context: OperationContext): P
   const write = (part: Release) => writeFileAtomic(files.paths.release(id), JSON.stringify(part))
   const read = (name: string | undefined) =>
     name === undefined ? undefined : readReleaseIfAny(host.stateDir, application, name)
-  const [stored, running] = [read(id), read(host.application.complete[0]?.release)]
+  const stored = read(id)
+  const running = read(host.application.complete[0]?.release)
   const isReplaced = isPartialRelease(stored, host.isBalancer)
   const { deploy } = readVolumes(host.stateDir, application)
   if (stored === undefined || isReplaced) await write(release)
@@ -474,7 +474,8 @@ async function vacate(
   context: OperationContext,
 ): Promise<void> {
   const { signal, onLine } = context
-  const [files, { stateDir }] = [await context.host.files(), await fetchHostReport(context)]
+  const files = await context.host.files()
+  const { stateDir } = await fetchHostReport(context)
   const waitForStop = async (timeoutMs = Number.POSITIVE_INFINITY) => {
     const result = await poll(() => isStopped(context, stateDir), { pauseMs: 200, timeoutMs, signal })
     signal.throwIfAborted()

@@ -144,7 +144,8 @@ export class WritableLayers {
     for (const name of listNewestFirst(this.#paths.layers)) {
       const [, id] = LAYER.exec(name) ?? []
       if (id === undefined) continue
-      const [layer, link] = [this.#paths.layer(name), this.#paths.layer(id)]
+      const layer = this.#paths.layer(name)
+      const link = this.#paths.layer(id)
       const isLinked = existsSync(link) && basename(realpathSync(link)) === name
       const group = kept.includes(id) && existsSync(`${layer}/complete`) ? id : ''
       if ((isLinked && active.includes(id)) || gids.has(statSync(layer).gid)) continue

@@ -31,7 +31,8 @@ const OWNER = { uid: process.getuid?.() ?? 0, gid: process.getgid?.() ?? 0 }
 afterEach(endAll)
 
 function setUp() {
-  const [folder, stateDir] = [temporaryDirectory(), temporaryDirectory()]
+  const folder = temporaryDirectory()
+  const stateDir = temporaryDirectory()
   const paths = applicationPaths(stateDir, 'shop')
   mkdirSync(paths.trees, { recursive: true })
   const store = new TreeStore(paths, new Disk(stateDir))

@@ -64,7 +64,8 @@ export async function copyTree(
 ): Promise<number> {
   const list = await from.list()
   const batches = await to.begin(list)
-  let [bytes, next] = [list.length, 0]
+  let bytes = list.length
+  let next = 0
   const copyBatches = async () => {
     for (let ranges = batches[next++]; ranges !== undefined; ranges = batches[next++]) {
       const data = await from.read(ranges)
@@ -162,7 +163,8 @@ export function selectEntries(all: readonly Entry[], paths: readonly string[], r
   const traversed = new Set<string>()
   const prefixes = paths.flatMap(path => {
     const names = path.split('/')
-    let [at, count] = ['.', 0]
+    let at = '.'
+    let count = 0
     for (let name = names.shift(); name !== undefined; name = names.shift()) {
       const next = posix.join(at, name)
       const target = links.get(next)

@@ -58,7 +58,8 @@ test('two nodes join each other over loopback, with and without encryption', asy
 })
 
 test('a program with the right key gets the list of members without joining', async () => {
-  const [key, otherKey] = [new Uint8Array(32).fill(7), new Uint8Array(32).fill(8)]
+  const key = new Uint8Array(32).fill(7)
+  const otherKey = new Uint8Array(32).fill(8)
   await using a = await start({ name: 'a', keyring: new Keyring([key]) })
   const ask = async (...keys: Uint8Array[]) => {
     const config = { keyring: new Keyring(keys), clock: systemClock, random: systemRandom }
@@ -153,7 +154,8 @@ test.runIf(isSerfHere || process.env.CI === 'true')(
     const updated = deferred<void>()
     // Serf cannot report a port that the kernel chose, so it gets an address that no other test uses.
     const serf = { ip: '127.0.79.46', port: 17946 }
-    const [gossip, rpc] = [`${serf.ip}:${serf.port}`, `${serf.ip}:17373`]
+    const gossip = `${serf.ip}:${serf.port}`
+    const rpc = `${serf.ip}:17373`
     const args = ['agent', '-node=serf-a', `-bind=${gossip}`, `-rpc-addr=${rpc}`, '-profile=local']
     const agent = spawn('serf', args, { stdio: ['ignore', 'pipe', 'inherit'] })
     const exited = once(agent, 'exit')

@@ -10,7 +10,9 @@ import {
 } from '../../../base/codec/index.ts'
 
 const { bool, emptyAsNil, int, omittable, optional, record, text, uint } = wire
-const [u8, u16, u32] = [uint(0xff), uint(0xffff), uint(0xffff_ffff)]
+const u8 = uint(0xff)
+const u16 = uint(0xffff)
+const u32 = uint(0xffff_ffff)
 /** Copies the bytes when decoding, so that a message does not keep its packet in memory. */
 const bytes: wire.WireType<Uint8Array> = {
   encode: value => value,

@@ -104,7 +104,8 @@ test('a node with a key refuses packets with an unknown key and packets without 
 })
 
 test('a packet is decrypted with any key of the keyring, not only the primary', () => {
-  const [old, fresh] = [random.bytes(16), random.bytes(32)]
+  const old = random.bytes(16)
+  const fresh = random.bytes(32)
   const [packet = NACK] = sealPacket([PING], { ...plain, keyring: new Keyring([old]) })
   expect(openPacket(packet, { keyring: new Keyring([fresh, old]) }).map(hex)).toEqual([hex(PING)])
 })

@@ -67,7 +67,8 @@ test('each recorded observation gives the same coordinate as in the real agent (
   )
   for (const [i, { coordinate_after }] of updates.entries()) {
     expect(coordinates.observe('peer', read(other as Written), unfiltered[i] as number)).toBe(true)
-    const [ours, theirs] = [flat(coordinates.own), flat(read(coordinate_after))]
+    const ours = flat(coordinates.own)
+    const theirs = flat(read(coordinate_after))
     for (const [at, value] of ours.entries())
       expect(Math.abs(value - (theirs[at] as number))).toBeLessThan(1e-15)
   }
@@ -88,7 +89,8 @@ function rawRtts(filtered: readonly number[], delays: readonly number[]): number
 }
 
 test('two nodes that start at the same place move apart until their distance equals the measured time', () => {
-  const [a, b] = [new Coordinates(seededRandom(1)), new Coordinates(seededRandom(2))]
+  const a = new Coordinates(seededRandom(1))
+  const b = new Coordinates(seededRandom(2))
   for (let i = 0; i < 200; i++) {
     a.observe('b', b.own, 0.08)
     b.observe('a', a.own, 0.08)

@@ -75,7 +75,8 @@ test('an intent that arrives before its member is applied when the member joins 
 })
 
 test("a node that learns of a leave from a peer's list asks the member, which refutes the leave if it has returned", () => {
-  const [a, b] = [core({}, ['b']), core({ name: 'b' }, ['b'])]
+  const a = core({}, ['b'])
+  const b = core({ name: 'b' }, ['b'])
   const clocks = { ltime: 42, eventLTime: 1, queryLTime: 1 }
   const left = { leftMembers: ['b'], statusLTimes: new Map([['b', 40]]), events: [] }
   const effects = a.mergeState(encodeSerfMessage({ type: 'pushPull', ...clocks, ...left }), false, 0)
@@ -125,7 +126,8 @@ test.each([2 ** 53 - 1, 2 ** 42])(
 test('a leave with the highest acceptable time can still be refuted, even if the member missed it at first', () => {
   let nowMs = 0
   const wallMs = () => nowMs
-  const [a, b] = [core({ wallMs }, ['b']), core({ wallMs, name: 'b' }, ['b'])]
+  const a = core({ wallMs }, ['b'])
+  const b = core({ wallMs, name: 'b' }, ['b'])
   send(a, { type: 'leave', ltime: 100 * 365 * 86_400_000, node: 'b', prune: true })
   expect(a.member('b')?.status).toBe('leaving')
   nowMs = 15_000
@@ -154,7 +156,8 @@ test("a node refutes a false leave about itself with a later join, even if the l
 })
 
 test('a leaving node tells some members directly, and they mark it as leaving without an event (Serf 5.3)', () => {
-  const [a, b] = [core({ name: 'self' }, ['b']), core({ name: 'b' }, ['self'])]
+  const a = core({ name: 'self' }, ['b'])
+  const b = core({ name: 'b' }, ['self'])
   a.state = 'leaving'
   const effects = a.broadcastLeave('self', 0, {
     prune: false,
@@ -213,7 +216,8 @@ test('a user event above the size limit is refused and does not change the clock
 })
 
 test('a push/pull transfers user events, clocks and members that left (Serf 11)', () => {
-  const [a, b] = [core({}, ['gone']), core({ name: 'other' }, ['gone'])]
+  const a = core({}, ['gone'])
+  const b = core({ name: 'other' }, ['gone'])
   a.events.send('deploy', Buffer.from('v1'), true)
   a.broadcastLeave('gone', 0, { prune: false, directTo: [], onTransmitted: () => {} })
   a.memberChanged('leave', member('gone'), 0)
@@ -224,7 +228,8 @@ test('a push/pull transfers user events, clocks and members that left (Serf 11)'
 })
 
 test('a leaving member stays leaving when a peer that heard of the leave at a later time sends its list', () => {
-  const [a, b] = [core({}, ['c']), core({ name: 'b' }, ['c'])]
+  const a = core({}, ['c'])
+  const b = core({ name: 'b' }, ['c'])
   send(a, { type: 'leave', ltime: 6, node: 'c', prune: false })
   send(b, { type: 'leave', ltime: 5, node: 'c', prune: false })
   b.mergeState(a.localState(), false, 0)
@@ -232,14 +237,16 @@ test('a leaving member stays leaving when a peer that heard of the leave at a la
 })
 
 test('a join with ignoreOldEvents does not deliver old user events', () => {
-  const [a, b] = [core(), core({ name: 'other' })]
+  const a = core()
+  const b = core({ name: 'other' })
   a.events.send('deploy', Buffer.from('v1'), true)
   b.ignoresOldEvents = true
   expect(b.mergeState(a.localState(), true, 0)).toEqual([])
 })
 
 test('a query that is sent both directly and by gossip is delivered only once', () => {
-  const [asker, answerer] = [core(), core({ name: 'other' })]
+  const asker = core()
+  const answerer = core({ name: 'other' })
   const { effects } = asker.queries.send({ name: 'load', directTo: ['other'] }, 0)
   const sent = effects.find(effect => effect.kind === 'send-until-acked')
   expect(sent?.nodes).toEqual(['other'])
@@ -249,7 +256,8 @@ test('a query that is sent both directly and by gossip is delivered only once', 
 })
 
 test('a member acknowledges a query, delivers it once and responds to it once (Serf 8)', () => {
-  const [asker, answerer] = [core(), core({ name: 'other' })]
+  const asker = core()
+  const answerer = core({ name: 'other' })
   const sent = asker.queries.send(
     { name: 'load', payload: Buffer.from('?'), wantAck: true, timeoutMs: 1000 },
     0,
@@ -286,7 +294,8 @@ test('a node responds to its own query without using the network, whatever addre
 })
 
 test("a member that does not match a query's filters gossips the query but does not respond (Serf 8.2)", () => {
-  const [asker, answerer] = [core(), core({ name: 'other' })]
+  const asker = core()
+  const answerer = core({ name: 'other' })
   asker.queries.send(
     { name: 'load', payload: new Uint8Array(0), filters: { nodes: ['x'] }, wantAck: true },
     0,
@@ -367,7 +376,8 @@ test('random bytes from a peer never cause an exception or change the member lis
 })
 
 test("an acknowledged ping updates the node's coordinate, and a reaped member loses its coordinate (Serf 16)", () => {
-  const [c, peer] = [core({ tombstoneTimeoutMs: 1000 }, ['a']), core()]
+  const c = core({ tombstoneTimeoutMs: 1000 }, ['a'])
+  const peer = core()
   expect(c.coordinate('self')).toEqual(peer.coordinate('self'))
   expect([c.coordinate('a'), c.coordinate('nobody')]).toEqual([undefined, undefined])
   expect(c.pingDone('a', 60, peer.ackPayload())).toEqual([])

@@ -133,7 +133,8 @@ test('a node that lost its name in a conflict comes back once the winner is gone
   tags: 'slow',
 }, async () => {
   const voter = await started('voter')
-  const [winner, loser] = [await started('twin'), await started('twin')]
+  const winner = await started('twin')
+  const loser = await started('twin')
   for (const twin of [winner, loser]) await twin.join([`127.0.0.1:${voter.boundPort}`])
   await until(() => loser.state() === 'shutdown')
   await loser.setTags({ role: 'late' })

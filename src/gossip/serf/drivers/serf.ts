@@ -247,7 +247,8 @@ export class Serf implements AsyncDisposable {
    * its old address.
    */
   async #confirmConflict(name: string, { ip, port }: Address, rival: Address): Promise<void> {
-    const [memberlist, unconfirmed] = [this.#memberlist, this.#unconfirmedConflicts]
+    const memberlist = this.#memberlist
+    const unconfirmed = this.#unconfirmedConflicts
     if (memberlist === undefined || unconfirmed.has(name) || unconfirmed.size >= CONFLICTS_MAX) return
     unconfirmed.add(name)
     const addresses = name === this.#config.name ? [rival] : [rival, { ip, port }]

@@ -74,7 +74,8 @@ function encodable(value: Decoded): MsgpackValue {
 test('recorded requests decode the same whether their bytes arrive one by one or all at once', () => {
   for (const { name, lines } of known) {
     const key = name.startsWith('auth') ? 'sekret' : ''
-    const [whole, bytewise] = [new RpcSession(key), new RpcSession(key)]
+    const whole = new RpcSession(key)
+    const bytewise = new RpcSession(key)
     for (const line of lines.filter(({ dir }) => dir === 'c>s')) {
       whole.receive(bytesOf(line))
       const stepsBytewise: SessionStep[] = []

@@ -162,7 +162,8 @@ class RecordedAgent implements RpcBackend {
     if (kind.startsWith('member-'))
       return { kind: kind as 'member-join', members: decodeMembers(record) }
     const name = textField(record, 'Name')
-    const [payload, ltime] = [bytesField(record, 'Payload'), uintField(record, 'LTime', 1e9)]
+    const payload = bytesField(record, 'Payload')
+    const ltime = uintField(record, 'LTime', 1e9)
     if (kind === 'user')
       return { kind: 'user', name, payload, ltime, coalesce: record.get('Coalesce') === true }
     const deadlineMs = this.nowMs + 1000

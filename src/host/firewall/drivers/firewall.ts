@@ -250,10 +250,8 @@ export class Firewall {
     this.#refused = parseSetElements(sets.join(''))
     const count = parseMetadataCounters(rules)
     if (count === this.#metadata.count && this.#metadata.applications.length === 0) return
-    const [refused, uids] = [
-      parseSetElements(await list(`list set ${this.#table} ${METADATA_SET}`)),
-      readLocalUsers(),
-    ]
+    const refused = parseSetElements(await list(`list set ${this.#table} ${METADATA_SET}`))
+    const uids = readLocalUsers()
     const applications = [...this.sources.users()].flatMap(([user, application]) =>
       refused.includes(String(uids.get(user))) ? application : [],
     )

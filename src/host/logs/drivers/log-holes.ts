@@ -14,7 +14,8 @@ const SCANNED_BYTES_MAX = 4 * 2 ** 20
  * Reading through it would take hours.
  */
 export function skipHole(fd: number, from: number, to: number): number {
-  const [block, zeros] = [Buffer.alloc(BLOCK_BYTES), Buffer.alloc(BLOCK_BYTES)]
+  const block = Buffer.alloc(BLOCK_BYTES)
+  const zeros = Buffer.alloc(BLOCK_BYTES)
   const isHole = (at: number) =>
     readSync(fd, block, 0, BLOCK_BYTES, at) === BLOCK_BYTES && block.equals(zeros)
   if (!isHole(from)) return from

@@ -90,7 +90,8 @@ export class LogTimes implements Disposable {
 
   /** Returns the index of the first record for which `isBefore` is false. Uses binary search. */
   find(isBefore: (record: LogTime) => boolean): number {
-    let [low, high] = [0, this.#count]
+    let low = 0
+    let high = this.#count
     while (low < high) {
       const middle = (low + high) >> 1
       if (isBefore(this.get(middle))) low = middle + 1

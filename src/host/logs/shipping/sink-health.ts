@@ -48,7 +48,8 @@ export class SinkHealth {
 
   status(): Pick<SinkStatus, 'shippedRecords' | 'rejected' | 'failure'> {
     const msSince = (atMs: number) => Math.round(this.#deps.clock.nowMs() - atMs)
-    const [rejected, failure] = [this.#rejected, this.#failure]
+    const rejected = this.#rejected
+    const failure = this.#failure
     return {
       shippedRecords: this.#shippedRecords,
       rejected: rejected && {

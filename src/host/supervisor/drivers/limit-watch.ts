@@ -46,7 +46,8 @@ export class LimitWatch {
   }
 
   #findNewRefusals() {
-    const [before, now] = [this.#refusals, hasSlices() ? readForkRefusals() : []]
+    const before = this.#refusals
+    const now = hasSlices() ? readForkRefusals() : []
     this.#refusals = new Map(now.map(({ group, count }) => [group, count]))
     return now
       .filter(({ group, count }) => before !== undefined && count > (before.get(group) ?? 0))

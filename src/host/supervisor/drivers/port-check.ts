@@ -120,7 +120,8 @@ export class PortCheck {
    * started, or is part of Docker.
    */
   #worksForInstance(pid: number): boolean {
-    const [main, other] = [readProcess(this.#pid), readProcess(pid)]
+    const main = readProcess(this.#pid)
+    const other = readProcess(pid)
     if (main === undefined || other === undefined || other.session === main.session) return true
     const isNewDaemon = other.parent === 1 && Number(other.startTime) >= Number(main.startTime)
     return isNewDaemon || DOCKER_PROGRAMS.includes(processName(pid))

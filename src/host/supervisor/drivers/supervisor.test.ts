@@ -795,7 +795,8 @@ test('a service that was removed from the configuration is stopped with its own 
 })
 
 test('a service whose port has changed keeps the old port until it can be drained', async () => {
-  const [old, next] = [await freePort(), await freePort()]
+  const old = await freePort()
+  const next = await freePort()
   const first = await supervise(listener('web', old))
   await reached(first, ({ state }) => state === 'ready')
   await first.detach()
@@ -1278,8 +1279,10 @@ test('an instance replaced for its memory use drains until it reaches its limit 
     return { gracePeriod: old.gracePeriod, next: await readyInstance(supervisor, name, id) }
   }
   for (const _ of [1, 2]) supervisor.addReplica('web')
-  const [a, b] = [await readyInstance(supervisor, 'web'), await readyInstance(supervisor, 'web.2')]
-  const [first, second] = [await replace('web', a), await replace('web.2', b)]
+  const a = await readyInstance(supervisor, 'web')
+  const b = await readyInstance(supervisor, 'web.2')
+  const first = await replace('web', a)
+  const second = await replace('web.2', b)
   supervisor.reportMemory(a, 99)
   expect([first.gracePeriod?.aborted, second.gracePeriod?.aborted]).toEqual([false, false])
   supervisor.reportMemory(a, 100)

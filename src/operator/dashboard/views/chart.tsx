@@ -23,7 +23,8 @@ interface Props {
 }
 
 /** The size of the SVG `viewBox`. */
-const [WIDTH, HEIGHT] = [1000, 100]
+const WIDTH = 1000
+const HEIGHT = 100
 
 /** The time that the user has selected in a chart. */
 const pointedMs = signal<number>()
@@ -44,7 +45,8 @@ const span = computed(() => {
  * is undefined if there is no data for that time.
  */
 export const pointed = computed(() => {
-  const [atMs, series] = [pointedMs.value ?? past.value?.atMs, charts.value.response?.series]
+  const atMs = pointedMs.value ?? past.value?.atMs
+  const series = charts.value.response?.series
   if (atMs === undefined || series === undefined) return undefined
   const point = series.points.find(point => point.atMs <= atMs && atMs < point.atMs + series.stepMs)
   return { point, time: formatMoment(point?.atMs ?? atMs, shouldShowDates()) }

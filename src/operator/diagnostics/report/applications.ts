@@ -249,10 +249,8 @@ export class ApplicationList {
     pools: readonly ReportPool[],
     responses: ReadonlyMap<string, HostFacts>,
   ): ReportService[] {
-    const [origin, hosts] = [
-      this.#readActiveRelease(applicationReport)?.origin,
-      this.#listHosts(applicationReport),
-    ]
+    const origin = this.#readActiveRelease(applicationReport)?.origin
+    const hosts = this.#listHosts(applicationReport)
     const schedules = this.#deps.schedules()
     return (origin?.services ?? []).map(({ name, variables = [], hosts: labels, written }) => {
       const fullName = toFullName(applicationReport.name, name)

@@ -8,7 +8,8 @@ import { VirtualClock } from '../../../../test/support/index.ts'
 import { alertWith } from '../../../../test/support/sample-facts.ts'
 import { type Notified, Notifier } from './notifier.ts'
 
-const [WEB, JOBS] = [alertWith('web', { errorLine: 'Error: no database' }), alertWith('jobs')]
+const WEB = alertWith('web', { errorLine: 'Error: no database' })
+const JOBS = alertWith('jobs')
 const EMPTY = alertWith('pool', {
   severity: 'critical',
   summary: 'Pool web has no server',

@@ -73,7 +73,8 @@ export class OtherBalancerViews {
 
   /** Returns the latest views of the other load balancers that are alive and responding. */
   views(): DatedBalancerView[] {
-    const [alive, unheard] = [listOtherBalancers(this.#deps.serf), this.listUnresponsive()]
+    const alive = listOtherBalancers(this.#deps.serf)
+    const unheard = this.listUnresponsive()
     return this.#lastViews().filter(
       ({ balancer }) => alive.includes(balancer) && !unheard.includes(balancer),
     )

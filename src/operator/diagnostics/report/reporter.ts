@@ -376,7 +376,8 @@ export class Reporter {
     this.#deps.traffic.setPools(pools)
     if (this.#watchers > 0) void this.#sendTraffic(areServersDue)
     this.#refreshRemoteFacts()
-    const [own, others] = [this.#ownView(), this.#others.views()]
+    const own = this.#ownView()
+    const others = this.#others.views()
     void this.#others.exchange(own)
     this.past.record(alerts)
     void this.notifier.update({

@@ -87,7 +87,8 @@ async function allOf(range: Range, ...counters: Counter[]) {
 }
 
 test('response times are computed over the requests of both load balancers, even if their clocks differ', async () => {
-  const [quick, slow] = [new Counter(), new Counter(MIDNIGHT_MS - 5 * MINUTE_MS)]
+  const quick = new Counter()
+  const slow = new Counter(MIDNIGHT_MS - 5 * MINUTE_MS)
   quick.count(MINUTE_MS, { rate: 90, ms: 20 })
   slow.count(MINUTE_MS, { rate: 10, ms: 900 })
 
@@ -108,7 +109,8 @@ test('response times are computed over the requests of both load balancers, even
 })
 
 test('killing an agent loses at most 10 s of metrics in each range, and its downtime shows as a gap rather than as 0', async () => {
-  const [killed, other] = [new Counter(), new Counter()]
+  const killed = new Counter()
+  const other = new Counter()
   killed.count(7 * MINUTE_MS + 5_000)
   await killed.kill(55_000)
   appendFileSync(join(killed.directory, '1h.jsonl'), `\n[${killed.wallMs},1000,0,[["we`)
@@ -197,7 +199,8 @@ test('metrics from a member are refused if they are malformed or contain control
 })
 
 test('the slowest paths from all load balancers are listed, slowest first', async () => {
-  const [first, second] = [new Counter(), new Counter()]
+  const first = new Counter()
+  const second = new Counter()
   const once = (path: string, ms: number) => ({ method: 'GET', path, count: 1, totalMs: ms, maxMs: ms })
   first.count(20_000, { slow: [once('/search', 300), once('/report', 1_000)] })
   second.count(20_000, { slow: [once('/report', 3_000)] })

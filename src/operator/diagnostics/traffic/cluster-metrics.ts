@@ -62,7 +62,8 @@ export function combineBalancerMetrics(query: MetricQuery, wallMs: number, all: 
  * ends, so `requests` is raised if necessary to be at least as large as each outcome count.
  */
 export function toRequestCounts(tally: Tally, windowMs: number): RequestCounts {
-  const [failed, clientErrors] = [Math.round(tally.failed), Math.round(tally.clientErrors)]
+  const failed = Math.round(tally.failed)
+  const clientErrors = Math.round(tally.clientErrors)
   const requests = Math.max(Math.round(tally.requests), failed, clientErrors)
   return { requests, failed, clientErrors, times: computeResponseTimes(tally, windowMs) }
 }

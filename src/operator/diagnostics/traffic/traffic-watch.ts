@@ -120,7 +120,8 @@ export class TrafficWatch {
   #selectWindow(pool: string, nowMs: number, requestsMin: number) {
     const samples: PoolSample[] = []
     const failing: { readonly atMs: number; readonly requestsSince: number }[] = []
-    let [begun, fromMs] = [0, 0]
+    let begun = 0
+    let fromMs = 0
     for (const { atMs, wallMs, spanMs, pools } of this.#samples) {
       if (nowMs - atMs >= WINDOW_MS.min && begun >= requestsMin) break
       const sample = pools.get(pool)
@@ -129,7 +130,8 @@ export class TrafficWatch {
       begun += sample?.requests ?? 0
       fromMs = wallMs - spanMs
     }
-    const [last, first] = [failing[0], failing.at(-1)]
+    const last = failing[0]
+    const first = failing.at(-1)
     const goesOn =
       last !== undefined &&
       first !== undefined &&

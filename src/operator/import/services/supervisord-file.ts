@@ -12,10 +12,12 @@ import { assertSupportedVariable, VARIABLE_NAME, type Variables } from './servic
  */
 export function parseIniLines({ path, text }: SourceFile): FileLine[] {
   const lines: FileLine[] = []
-  let [section, keyIndent] = ['', Number.POSITIVE_INFINITY]
+  let section = ''
+  let keyIndent = Number.POSITIVE_INFINITY
   for (const [index, raw] of text.split(/\r\n?|\n/).entries()) {
     const content = raw.replace(/(^|\s)[;#].*/s, '').trim()
-    const [indent, last] = [raw.search(/\S/), lines.at(-1)]
+    const indent = raw.search(/\S/)
+    const last = lines.at(-1)
     if (content === '') continue
     if (last !== undefined && indent > keyIndent) {
       lines[lines.length - 1] = { ...last, value: `${last.value}\n${content}` }

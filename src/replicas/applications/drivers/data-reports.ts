@@ -104,10 +104,8 @@ export class DataReports {
   listLocalVolumes(application: string, isQuick = false): Promise<StoredVolume[]> {
     const place = this.#requireDataPlace(application)
     return this.#shareSearch(`${application} ${isQuick}`, async () => {
-      const [signal, queue] = [
-        AbortSignal.timeout(chooseMeasureTimeoutMs(isQuick)),
-        new JobQueue(MEASURE_CONCURRENCY),
-      ]
+      const signal = AbortSignal.timeout(chooseMeasureTimeoutMs(isQuick))
+      const queue = new JobQueue(MEASURE_CONCURRENCY)
       const stored = await findStoredVolumes(place, place.serf.local().ip, signal)
       const describe = async ({
         directory,

@@ -89,7 +89,8 @@ export class DiskWatch {
    */
   async update(signal: AbortSignal): Promise<void> {
     const { share, unit, used } = readDiskUsage(this.#stateDir)
-    const [last, atMs] = [this.#lastMeasurement, this.#clock.nowMs()]
+    const last = this.#lastMeasurement
+    const atMs = this.#clock.nowMs()
     if (share < (last ? LOW_SPACE.ends : LOW_SPACE.begins)) this.#lastMeasurement = undefined
     else if (!last || atMs > last.atMs + RECOUNT.ms || Math.abs(share - last.share) > RECOUNT.share)
       this.#lastMeasurement = {
@@ -167,7 +168,8 @@ export class DiskWatch {
 function readDiskUsage(path: string): { unit: Unit; used: number; share: number; isFull: boolean } {
   try {
     const { blocks, bfree, bavail, bsize, files, ffree } = statfsSync(path)
-    const [used, free] = [(blocks - bfree) * bsize, bavail * bsize]
+    const used = (blocks - bfree) * bsize
+    const free = bavail * bsize
     const share = free < LOW_SPACE.freeBytes && used > 0 ? used / (used + free) : 0
     const isFull = free < 2 ** 20 && bavail < blocks / 100
     return files > 0 && 1 - ffree / files > share

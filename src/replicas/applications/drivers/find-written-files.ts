@@ -73,7 +73,8 @@ export async function findWrittenFiles(
       }),
       failure => ({ replica, paths: [], problem: messageOf(failure) }),
     )
-  const [release, layer] = [findLastRelease(place), findLastLayer(place)]
+  const release = findLastRelease(place)
+  const layer = findLastLayer(place)
   const searches = layer ? [summarize(PROCESSES, findLayerData(layer, release, named[PROCESSES]))] : []
   const images = Object.entries(release?.settings.services ?? {}).filter(([, { image }]) => image)
   const mayBePurged = release === undefined && Object.keys(named).some(name => name !== PROCESSES)

@@ -59,11 +59,9 @@ export class UsageMeter {
     this.#measured.set(application, measured)
     if (clock.nowMs() >= measured.countAtMs) void this.#measureDisk(application, measured)
     const sample = () => {
-      const [{ cpuMs, memoryBytes }, atMs, last] = [
-        readSliceUsage(application, this.#deps.memoryBytesOf),
-        clock.nowMs(),
-        measured.cpu,
-      ]
+      const { cpuMs, memoryBytes } = readSliceUsage(application, this.#deps.memoryBytesOf)
+      const atMs = clock.nowMs()
+      const last = measured.cpu
       const spanMs = atMs - (last?.atMs ?? -Infinity)
       if (cpuMs === undefined) return { memoryBytes }
       if (last === undefined || spanMs > CPU_SPAN_MS.max) measured.cpu = { atMs, cpuMs }

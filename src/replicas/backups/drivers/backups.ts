@@ -261,7 +261,8 @@ export class Backups {
   }
 
   *#listLateAlerts({ repository, tasks, settings, sinceMs }: Entry): Generator<BackupAlert> {
-    const [{ clock }, { application, catalog }] = [this.#deps, repository]
+    const { clock } = this.#deps
+    const { application, catalog } = repository
     if (clock.nowMs() < this.#startedAtMs + LATE_AFTER_START_MS) return
     for (const { kind, name, volume, intervalMs, untilMs } of tasks) {
       if (volume === undefined || kind === 'pull') continue
@@ -376,7 +377,8 @@ export class Backups {
     { repository: { application, catalog } }: Entry,
     { kind, name, volume, intervalMs, untilMs }: Task,
   ): boolean {
-    const [last, nowMs] = [catalog.runs[name], this.#deps.clock.wallMs()]
+    const last = catalog.runs[name]
+    const nowMs = this.#deps.clock.wallMs()
     if (kind === 'pull' && !this.#findLiveNode(volume?.ip)) return false
     if (volume === undefined || last?.failures) return isDue(last, intervalMs, nowMs)
     const isBehind =
@@ -449,7 +451,8 @@ export class Backups {
   ): Omit<Entry, 'stamp'> {
     const { stateDir, dockerSocket, serf, clock } = this.#deps
     const place = createDataPlace(stateDir, name, dockerSocket)
-    const [release, settings] = [readRunningRelease(stateDir, name), repository.readSettings()]
+    const release = readRunningRelease(stateDir, name)
+    const settings = repository.readSettings()
     const deps = {
       ...this.#deps,
       place,

@@ -72,7 +72,8 @@ export async function pullSnapshot(
   read: ReadPiece,
   signal: AbortSignal,
 ): Promise<void> {
-  const [secret, failed] = [`/${randomUUID()}/`, new AbortController()]
+  const secret = `/${randomUUID()}/`
+  const failed = new AbortController()
   const unauthenticated = new Set<Socket>()
   const server = createServer((request, response) => {
     if (!request.url?.startsWith(secret)) return void response.destroy()
@@ -110,7 +111,8 @@ async function respond(
   read: ReadPiece,
 ): Promise<void> {
   const [, first = 0, last = Infinity] = /^bytes=(\d+)-(\d+)?$/.exec(headers.range ?? '') ?? []
-  let [offset, end] = [Number(first), Number(last) + 1]
+  let offset = Number(first)
+  let end = Number(last) + 1
   do {
     const { size, base64 } = await read({ path, offset, length: Math.min(PIECE_BYTES, end - offset) })
     const data = Buffer.from(base64, 'base64')

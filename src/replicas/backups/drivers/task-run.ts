@@ -54,17 +54,18 @@ export class TaskRun {
    * @throws If the catalog can't be saved.
    */
   async run(task: Task): Promise<void> {
-    const [repository, clock, signal] = [this.#repository, this.#clock, this.#signal]
-    const [last, startMs, beginMs] = [
-      repository.catalog.runs[task.name],
-      Math.floor(clock.wallMs()),
-      clock.nowMs(),
-    ]
+    const repository = this.#repository
+    const clock = this.#clock
+    const signal = this.#signal
+    const last = repository.catalog.runs[task.name]
+    const startMs = Math.floor(clock.wallMs())
+    const beginMs = clock.nowMs()
     const startTimeout = (bytes: number) =>
       clock.after(Math.min(TIME_LIMIT.msMax, TIME_LIMIT.ms + bytes / TIME_LIMIT.bytesPerMs), () =>
         this.#timeout.abort(new Error('it took too long')),
       )
-    let [limit, digest] = [startTimeout(0), last?.digest]
+    let limit = startTimeout(0)
+    let digest = last?.digest
     let problem: Problem | undefined
     const expect = (bytes: number) => {
       limit.cancel()
@@ -90,7 +91,8 @@ export class TaskRun {
     }
     limit.cancel()
     if (!this.#cancelled.aborted) {
-      const [durationMs, failures] = [clock.nowMs() - beginMs, problem ? (last?.failures ?? 0) + 1 : 0]
+      const durationMs = clock.nowMs() - beginMs
+      const failures = problem ? (last?.failures ?? 0) + 1 : 0
       repository.catalog.runs[task.name] = {
         startMs,
         durationMs,

@@ -213,13 +213,12 @@ export class Tasks {
     { signal, extendTimeout: expect, withDiskLimit: withRoom }: RunContext,
   ): Promise<undefined> {
     const { peers, nodeAt, clock } = this.#deps
-    const [{ application }, node = volume.host, localSnapshot] = [
-      this.#repository,
-      nodeAt(volume.ip),
-      this.#latest(volume),
-    ]
+    const { application } = this.#repository
+    const node = nodeAt(volume.ip) ?? volume.host
+    const localSnapshot = this.#latest(volume)
     const { snapshots } = await peers.ask(node, 'GET /internal/backups', { application }, { signal })
-    const [remoteSnapshot, storedMs] = [findLatestBackup(snapshots, volume), Math.floor(clock.wallMs())]
+    const remoteSnapshot = findLatestBackup(snapshots, volume)
+    const storedMs = Math.floor(clock.wallMs())
     if (remoteSnapshot === undefined) return
     const { id, untilMs } = remoteSnapshot
     if (localSnapshot?.original === id) return void (localSnapshot.untilMs = untilMs)

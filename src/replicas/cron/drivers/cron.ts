@@ -248,7 +248,8 @@ export class Cron {
     for (const own of this.#localServices.values()) own.spec = undefined
     for (const spec of supervisor.wanted('configuration'))
       if (spec.schedule !== undefined) this.#getOrAddService(spec.name).spec = spec
-    const [hosts, wallMs] = [this.#groupHostsByService(), clock.wallMs()]
+    const hosts = this.#groupHostsByService()
+    const wallMs = clock.wallMs()
     const entries = new Map<string, Pick<Host, 'canRun' | 'nextMs' | 'startMs'>>()
     let pauseMs = this.#knowsCluster ? PAUSE_MS.max : this.#startedAtMs + JOIN_WAIT_MS - clock.nowMs()
     for (const [service, own] of this.#localServices) {
@@ -499,7 +500,8 @@ export class Cron {
    */
   #groupHostsByService(): ReadonlyMap<string, readonly Host[]> {
     const all = this.#deps.serf.members().flatMap(member => {
-      const [name, isAlive] = [member.name, member.status === 'alive']
+      const name = member.name
+      const isAlive = member.status === 'alive'
       const isCurrent = (service: string) =>
         (getCompletedDeployNumber(member, getApplicationPrefix(service)) ?? 0) >=
         this.#releases.getDeployNumber(service)

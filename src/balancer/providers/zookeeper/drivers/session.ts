@@ -96,7 +96,9 @@ export class Session {
   async start(): Promise<void> {
     const hello = [0, 0n, this.#options.timeoutMs, 0n, Buffer.alloc(16), false]
     const timeoutMs = await this.#send(undefined, hello, HANDSHAKE_MS_MAX, ({ body }) => {
-      const [version, timeoutMs, id] = [body.int(), body.int(), body.long()]
+      const version = body.int()
+      const timeoutMs = body.int()
+      const id = body.long()
       if (version !== 0 || timeoutMs <= 0 || id === 0n) throw new WireError('no session')
       this.id = id
       return timeoutMs
@@ -178,7 +180,9 @@ export class Session {
   #handleFrame(body: Reader): void {
     const [xid, , code] = this.id === 0n ? [undefined, 0n, 0] : [body.int(), body.long(), body.int()]
     if (xid === XID.event) {
-      const [, , path] = [body.int(), body.int(), body.text()] // the path follows the event's type and state
+      body.int() // the event type
+      body.int() // the connection state
+      const path = body.text() // the path follows the event's type and state
       this.#options.onEvent?.(path)
       return
     }

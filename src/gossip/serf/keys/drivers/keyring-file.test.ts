@@ -24,7 +24,8 @@ import { decodeSerfMessage, encodeSerfMessage, type QueryMessage } from '../../m
 import { handleKeyQuery } from './key-responses.ts'
 import { lastGoodKeyringPath, repairKeyringFile, writeKeyringFile } from './keyring-file.ts'
 
-const [ONE, TWO] = ['AAECAwQFBgcICQoLDA0ODw==', 'AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=']
+const ONE = 'AAECAwQFBgcICQoLDA0ODw=='
+const TWO = 'AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8='
 const raw = (key: string) => new Uint8Array(Buffer.from(key, 'base64'))
 const keysIn = (path: string) => (JSON.parse(readFileSync(path, 'utf8')) as string[]).map(raw)
 const modeOf = (path: string) => statSync(path).mode & 0o777
@@ -44,7 +45,8 @@ test('a keyring is written as Serf writes it, with the primary key first, and a 
 
 test('an existing keyring file keeps its permissions despite the umask, and a symbolic link stays a link', async () => {
   const base = directory()
-  const [real, path] = [join(base, 'real.json'), join(base, 'keys.json')]
+  const real = join(base, 'real.json')
+  const path = join(base, 'keys.json')
   writeFileSync(real, JSON.stringify([ONE]))
   symlinkSync(real, path)
   for (const mode of [0o400, 0o664, 0o666]) {
@@ -110,7 +112,8 @@ test('if the keyring file cannot be written, the response to the key query repor
 
 test('an agent saves a copy of the keyring when it starts, and restores a damaged file from it', async () => {
   const base = directory()
-  const [real, path] = [join(base, 'real.json'), join(base, 'keys.json')]
+  const real = join(base, 'real.json')
+  const path = join(base, 'keys.json')
   const written = JSON.stringify([ONE, TWO])
   writeFileSync(real, written)
   symlinkSync(real, path)

@@ -275,7 +275,8 @@ realTest(
   'our client works with a real Serf agent: members, tags, events, queries and leave',
   { tags: 'system' },
   async () => {
-    const [bind, rpc] = ['127.0.0.1:23946', loopback(23373)]
+    const bind = '127.0.0.1:23946'
+    const rpc = loopback(23373)
     const args = [
       'agent',
       '-node=real',

@@ -102,7 +102,8 @@ test('a monitor that stops reading loses lines after a megabyte, and receives ne
 
 test('a client that sends nothing for ten seconds is disconnected, and one that has sent its handshake is not', async () => {
   const { clock, dial } = await served()
-  const [silent, greeted] = [await dial(), await dial()]
+  const silent = await dial()
+  const greeted = await dial()
   const next = reader(greeted)
   greeted.write(request('handshake', 1, { Version: 1 }))
   expect(textField(await next(), 'Error')).toBe('')
@@ -181,8 +182,10 @@ test('the server accepts 256 of a thousand connections, closes the others and lo
 
 test("a client without the key gets Serf's error and is disconnected after ten seconds", async () => {
   const { clock, dial } = await served({}, { authKey: 'sekret' })
-  const [untrusted, friend] = [await dial(), await dial()]
-  const [next, nextForFriend] = [reader(untrusted), reader(friend)]
+  const untrusted = await dial()
+  const friend = await dial()
+  const next = reader(untrusted)
+  const nextForFriend = reader(friend)
   untrusted.write(
     Buffer.concat([handshake, request('members', 2), request('auth', 3, { AuthKey: 'wrong' })]),
   )
@@ -207,8 +210,10 @@ test('a stream that is not read uses limited memory, and other streams lose noth
     return () => void listeners.delete(listener)
   }
   const { logged, dial } = await served({ onEvent })
-  const [slow, quick] = [await dial(), await dial()]
-  const [slowNext, quickNext] = [reader(slow), reader(quick)]
+  const slow = await dial()
+  const quick = await dial()
+  const slowNext = reader(slow)
+  const quickNext = reader(quick)
   for (const [socket, next] of [
     [slow, slowNext],
     [quick, quickNext],
@@ -236,7 +241,8 @@ test('a stream that is not read uses limited memory, and other streams lose noth
   expect(logged.map(({ sentence }) => sentence)).toEqual([
     'an RPC client is reading too slowly; dropping its records',
   ])
-  let [read, last] = [0, 0]
+  let read = 0
+  let last = 0
   while (last !== 9999) {
     await slowNext()
     last = Number((await slowNext()).get('LTime'))

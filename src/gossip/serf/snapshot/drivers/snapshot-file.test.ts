@@ -114,7 +114,9 @@ test('a file larger than 64 MiB is moved aside without reading it', async () => 
 
 test('a directory, a device or a pipe at the path of the snapshot is logged and not changed', async () => {
   const base = directory()
-  const [pipe, folder, device] = [join(base, 'pipe'), join(base, 'folder'), join(base, 'device')]
+  const pipe = join(base, 'pipe')
+  const folder = join(base, 'folder')
+  const device = join(base, 'device')
   execFileSync('mkfifo', [pipe])
   mkdirSync(folder)
   symlinkSync('/dev/full', device)
@@ -144,7 +146,8 @@ test('an unwritable directory is logged only every half minute', async () => {
 
 test('a snapshot that appears while the agent runs (a disk mounted late) is moved aside, not overwritten', async () => {
   const base = directory()
-  const [late, path] = [join(base, 'late'), join(base, 'late', 's')]
+  const late = join(base, 'late')
+  const path = join(base, 'late', 's')
   writeFileSync(late, 'in the way')
   const { file, snapshot, clock, logged, text } = await opened(path)
   rmSync(late)
@@ -206,7 +209,8 @@ test('closing the snapshot file immediately retries a write that failed because 
 
 test('a large snapshot file is compacted, and keeps its permissions and the symbolic link to it', async () => {
   const base = directory()
-  const [real, path] = [join(base, 'real'), join(base, 's')]
+  const real = join(base, 'real')
+  const path = join(base, 's')
   writeFileSync(real, `${ALIVE}${'event-clock: 5\n'.repeat(9000)}`)
   chmodSync(real, 0o660)
   symlinkSync(real, path)

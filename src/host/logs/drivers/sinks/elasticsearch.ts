@@ -196,7 +196,9 @@ function buildBulkBody(
   toDocument: (record: LogRecord) => object,
   indexAtMs: number | undefined,
 ) {
-  let [body, lastDay, _index] = ['', NaN, '']
+  let body = ''
+  let lastDay = NaN
+  let _index = ''
   for (const record of records) {
     const atMs = indexAtMs ?? record.atMs
     const day = Math.floor(atMs / DAY_MS)

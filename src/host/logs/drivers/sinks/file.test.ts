@@ -72,7 +72,9 @@ test('a request is written as one line with ECS fields, in a new directory that 
 
 test('a full file is renamed so that a shipper that has it open can keep reading, and only two files are kept', async () => {
   const { directory, path, write } = openSink({ max_bytes: 1_000 })
-  const [a, b, c] = ['a'.repeat(500), 'b'.repeat(500), 'c'.repeat(2_000)]
+  const a = 'a'.repeat(500)
+  const b = 'b'.repeat(500)
+  const c = 'c'.repeat(2_000)
   await write(a)
   await write(b)
   const { ino } = statSync(path)

@@ -44,7 +44,8 @@ export function otlpSink(
     records: readonly LogRecord[],
     signal: AbortSignal,
   ): Promise<Rejected | undefined> {
-    const [request, body] = [{ path: PATH, signal }, JSON.stringify(toOtlp(records))]
+    const request = { path: PATH, signal }
+    const body = JSON.stringify(toOtlp(records))
     const { value, status, headers } = await target.post(request, 'application/json', body, Response)
     // Some web servers respond to every unknown path with an empty 200. Loki's empty response is a 204,
     // so it passes this check.

@@ -214,7 +214,8 @@ export class AllLogs implements LogSource<LogRecord> {
     }
     const more = page.more || records.length < page.records.length
     if (!more) this.#historyTried = { lastIndex, atMs: nowMs }
-    const [first, last] = [records[0], records.at(-1)]
+    const first = records[0]
+    const last = records.at(-1)
     if (first === undefined || last === undefined) return undefined
     if (after !== undefined && (after.generation !== generation || index + 1 < eventLog.firstIndex))
       records.unshift(factory.createUnknownGapRecord(first.offset, first.atMs))

@@ -44,7 +44,8 @@ interface Shipped {
  */
 async function openHost() {
   const directory = mkdtempSync(join(tmpdir(), 'muster-shipping-'))
-  const [services, sinkPath] = [join(directory, 'services'), join(directory, 'all.json')]
+  const services = join(directory, 'services')
+  const sinkPath = join(directory, 'all.json')
   mkdirSync(services)
   const eventLog = await openEventLog(
     { directory: join(directory, 'event-log'), maxBytes: 2 ** 20 },
@@ -104,7 +105,8 @@ async function openHost() {
       // Pass `onLine` only if an agent was started. It makes the tail reserve disk space in the
       // background, which changes the file's modification time.
       const onLine = shipper && (() => undefined)
-      const [maxBytes, keptLines] = [shipper ? LOG_BYTES_MAX : 2 ** 26, shipper?.keptLines]
+      const maxBytes = shipper ? LOG_BYTES_MAX : 2 ** 26
+      const keptLines = shipper?.keptLines
       const tail = tails.get(log) ?? new LogTail(pathOf(log), maxBytes, { ...deps, keptLines }, onLine)
       tails.set(log, tail)
       appendFileSync(pathOf(log), output)

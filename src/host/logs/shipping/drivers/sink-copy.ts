@@ -95,7 +95,8 @@ export class SinkCopy {
     await this.stop()
     const { clock, random } = this.#deps
     const health = new SinkHealth(this.#deps)
-    const [stop, timeUp] = [new AbortController(), new AbortController()]
+    const stop = new AbortController()
+    const timeUp = new AbortController()
     const ended = copyLog(
       {
         source: (this.#source ??= new AllLogs(this.#files, host, this.#deps, this.#sink)),

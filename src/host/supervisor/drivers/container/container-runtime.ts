@@ -205,7 +205,8 @@ export class ContainerRuntime implements Runtime {
 
   async mustStopFirst(next: ServiceSpec, hasNewConfig: boolean): Promise<boolean> {
     if (this.#id === undefined) return false
-    const [container, named] = [await inspectContainer(this.#docker, this.#id), toNamedPaths(next)]
+    const container = await inspectContainer(this.#docker, this.#id)
+    const named = toNamedPaths(next)
     if ((await findDataInVolumes(container, named)).length > 0) return true
     return (
       parseRecordLabel(container)?.specHash === computeSpecHash(next) &&

@@ -79,7 +79,8 @@ interface EnteredLayer {
  * @throws any error from `mountLayer`
  */
 export function enterLayer(path: string, user: LayerUser): EnteredLayer {
-  const [layer, applicationDirectory] = [realpathSync(path), resolve(path, '../..')]
+  const layer = realpathSync(path)
+  const applicationDirectory = resolve(path, '../..')
   mountLayer(layer)
   const mounts = [
     ['--rbind', `${layer}/current`, `${applicationDirectory}/current`],
