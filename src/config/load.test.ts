@@ -51,7 +51,7 @@ test("the agent's configuration cannot contain pre_deploy, and the key `release`
   const service = (line: string) => () =>
     load(`services:\n  web:\n    command: node app.js\n    ${line}\n`)
   expect(messageFor(service('pre_deploy: npm run migrate'))).toMatch(
-    /muster.yaml:4:\d+: services.web.pre_deploy: only muster deploy runs/,
+    /muster.yaml:4:\d+: services.web.pre_deploy: this setting only works with "muster deploy"/,
   )
   expect(messageFor(service('release: npm run migrate'))).toContain('did you mean "pre_deploy"?')
 })

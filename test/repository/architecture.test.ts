@@ -273,12 +273,17 @@ const NEAR_APPLICATIONS =
 // See docs/decisions/0073 before you add a file to one of these lists.
 test("only host/volumes knows the path of an application's files", () => {
   expect(filesWith(/\brevealPath\b|\.Mountpoint\b/, OUTSIDE_VOLUMES)).toEqual([])
-  expect(filesWith(/\b(dataDirOf|volumes\??\.sourceOf|describeLocation)\(/, OUTSIDE_VOLUMES)).toEqual([
+  expect(
+    filesWith(
+      /\b(buildDataDirPath|volumes\??\.resolveMountSource|describeLocation)\(/,
+      OUTSIDE_VOLUMES,
+    ),
+  ).toEqual([
     'application/release/release.ts', // the value of $DATA_DIR
     'deploy/host/drivers/deletions.ts', // a filter for Docker's list of containers
+    'deploy/host/drivers/set-aside.ts', // compared with the targets of symlinks
     'deploy/host/drivers/volume-copies.ts', // also a filter for Docker's list of containers
     'deploy/host/drivers/writable-layers.ts', // an argument of link-data.sh, which runs as the application's user
-    'deploy/host/drivers/set-aside.ts', // compared with the targets of symlinks
     'replicas/applications/drivers/stored-volumes.ts', // printed by `muster volumes`
   ])
   expect(filesWith(/\}\/data\b/, NEAR_APPLICATIONS)).toEqual([

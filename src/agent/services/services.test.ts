@@ -141,7 +141,7 @@ async function host(
     allowed: parts.serf,
     overrides: { get: () => undefined },
     applications: { isTesting: () => false, isRollingBack: () => false },
-    scheduler: { localReplicasOf: () => undefined, trialOf: () => undefined } as never,
+    scheduler: { localReplicasOf: () => undefined, getTrialState: () => undefined } as never,
   })
   host.allowReplacing()
   return { host, supervisor: started, tags }

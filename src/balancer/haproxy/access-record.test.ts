@@ -2,8 +2,8 @@ import { expect, test } from 'vitest'
 import { parseAccessRecord } from './access-record.ts'
 
 const PARTS = {
-  decisions: { table: new Map(), endpointsOf: () => undefined },
-  layout: { memberInSlot: () => 'web-1', config: { pools: {} } },
+  decisions: { table: new Map(), findAnnouncedEndpoints: () => undefined },
+  layout: { findMemberInSlot: () => 'web-1', config: { pools: {} } },
 } as unknown as Parameters<typeof parseAccessRecord>[1]
 
 function endingOf(status: number, bodyMs: number, upload = '1') {

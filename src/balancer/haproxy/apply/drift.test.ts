@@ -7,8 +7,8 @@ import { Drift } from './drift.ts'
 test('the log recommends `muster drain` when someone takes a server out of rotation by hand', () => {
   const logged: string[] = []
   const drift = new Drift({ ...silentLog, warn: (_, sentence) => void logged.push(sentence) })
-  const memberInSlot = (subject: string) => (subject === 'web/slot1' ? 'web-1' : undefined)
-  const layout = { config: { drift: 'restore' }, findMemberInSlot: memberInSlot } as Layout
+  const findMemberInSlot = (subject: string) => (subject === 'web/slot1' ? 'web-1' : undefined)
+  const layout = { config: { drift: 'restore' }, findMemberInSlot } as Layout
   const letsIn = { kind: 'state', server: 'web/slot1', to: 'ready' }
   const change = { plan: { kind: 'runtime', out: [], after: [letsIn] } } as unknown as Change
   drift.review(change, { inHaproxy: () => true, inFile: true }, layout, 0)
@@ -24,7 +24,7 @@ test('the log recommends `muster drain` when someone takes a server out of rotat
 
 test('the delay between restores doubles up to 30 minutes, and stays there while someone keeps changing HAProxy', () => {
   const drift = new Drift(silentLog)
-  const layout = { config: { drift: 'restore' }, memberInSlot: () => undefined } as unknown as Layout
+  const layout = { config: { drift: 'restore' }, findMemberInSlot: () => undefined } as unknown as Layout
   const change = {
     plan: { kind: 'runtime', out: [], after: [{ kind: 'state', server: 'web/slot1', to: 'ready' }] },
   } as unknown as Change

@@ -97,7 +97,7 @@ function sources(...others: SerfMember[]): Sources {
       unusedPools: () => [],
       serverStatistics: async () => [],
       balancer: {} as never,
-      metrics: { ofServer: () => undefined, backups: () => [] } as never,
+      metrics: { serverSeries: () => undefined, backups: () => [] } as never,
       drains: { active: () => [] } as never,
     },
     certificates: () => [],
