@@ -89,7 +89,7 @@ export function readReleaseSets(
       for (const [serviceName, service] of released)
         applications.set(serviceName, {
           application: name,
-          applicationFolder: applicationPaths(stateDir, name).folder,
+          applicationFolder: applicationPaths(stateDir, name).directory,
           isDatabase: runsDatabase(service),
           mounts: service.mounts,
           secrets: read.secrets,

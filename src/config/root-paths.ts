@@ -207,7 +207,7 @@ function listHaproxyPaths(balancer: NonNullable<CompleteSettings['balancer']>): 
 function listServiceScriptPaths(directory: string | undefined, host: HostAccess): string[] {
   if (directory === undefined) return []
   const subdirectories = host
-    .readFolders(directory, S6_FILES)
+    .scanSubdirectories(directory, S6_FILES)
     .filter(({ name }) => !name.startsWith('.'))
   const inside = ['log/run', 'log/finish', 'run', 'finish']
   return [

@@ -33,7 +33,7 @@ export function readServicesDirSource(settings: unknown, host: HostAccess): Serv
   const services: Record<string, object> = {}
   const down: string[] = []
   try {
-    for (const subdirectory of host.readFolders(directory, S6_FILES)) {
+    for (const subdirectory of host.scanSubdirectories(directory, S6_FILES)) {
       if (subdirectory.name.startsWith('.')) continue
       const path = `${directory}/${subdirectory.name}`
       const warn = (sentence: string) => warnings.push(`${path}: ${sentence}`)

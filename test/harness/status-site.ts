@@ -137,7 +137,7 @@ export class Site implements AsyncDisposable {
       rates,
       serverHeader: 'x-backend-name',
       echo: true,
-      visitors: 50,
+      clients: 50,
       timeoutMs: CLIENT_TIMEOUT_MS,
     }
     return startLoad(config, {

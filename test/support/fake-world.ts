@@ -17,7 +17,7 @@ export function fakeWorld(files: Readonly<Record<string, string>>, workingDirect
       Object.keys(files)
         .filter(path => path.startsWith(`${folder}/`))
         .map(path => path.slice(folder.length + 1)),
-    readFolders() {
+    scanSubdirectories() {
       throw new Error('ENOENT: no such file or directory')
     },
     exists: path => Object.hasOwn(files, path),

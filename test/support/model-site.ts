@@ -388,7 +388,7 @@ export class ModelSite {
       fresh,
       built,
       ways: {},
-      neighbours: {},
+      neighbors: {},
       skipped: intent.kind === 'restore' ? this.#askSkipped(intent) : undefined,
       ...this.others,
     }
@@ -403,7 +403,7 @@ export class ModelSite {
         ip: system.ips[0] ?? '',
         from: from?.system.ips[0] ?? '',
       })),
-      neighbours: Object.fromEntries(
+      neighbors: Object.fromEntries(
         listNeighborsToQuery(site).map(name => [
           name,
           byHost(hosts, ({ label }) => this.reportOf(label, name)),

@@ -466,7 +466,7 @@ export async function startBalancing(
       log,
       balancer,
       accessLog: new AccessLogReader(supervisor, balancer),
-      notableVisitors: () => haproxy.readNotableClients(paths, clock, balancer?.fileLimit()),
+      notableClients: () => haproxy.readNotableClients(paths, clock, balancer?.fileLimit()),
       serverCounters: before => haproxy.readServerCounters(paths, clock, endpointsOf, before),
       longSessions,
     }),

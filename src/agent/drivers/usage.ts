@@ -127,15 +127,15 @@ export function readCpu(cgroup = OWN_CGROUP): { readonly usedMs: number; readonl
  */
 export function readMemory(cgroups = listMemoryCgroups()): HostReport['memory'] {
   const host = { usedBytes: totalmem() - freemem(), totalBytes: totalmem() }
-  const limits = cgroups.map(folder => {
-    const text = readText(`${folder}/memory.max`) || readText(`${folder}/memory.limit_in_bytes`)
-    return { folder, bytes: Number(text) || Number.POSITIVE_INFINITY }
+  const limits = cgroups.map(directory => {
+    const text = readText(`${directory}/memory.max`) || readText(`${directory}/memory.limit_in_bytes`)
+    return { directory, bytes: Number(text) || Number.POSITIVE_INFINITY }
   })
   const [limit] = limits
     .filter(({ bytes }) => bytes < host.totalBytes)
     .sort((a, b) => a.bytes - b.bytes)
   if (limit === undefined) return host
-  const read = (name: string) => readText(`${limit.folder}/memory.${name}`)
+  const read = (name: string) => readText(`${limit.directory}/memory.${name}`)
   const stat = read('stat')
   const bytesOf = (key: string) =>
     parseNumberField(stat, `total_${key}`) ?? parseNumberField(stat, key) ?? 0

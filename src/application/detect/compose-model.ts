@@ -52,24 +52,24 @@ export interface ComposeService {
  * Images of databases and other backend services that browsers don't connect to, each with its port and
  * its usual data directory.
  */
-const BACKENDS: readonly { image: RegExp; port: number; folder?: string }[] = [
+const BACKENDS: readonly { image: RegExp; port: number; directory?: string }[] = [
   {
     image: /^(postgres|postgis|pgvector|timescaledb):(pg)?(9|1[0-7])/,
     port: 5432,
-    folder: '/var/lib/postgresql/data',
+    directory: '/var/lib/postgresql/data',
   },
   {
     image: /^(postgres(ql)?|postgis|pgvector|timescaledb)(:|$)/,
     port: 5432,
-    folder: '/var/lib/postgresql',
+    directory: '/var/lib/postgresql',
   },
-  { image: /^(mysql|mariadb)(:|$)/, port: 3306, folder: '/var/lib/mysql' },
-  { image: /^mongo(db)?(:|$)/, port: 27017, folder: '/data/db' },
-  { image: /^(redis(mod|-stack\S*)?|valkey)(:|$)/, port: 6379, folder: '/data' },
-  { image: /^(azure-sql-edge|server:20\d\d)/, port: 1433, folder: '/var/opt/mssql' },
+  { image: /^(mysql|mariadb)(:|$)/, port: 3306, directory: '/var/lib/mysql' },
+  { image: /^mongo(db)?(:|$)/, port: 27017, directory: '/data/db' },
+  { image: /^(redis(mod|-stack\S*)?|valkey)(:|$)/, port: 6379, directory: '/data' },
+  { image: /^(azure-sql-edge|server:20\d\d)/, port: 1433, directory: '/var/opt/mssql' },
   { image: /^memcached(:|$)/, port: 11211 },
-  { image: /^rabbitmq(:|$)/, port: 5672, folder: '/var/lib/rabbitmq' },
-  { image: /^elasticsearch(:|$)/, port: 9200, folder: '/usr/share/elasticsearch/data' },
+  { image: /^rabbitmq(:|$)/, port: 5672, directory: '/var/lib/rabbitmq' },
+  { image: /^elasticsearch(:|$)/, port: 9200, directory: '/usr/share/elasticsearch/data' },
 ]
 
 /**

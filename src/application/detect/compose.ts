@@ -392,11 +392,11 @@ async function convertVolumesAndSecrets(
   // Compose also preserves the volumes that the image declares. Give each of them a name, so that it is
   // backed up.
   const { volumes: imageVolumes, config } = await inspectServiceImage(reading)
-  const { folder } = findKnownBackend(keys) ?? {}
+  const { directory } = findKnownBackend(keys) ?? {}
   const lacksVolume =
     imageVolumes.length === 0 && volumes.every(volume => parseMount(volume).isReadOnly)
-  const directories = lacksVolume && folder !== undefined ? [folder] : [...imageVolumes]
-  if (config === undefined && folder?.endsWith('postgresql/data')) directories.push(folder)
+  const directories = lacksVolume && directory !== undefined ? [directory] : [...imageVolumes]
+  if (config === undefined && directory?.endsWith('postgresql/data')) directories.push(directory)
   const targets = volumes.map(volume => parseMount(volume).target)
   for (const path of [...new Set(directories)].filter(
     each => !targets.some(target => isWithin(each, target) && isWithin(target, each)),

@@ -32,13 +32,13 @@ const SERVERS = {
   postgres: {
     image: 'postgres:17',
     port: 5432,
-    folder: '/var/lib/postgresql/data',
+    directory: '/var/lib/postgresql/data',
     env: (password: string) => ({ POSTGRES_USER: 'app', POSTGRES_PASSWORD: password }),
   },
   mysql: {
     image: 'mariadb:11',
     port: 3306,
-    folder: '/var/lib/mysql',
+    directory: '/var/lib/mysql',
     env: (password: string) => ({
       MARIADB_DATABASE: 'app',
       MARIADB_USER: 'app',
@@ -180,14 +180,14 @@ export async function addDatabase(
   for (const [name, { value }] of kind === 'file' ? databaseVariables : [])
     if (value === '' && /PASS|USER/.test(name)) env[name] = ''
   if (kind !== 'postgres' && kind !== 'mysql') return env
-  const { image, port: containerPort, folder, env: envOf } = SERVERS[kind]
+  const { image, port: containerPort, directory, env: envOf } = SERVERS[kind]
   const service = (draft.services['db']?.['image'] ?? image) === image ? 'db' : kind
   const password = draft.newSecret('DB_PASSWORD')
   const prefix = `${service.toUpperCase()}_SERVICE`
   draft.services[service] ??= {
     image,
     port: containerPort,
-    volumes: [`${service}:${folder}`],
+    volumes: [`${service}:${directory}`],
     env: envOf(password),
   }
   draft.comment(

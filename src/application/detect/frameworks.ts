@@ -203,14 +203,14 @@ const FRAMEWORKS: readonly Framework[] = [
     language: go,
     isBackend: true,
     plan(project, site) {
-      const mainsIn = (folder: string) =>
+      const mainsIn = (directory: string) =>
         project
-          .in(folder)
+          .in(directory)
           .search(/^func main\(\)/m)
-          .map(({ file }) => posix.join(folder, posix.dirname(file)))
-      const folders = [...new Set(['.', 'example', 'examples'].flatMap(mainsIn))]
+          .map(({ file }) => posix.join(directory, posix.dirname(file)))
+      const directories = [...new Set(['.', 'example', 'examples'].flatMap(mainsIn))]
       const likely = new RegExp(`^\\.$|(${site.name}|server|web|api)$`)
-      const main = folders.find(folder => likely.test(folder)) ?? folders[0]
+      const main = directories.find(directory => likely.test(directory)) ?? directories[0]
       if (main === undefined) return undefined
       const hasProcfile = project.has('Procfile')
       const libraries = go.libraries(project)
@@ -230,8 +230,8 @@ const FRAMEWORKS: readonly Framework[] = [
         unknown: {
           build:
             !hasProcfile &&
-            (folders.length > 1 || !/^(\.|cmd(\/.*)?)$/.test(main)) &&
-            `Muster can't tell which Go program is the server. It found: ${folders.join(', ')}.`,
+            (directories.length > 1 || !/^(\.|cmd(\/.*)?)$/.test(main)) &&
+            `Muster can't tell which Go program is the server. It found: ${directories.join(', ')}.`,
           command:
             (hasOptions || hasProcfile) &&
             'Muster builds this program into bin/. It may need options or a subcommand, such as "serve".',
@@ -270,13 +270,13 @@ const FRAMEWORKS: readonly Framework[] = [
       if (isStatic) return nodePlan(project, { static: '.output/public' })
       // Serve Nuxt's assets separately. Nuxt only serves the files from its own build, so a page from
       // the previous release would fail to load its scripts.
-      const folder = '.output/public/_nuxt'
+      const directory = '.output/public/_nuxt'
       const isElsewhere = /buildAssetsDir|cdnURL|app:\s*\{[^}]*baseURL/.test(
         readToolConfig(project, 'nuxt'),
       )
       return {
         ...nodePlan(project, { command: 'node .output/server/index.mjs' }),
-        files: isElsewhere ? undefined : { static: folder, assets: folder, path: '/_nuxt' },
+        files: isElsewhere ? undefined : { static: directory, assets: directory, path: '/_nuxt' },
       }
     },
   },
@@ -359,14 +359,14 @@ const FRAMEWORKS: readonly Framework[] = [
     libraries: ['vite'],
     plan(project) {
       const config = readToolConfig(project, 'vite')
-      const folder = /outDir:\s*["'](?:\.\/)?(\w[\w/.-]*)["']/.exec(config)?.[1]
+      const directory = /outDir:\s*["'](?:\.\/)?(\w[\w/.-]*)["']/.exec(config)?.[1]
       const isServed = /^(node|tsx|bun) /.test(project.manifest.scripts?.['start'] ?? '')
       if (!project.has('index.html') || isServed) return undefined
       return {
-        ...nodePlan(project, { static: folder ?? 'dist' }),
+        ...nodePlan(project, { static: directory ?? 'dist' }),
         unknown: {
           command:
-            folder === undefined &&
+            directory === undefined &&
             config.includes('outDir') &&
             "Muster can't determine outDir from Vite's configuration.",
         },

@@ -89,7 +89,9 @@ export async function addImage(part: Part, dockerfile: string, draft: Draft): Pr
     text,
     draft,
   )
-  const volumes = unlessEmpty(directories.map(folder => `${draft.chooseVolumeName(folder)}:${folder}`))
+  const volumes = unlessEmpty(
+    directories.map(directory => `${draft.chooseVolumeName(directory)}:${directory}`),
+  )
   const { web: command, release } = readProcfile(project)
   // Don't propose a migration command if the image has an entrypoint, because such images often run
   // their own migrations.
@@ -141,17 +143,17 @@ async function chooseVolumeDirectories(
 ): Promise<string[]> {
   const written = [...dockerfile.matchAll(/^\s*WORKDIR\s+(\/\S*)/gim)].at(-1)?.[1]
   const workdir = config?.WorkingDir || written || '/'
-  const folders = new Set(known)
+  const directories = new Set(known)
   for (const path of paths) {
-    const folder = posix.resolve('/', workdir, posix.extname(path) ? posix.dirname(path) : path)
-    if (known.some(own => isWithin(own, folder))) continue
-    if (isWithin(folder, workdir))
+    const directory = posix.resolve('/', workdir, posix.extname(path) ? posix.dirname(path) : path)
+    if (known.some(own => isWithin(own, directory))) continue
+    if (isWithin(directory, workdir))
       await draft.warn(
         `${path} is in the same directory as the code in the image, so it cannot be stored in a volume. Move it into a directory of its own, or deploy with --from code.`,
       )
-    else folders.add(folder)
+    else directories.add(directory)
   }
-  return [...folders]
+  return [...directories]
 }
 
 export function describeUncheckedSettings({ name, plan }: Part): string {

@@ -131,14 +131,14 @@ export function readDeclaredVariables(
   { project, plan }: Part,
   draft: Draft,
 ): { declared: Variables; portVariable: string | undefined } {
-  const read = (folder: Project) => ({
-    ...readEnvFileVariables(folder, '.env', draft),
-    ...readEnvFileVariables(folder, '.env.production', draft),
+  const read = (directory: Project) => ({
+    ...readEnvFileVariables(directory, '.env', draft),
+    ...readEnvFileVariables(directory, '.env.production', draft),
     // Next.js and Vite also load `.env.local`, but it is only part of the release if it is tracked by
     // git.
-    ...(draft.client.isTracked(posix.join(folder.path, '.env.local')) &&
-      readEnvFileVariables(folder, '.env.local', draft)),
-    ...readAppJsonVariables(folder),
+    ...(draft.client.isTracked(posix.join(directory.path, '.env.local')) &&
+      readEnvFileVariables(directory, '.env.local', draft)),
+    ...readAppJsonVariables(directory),
   })
   const partVariables = Object.entries(read(project))
   const shared = Object.entries(read(project.root)).filter(

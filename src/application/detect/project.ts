@@ -173,21 +173,22 @@ export class Project {
     readonly name: 'npm' | 'pnpm' | 'yarn' | 'bun'
     readonly locked: Project | undefined
   } {
-    const folder = this.nearest(...Object.keys(LOCK_FILES)) ?? this
+    const directory = this.nearest(...Object.keys(LOCK_FILES)) ?? this
     const [, named, exact = ''] =
-      /^(npm|pnpm|yarn|bun)@(\d+\.\d+\.\d+)/.exec(String(folder.manifest.packageManager)) ?? []
+      /^(npm|pnpm|yarn|bun)@(\d+\.\d+\.\d+)/.exec(String(directory.manifest.packageManager)) ?? []
     const [file = '', byLock = 'npm'] =
-      Object.entries(LOCK_FILES).find(([lock, name]) => folder.has(lock) && (named ?? name) === name) ??
-      []
+      Object.entries(LOCK_FILES).find(
+        ([lock, name]) => directory.has(lock) && (named ?? name) === name,
+      ) ?? []
     const name = (named ?? byLock) as typeof byLock
-    const locked = file === '' ? undefined : folder
-    const range = exact || (name !== 'npm' && folder.manifest.engines?.[name])
-    if (range) return { name, locked, range, from: posix.join(folder.path, 'package.json') }
+    const locked = file === '' ? undefined : directory
+    const range = exact || (name !== 'npm' && directory.manifest.engines?.[name])
+    if (range) return { name, locked, range, from: posix.join(directory.path, 'package.json') }
     return {
       name,
       locked,
-      from: posix.join(folder.path, file),
-      range: inferVersionFromLockFile(name, folder.text(file)),
+      from: posix.join(directory.path, file),
+      range: inferVersionFromLockFile(name, directory.text(file)),
     }
   }
 
@@ -197,8 +198,8 @@ export class Project {
 
   #walk(): string[] {
     const paths = ['.']
-    for (const folder of paths)
-      for (const path of this.list(folder).map(name => posix.join(folder, name)))
+    for (const directory of paths)
+      for (const path of this.list(directory).map(name => posix.join(directory, name)))
         if (!IGNORED_PATHS.test(path) && paths.length < PATHS_MAX) paths.push(path)
     return paths.slice(1)
   }

@@ -68,10 +68,12 @@ export function findParts(root: Project, { site, notes }: Draft): Part[] {
       unknownPart(root))
     : detectPart(root, site)
   const all = [...new Set([...root.find(MANIFEST).map(path => posix.dirname(path)), ...unknown])]
-    .filter(folder => !/^\.$|(^|\/)(public|static|assets|templates|themes|wp-content)\//.test(folder))
-    .flatMap(folder => {
+    .filter(
+      directory => !/^\.$|(^|\/)(public|static|assets|templates|themes|wp-content)\//.test(directory),
+    )
+    .flatMap(directory => {
       try {
-        return detectPart(root.in(folder), site) ?? unknownPart(root.in(folder))
+        return detectPart(root.in(directory), site) ?? unknownPart(root.in(directory))
       } catch (failure) {
         notes.add(`Left out: ${messageOf(failure)}`)
         return []
@@ -244,12 +246,12 @@ function addRuntimes(parts: readonly Part[], draft: Draft): void {
     )
     for (const name of [...language.packages(project), ...native]) draft.packages.add(name)
   }
-  const folders = parts.map(({ project }) => project)
+  const directories = parts.map(({ project }) => project)
   const commands = collectStrings([
     Object.values(draft.services).map(({ build, command, pre_deploy }) => [build, command, pre_deploy]),
-    folders.map(({ manifest: { scripts = {} } }) => [scripts['start'], scripts['build']]),
+    directories.map(({ manifest: { scripts = {} } }) => [scripts['start'], scripts['build']]),
   ]).join(' ')
-  const declared = listVersionDeclarations(folders).filter(({ from }) =>
+  const declared = listVersionDeclarations(directories).filter(({ from }) =>
     /mise|tool-versions/.test(from),
   )
   for (const name of RUNTIME_NAMES) {
@@ -263,7 +265,7 @@ function addRuntimes(parts: readonly Part[], draft: Draft): void {
       !declared.some(({ language }) => language === name)
     )
       continue
-    draft.runtimes[name] = chooseRuntimeVersion(name, folders, draft.client.nodeMajor)
+    draft.runtimes[name] = chooseRuntimeVersion(name, directories, draft.client.nodeMajor)
   }
 }
 
@@ -281,10 +283,10 @@ async function askBuild(
   done: Set<string>,
   draft: Draft,
 ): Promise<string | undefined> {
-  const steps = [...helpers, part].flatMap(listBuildSteps).flatMap(([folder, all]) => {
-    const commands = all.filter(command => command && !done.has(`${folder} ${command}`))
-    for (const command of commands) done.add(`${folder} ${command}`)
-    const path = posix.relative(`/${part.project.path}`, `/${folder}`)
+  const steps = [...helpers, part].flatMap(listBuildSteps).flatMap(([directory, all]) => {
+    const commands = all.filter(command => command && !done.has(`${directory} ${command}`))
+    for (const command of commands) done.add(`${directory} ${command}`)
+    const path = posix.relative(`/${part.project.path}`, `/${directory}`)
     return path === '' || commands.length === 0
       ? commands
       : `(${[shell`cd ${path}`, ...commands].join(' && ')})`

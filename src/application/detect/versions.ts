@@ -27,7 +27,7 @@ export interface Declaration extends Requirement {
 }
 
 /** A file name, and a function that extracts the version ranges from that file. */
-type Reader = readonly [string, (text: string, folder: Project) => (string | undefined)[]]
+type Reader = readonly [string, (text: string, directory: Project) => (string | undefined)[]]
 
 /** The names of Node's LTS lines, from Node 12 on. */
 const LTS_NAMES = ['erbium', 'fermium', 'gallium', 'hydrogen', 'iron', 'jod', 'krypton', 'lithium']
@@ -64,11 +64,11 @@ const REQUIREMENT_READERS: Readonly<Record<LanguageName, readonly Reader[]>> = {
   ),
   java: [createPatternReader('pom.xml', POM, least => `>=${least}`)],
   php: [
-    ['composer.json', (_, folder) => readPhpRanges([folder.json('composer.json')], folder)],
+    ['composer.json', (_, directory) => readPhpRanges([directory.json('composer.json')], directory)],
     [
       'composer.lock',
-      (_, folder) =>
-        readPhpRanges(folder.json<{ packages: [] }>('composer.lock').packages ?? [], folder),
+      (_, directory) =>
+        readPhpRanges(directory.json<{ packages: [] }>('composer.lock').packages ?? [], directory),
     ],
   ],
 }
@@ -79,7 +79,7 @@ const PREFERENCE_READERS: Readonly<Record<LanguageName, readonly Reader[]>> = {
       toMinorVersion(resolveNvmAlias(text)),
     ),
     ['package.json', (_, { manifest }) => [toMinorVersion(manifest.volta?.node)]],
-    ['package-lock.json', (_, folder) => readDependencyNodeRanges(folder)],
+    ['package-lock.json', (_, directory) => readDependencyNodeRanges(directory)],
     ['pnpm-lock.yaml', text => text.match(/(?<=engines: \{node: ')>= ?\d+(?=[\d.]*')/g) ?? []],
   ],
   bun: [

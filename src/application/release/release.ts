@@ -292,8 +292,8 @@ export function listAssetDirectories(application: ApplicationSpec, destination: 
     const { assets = service.static, hosts, settings } = service
     const part = findServicePart(application, service, destination)
     if (assets === undefined || part === undefined || !hosts.includes(destination)) return []
-    const folder = isContainer(service) ? assets : posix.join(settings.cwd ?? '.', assets)
-    return { part, folder: folder.replace(/(.)\/$/, '$1'), isSite: service.assets === undefined }
+    const directory = isContainer(service) ? assets : posix.join(settings.cwd ?? '.', assets)
+    return { part, folder: directory.replace(/(.)\/$/, '$1'), isSite: service.assets === undefined }
   })
 }
 
@@ -387,10 +387,10 @@ function buildServiceSettings(
     const cwd = posix.resolve(`${paths.current}/app`, written.cwd ?? '.')
     const own = Object.entries(written.env ?? {}).map(([key, text]) => [
       key,
-      String(text).replaceAll('${DATA_DIR}', buildDataDirPath(paths.folder)),
+      String(text).replaceAll('${DATA_DIR}', buildDataDirPath(paths.directory)),
     ])
     const env = {
-      DATA_DIR: buildDataDirPath(paths.folder),
+      DATA_DIR: buildDataDirPath(paths.directory),
       ...buildRuntimeEnv(application, paths.current, cwd),
       ...Object.fromEntries(own),
     }

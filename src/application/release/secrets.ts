@@ -270,7 +270,7 @@ function checkService(
     executable_data: executableData,
   }))
     for (const path of paths)
-      if (typeof data !== 'object' || !data.some(folder => isWithin(folder, path)))
+      if (typeof data !== 'object' || !data.some(directory => isWithin(directory, path)))
         report(
           key,
           `${path} is not listed in this service's "data", and is not inside a path listed there`,

@@ -64,7 +64,7 @@ async function start(responses: Partial<BackendTotals>[] = [{ open: 1 }], log?: 
     clock,
     log: silentLog,
     accessLog: { read: () => log },
-    notableVisitors: async () => ({ full: undefined, proxies: [], limited: [], addressCount: 0 }),
+    notableClients: async () => ({ full: undefined, proxies: [], limited: [], addressCount: 0 }),
     serverCounters: async () => haproxy,
     longSessions: async () => {
       haproxy.sessionLists++

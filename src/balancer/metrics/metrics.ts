@@ -30,7 +30,7 @@ export interface MetricsDeps extends PoolSamplerDeps, ServerSamplerDeps {
    * Reads the clients that stand out in HAProxy's stick tables.
    * @throws RuntimeSocketError
    */
-  readonly notableVisitors: () => Promise<NotableClients>
+  readonly notableClients: () => Promise<NotableClients>
 }
 
 /**
@@ -189,9 +189,9 @@ export class Metrics {
   }
 
   async #read(): Promise<Sample> {
-    const { clock, notableVisitors } = this.#deps
+    const { clock, notableClients } = this.#deps
     const areClientsDue = this.#sampleCount % CLIENTS_INTERVAL_S === 1
-    const visitors = areClientsDue ? await notableVisitors() : undefined
+    const clients = areClientsDue ? await notableClients() : undefined
     const poolReadings = await this.#poolSampler.read()
     const atMs = clock.nowMs()
     const wallMs = Math.round(clock.wallMs())
@@ -210,7 +210,7 @@ export class Metrics {
       const responses = timed.get(`${server.pool} ${server.address}`)
       return responses ? { ...server, recentMs: sumOf(responses, 'ms') / responses.length } : server
     })
-    return { atMs, wallMs, spanMs, visitors, ...poolReadings, ...serverReadings, servers }
+    return { atMs, wallMs, spanMs, clients, ...poolReadings, ...serverReadings, servers }
   }
 
   /** Adds a sample to each pool's series, and drops the series of pools that no longer exist. */

@@ -71,7 +71,7 @@ export class PoolSampler {
     this.#hasLog = logged !== undefined
     const earlyEnds = groupBy(logged?.earlyEnds ?? [], ({ pool }) => this.#poolOf(pool))
     const failuresOf = logged && createFailureLookup(logged, this.#poolOf)
-    const failuresByClient = failedByVisitor(logged, this.#poolOf)
+    const failuresByClient = failedByClient(logged, this.#poolOf)
     const pools = new Map<string, PoolSample>()
     for (const [pool, rows] of groupBy(changes, ({ backend }) => this.#poolOf(backend) ?? backend)) {
       const { now = 0, ever = 0 } = waiting.get(pool) ?? {}
@@ -79,7 +79,7 @@ export class PoolSampler {
         waiting: now,
         hasWaited: now > 0 || ever > (waitingBefore.get(pool)?.ever ?? 0),
         failures: failuresOf?.(pool) ?? [],
-        failedByVisitor: failuresByClient.get(pool) ?? NO_REQUESTS.failedByVisitor,
+        failedByClient: failuresByClient.get(pool) ?? NO_REQUESTS.failedByClient,
         ...sumOfBackends(rows),
         ...(logged
           ? this.#countOutcomes(pool, rows, earlyEnds.get(pool) ?? [])
@@ -284,7 +284,7 @@ function createFailureLookup({ earlyEnds, errors }: LoggedRequests, poolOf: Pool
 }
 
 /** Counts the failed requests in the log per pool and per client. */
-function failedByVisitor(logged: LoggedRequests | undefined, poolOf: PoolLookup) {
+function failedByClient(logged: LoggedRequests | undefined, poolOf: PoolLookup) {
   const pools = new Map<string | undefined, Map<string, number>>()
   const add = (request: AccessRecord, weight: number) => {
     if (request.isLimited || toRequestFailure(request) === undefined) return

@@ -33,7 +33,7 @@ test('a sample sums both backends of a server, and distinguishes a stream from a
     log: silentLog,
     balancer,
     accessLog: { read: () => undefined },
-    notableVisitors: () => readNotableClients(paths, systemClock),
+    notableClients: () => readNotableClients(paths, systemClock),
     serverCounters: before => readServerCounters(paths, systemClock, () => undefined, before),
     longSessions: () => readLongSessions(paths, systemClock),
   })

@@ -47,7 +47,7 @@ export interface Sample {
   /** True if `timed` and the pools' `failures` are based on only part of the access log. */
   readonly isSampled: boolean
   /** The clients that an operator should know about. This is set only in every third sample. */
-  readonly visitors?: NotableClients | undefined
+  readonly clients?: NotableClients | undefined
 }
 
 /**
@@ -88,7 +88,7 @@ export interface PoolSample {
    * The number of failed requests per client, excluding `limited` requests. Empty if there is no access
    * log.
    */
-  readonly failedByVisitor: ReadonlyMap<string, number>
+  readonly failedByClient: ReadonlyMap<string, number>
   /**
    * The status, path and server of the failed requests, most frequent first. They can arrive one sample
    * later than the counts.
@@ -130,7 +130,7 @@ export const NO_REQUESTS: PoolSample = {
   failed: 0,
   abandoned: 0,
   limited: 0,
-  failedByVisitor: new Map(),
+  failedByClient: new Map(),
   failures: [],
   open: 0,
   openInOldWorkers: 0,

@@ -153,7 +153,7 @@ interface Silence extends Comparison {
 }
 
 /**
- * A suspected fault of a server. `witnessedAtMs` is when another server first responded to a probe
+ * A suspected fault of a server. `peerRespondedAtMs` is when another server first responded to a probe
  * during the fault, which shows that the fault doesn't affect all servers.
  */
 interface Suspicion {
@@ -352,10 +352,10 @@ function evaluateHang(
     return mayEject ? { cause: 'hung', isEjected: true, isConfirmed: false } : undefined
   // Keep the server ejected only if a peer responded to a probe. Otherwise the probe may be waiting for
   // something shared, such as a database, and would hang on every server.
-  const witnessedAtMs = history.probing?.peerRespondedAtMs
-  const isEjected = mayEject && witnessedAtMs !== undefined
+  const peerRespondedAtMs = history.probing?.peerRespondedAtMs
+  const isEjected = mayEject && peerRespondedAtMs !== undefined
   const isConfirmed = isEjected
-    ? nowMs - witnessedAtMs >= CONFIRM_AFTER_PEER_PROBE_MS
+    ? nowMs - peerRespondedAtMs >= CONFIRM_AFTER_PEER_PROBE_MS
     : silentMs >= limits.serverMs
   return { cause: 'hung', isEjected, isConfirmed }
 }

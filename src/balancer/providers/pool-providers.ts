@@ -192,7 +192,7 @@ export class PoolProviders implements AsyncDisposable {
 
   /** Returns the running providers of `pool`, or of all pools if `pool` is omitted. */
   providers(pool?: string): Provider[] {
-    const running = this.#running.filter(({ spec: wish }) => (pool ?? wish.pool) === wish.pool)
+    const running = this.#running.filter(({ spec }) => (pool ?? spec.pool) === spec.pool)
     return running.map(({ provider }) => provider)
   }
 
@@ -267,8 +267,8 @@ export class PoolProviders implements AsyncDisposable {
 
   #updateFromListing(running: RunningProvider): void {
     const { clock, log } = this.#deps
-    const { provider, unknown, spec: wish } = running
-    const about = { pool: wish.pool, list: provider.source.list }
+    const { provider, unknown, spec } = running
+    const about = { pool: spec.pool, list: provider.source.list }
     const listing = provider.list()
     if ('unknown' in listing) {
       const problem = listing.unknown
@@ -277,7 +277,7 @@ export class PoolProviders implements AsyncDisposable {
       running.unknown = { problem, sinceMs: unknown?.sinceMs ?? clock.nowMs() }
       return
     }
-    const list = validateList(listing, provider, wish.allowsLoopback || isLoopback(this.#deps.ip))
+    const list = validateList(listing, provider, spec.allowsLoopback || isLoopback(this.#deps.ip))
     if (unknown !== undefined) log.info(about, 'a server list is usable again')
     if (list.refused.length > 0 && !isDeepStrictEqual(list.refused, running.last.refused))
       log.warn(
@@ -306,8 +306,8 @@ export class PoolProviders implements AsyncDisposable {
   }
 
   #listOrigins(): string[] {
-    return this.#running.flatMap(({ spec: wish, hasAnswered }) => {
-      const origin = hashListConfig(wish)
+    return this.#running.flatMap(({ spec, hasAnswered }) => {
+      const origin = hashListConfig(spec)
       return hasAnswered || this.#savedOrigins.includes(origin) ? origin : []
     })
   }

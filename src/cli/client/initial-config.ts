@@ -74,7 +74,7 @@ export async function generateInitialConfig(
   const kind = options.from === undefined ? undefined : toChoice('--from', options.from, SOURCE_KINDS)
   printMessage(`There is no ${APPLICATION_FILE} here yet, so Muster will propose one.`)
   using session = new Session()
-  const project = await exportProjectFiles(`${session.folder}/code`, options.dirty === true)
+  const project = await exportProjectFiles(`${session.directory}/code`, options.dirty === true)
   const localMachine = await inspectLocalMachine()
   const askIn = createRoundPrompter()
   const { site, isInUse } = await resolveSite(options)

@@ -59,8 +59,8 @@ export class StoryCluster {
     const status = await this.balancer.status()
     const [report] = status.scale ?? []
     const servers = status.balancer?.pools[0]?.servers ?? []
-    const inTraffic = servers.filter(({ state }) => state === 'ready').map(({ address }) => address)
-    return report && { report, inRotation: inTraffic }
+    const inRotation = servers.filter(({ state }) => state === 'ready').map(({ address }) => address)
+    return report && { report, inRotation }
   }
 
   /** Finds a running replica, for the user to kill. */

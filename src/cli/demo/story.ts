@@ -219,12 +219,12 @@ The demo passed. It keeps running with ${CALM_PER_SECOND} GET requests/s until y
     load.beginAct('the host failure')
     load.killBegins()
     await this.#cluster.kill(victim).finally(() => load.killEnds())
-    const { inRotation: inTraffic } = await this.#waitForReplicas(
+    const { inRotation } = await this.#waitForReplicas(
       `the replicas of ${victim.name} were not replaced`,
-      ({ inRotation: inTraffic }) => !inTraffic.some(address => address.startsWith(`${victim.ip}:`)),
+      ({ inRotation }) => !inRotation.some(address => address.startsWith(`${victim.ip}:`)),
     )
     const seconds = ((clock.nowMs() - killedAtMs) / 1000).toFixed(1)
-    this.#say(`${inTraffic.length} replicas are in rotation again, ${seconds} s after the kill.`)
+    this.#say(`${inRotation.length} replicas are in rotation again, ${seconds} s after the kill.`)
     await this.#pause(PAUSE_MS)
   }
 
@@ -296,6 +296,6 @@ The demo passed. It keeps running with ${CALM_PER_SECOND} GET requests/s until y
   }
 }
 
-function hasDesiredReplicasInRotation({ report, inRotation: inTraffic }: Replicas): boolean {
-  return inTraffic.length === report.desired && report.serving === report.desired
+function hasDesiredReplicasInRotation({ report, inRotation }: Replicas): boolean {
+  return inRotation.length === report.desired && report.serving === report.desired
 }

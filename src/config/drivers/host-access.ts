@@ -52,7 +52,7 @@ export interface HostAccess {
    * them.
    * @throws The system's error if `path` itself can't be read.
    */
-  readFolders(path: string, files: readonly string[]): ScannedDirectory[]
+  scanSubdirectories(path: string, files: readonly string[]): ScannedDirectory[]
   exists(path: string): boolean
   /** True for a regular file, or a link to one. */
   isFile(path: string): boolean
@@ -191,7 +191,7 @@ export const systemHostAccess: HostAccess = {
   readEnvFile,
   writerOf: findWriter,
   listFiles: path => readdirSync(path).filter(name => statSync(`${path}/${name}`).isFile()),
-  readFolders: scanSubdirectories,
+  scanSubdirectories,
   exists: path => existsSync(path),
   isFile: path => existsSync(path) && statSync(path).isFile(),
   hostName: () => uniqueHostName(hostname()),

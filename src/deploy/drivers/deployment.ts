@@ -82,7 +82,7 @@ export class Deployment implements DeployDriver, Disposable {
       application,
       output,
       signal,
-      folder: this.#session.folder,
+      directory: this.#session.directory,
       connectionTo,
       mayReceive: (host, secret) => this.#mayReceive(this.#intent, host, secret),
     }
@@ -100,9 +100,9 @@ export class Deployment implements DeployDriver, Disposable {
     applicationFiles: readonly string[],
     isDirty: boolean,
   ) {
-    const codeDirectory = join(this.#session.folder, 'code')
+    const codeDirectory = join(this.#session.directory, 'code')
     const { code, secrets, source } = await collectSource(application, {
-      folder: codeDirectory,
+      directory: codeDirectory,
       applicationFiles,
       isDirty,
     })
@@ -305,7 +305,7 @@ export class Deployment implements DeployDriver, Disposable {
    * that application's own deploy could fix the problem, and this deploy must continue.
    */
   async #copyOtherApplication({ host, application, input }: StepOf<'copy'>): Promise<void> {
-    const { hosts, neighbours } = this.#facts
+    const { hosts, neighbors } = this.#facts
     // Treat the copy like a rollback, because its secrets come from the other hosts and aren't
     // described in this `muster.yaml`.
     const intent = this.#intent && ({ ...this.#intent, kind: 'rollback', to: undefined } as const)
@@ -318,7 +318,7 @@ export class Deployment implements DeployDriver, Disposable {
     const { packages, delivery, offer } = input
     try {
       if (packages.length > 0) await installAll([{ host, packages }], hosts, work)
-      await new Trees(work).deliver(host, delivery, neighbours[application] ?? {})
+      await new Trees(work).deliver(host, delivery, neighbors[application] ?? {})
       if (offer !== undefined) await callHost(work, host, 'offer', offer)
       const what =
         Object.keys(delivery.release.settings.services).length > 0 ? 'runs' : 'has the routes of'

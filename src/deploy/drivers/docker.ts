@@ -24,10 +24,10 @@ export function createDockerReader(projectDirectory: string, say: (line: string)
       // Pass the variables in a file instead of the environment. The repository chooses their names,
       // and some environment variables could make the user's machine run arbitrary code.
       using session = new Session()
-      writeFileSync(`${session.folder}/env`, envFile ?? '')
-      for (const { name, text } of files) writeFileSync(`${session.folder}/${name}`, text)
+      writeFileSync(`${session.directory}/env`, envFile ?? '')
+      for (const { name, text } of files) writeFileSync(`${session.directory}/${name}`, text)
       const { PATH, HOME, DOCKER_CONFIG } = process.env
-      const options = files.flatMap(({ name }) => ['--file', `${session.folder}/${name}`])
+      const options = files.flatMap(({ name }) => ['--file', `${session.directory}/${name}`])
       const json = await run(
         [
           'docker',
@@ -37,7 +37,7 @@ export function createDockerReader(projectDirectory: string, say: (line: string)
           '--project-directory',
           cwd,
           '--env-file',
-          `${session.folder}/env`,
+          `${session.directory}/env`,
           ...options,
           'config',
           '--format',
@@ -50,7 +50,7 @@ export function createDockerReader(projectDirectory: string, say: (line: string)
           failure: `Docker cannot read ${names}:`,
         },
       ).catch(failure => {
-        throw new UsageError(messageOf(failure).replaceAll(`${session.folder}/`, ''))
+        throw new UsageError(messageOf(failure).replaceAll(`${session.directory}/`, ''))
       })
       return JSON.parse(json, (key, value: unknown) =>
         /^(context|source|file|path)$/.test(key) &&

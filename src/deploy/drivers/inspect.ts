@@ -139,10 +139,10 @@ async function surveyHost(connection: Connection | Error | undefined, name: stri
   // look for the application's directory.
   const script =
     '! grep -qs "^[^#]*state_dir" /etc/muster/muster.yaml && { [ ! -e "$0" ] || echo "$0"; }'
-  const { folder } = applicationPaths(NEW_STATE_DIR, name)
+  const { directory } = applicationPaths(NEW_STATE_DIR, name)
   const failure = `could not find out from the agent whether this host already has an application named ${name}.`
-  const output = await connection.run(['sh', '-c', script, folder], { failure })
-  return { agent, isDeployed: output.includes(folder) }
+  const output = await connection.run(['sh', '-c', script, directory], { failure })
+  return { agent, isDeployed: output.includes(directory) }
 }
 
 /**

@@ -159,8 +159,8 @@ async function runInstaller(
   })
 }
 
-const packMuster = memoize(async ({ folder }: Work): Promise<string> => {
-  const archive = join(folder, 'muster.tgz')
+const packMuster = memoize(async ({ directory }: Work): Promise<string> => {
+  const archive = join(directory, 'muster.tgz')
   const files = ['bin', 'dist', 'packaging', 'package.json', 'examples/service-managers/muster.service']
   // Without `COPYFILE_DISABLE`, tar on macOS adds a hidden file for each file's extended attributes.
   await run(['tar', '-czf', archive, '-C', findInstallDirectory(), ...files], {

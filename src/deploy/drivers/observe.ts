@@ -43,7 +43,7 @@ export function createInitialFacts(): Facts {
     built: [],
     ways: {},
     dns: {},
-    neighbours: {},
+    neighbors: {},
     runningCommit: 'included',
   }
 }
@@ -92,13 +92,13 @@ export async function observe(intent: Intent, before: Facts, work: Work): Promis
     return { ...facts, lastWrites, offsite, skipped }
   }
   if (intent.kind !== 'deploy') return { ...facts, lastWrites }
-  const [ways, dns, neighbours, runningCommit] = await Promise.all([
+  const [ways, dns, neighbors, runningCommit] = await Promise.all([
     probePrivateNetwork(site, work),
     mapSequentially(listDomainsToResolve(site), resolveDomain),
     mapSequentially(listNeighborsToQuery(site), name => surveyOtherApplication(name, site, work)),
     compareCommit(findActiveDeploy(site.members)?.commit),
   ])
-  return { ...facts, lastWrites, offsite, ways, dns, neighbours, runningCommit }
+  return { ...facts, lastWrites, offsite, ways, dns, neighbors, runningCommit }
 }
 
 async function readLastWrites({ members, volumes }: Site, work: Work): Promise<Facts['lastWrites']> {

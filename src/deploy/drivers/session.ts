@@ -8,7 +8,7 @@ import { Connection, ConnectionError } from './ssh.ts'
 /** Owns the connections and the temporary files of one command. */
 export class Session implements Disposable {
   /** A temporary directory that only the current user can access. */
-  readonly folder = mkdtempSync(join(tmpdir(), 'muster-'))
+  readonly directory = mkdtempSync(join(tmpdir(), 'muster-'))
   /**
    * The directory for SSH control sockets. It is in /tmp because macOS limits a socket's path to 104
    * bytes, and the path of its default temporary directory already takes 50.
@@ -80,7 +80,7 @@ export class Session implements Disposable {
 
   [Symbol.dispose](): void {
     for (const connection of this.#open) connection[Symbol.dispose]()
-    for (const path of [this.folder, this.#socketDirectory])
+    for (const path of [this.directory, this.#socketDirectory])
       rmSync(path, { recursive: true, force: true })
   }
 }

@@ -35,7 +35,7 @@ function collect(yaml: string, isDirty = false) {
   const text = `name: shop\nhosts: [a]\n${yaml}\n${yaml.includes('services') ? '' : 'services: {}'}`
   const folder = join(directory, `code-${readdirSync(directory).length}`)
   const application = readApplication([{ path: 'muster.yaml', text }], {})
-  return collectSource(application, { folder, applicationFiles: ['muster.yaml'], isDirty })
+  return collectSource(application, { directory: folder, applicationFiles: ['muster.yaml'], isDirty })
 }
 
 function filesIn(folder: string): string[] {
@@ -78,7 +78,7 @@ test.for([
   async ({ yaml, isDirty }) => {
     sh(`mkdir dist && ln -s ../../outside dist/in && ln -s ../../outside/new dist/new && ${COMMIT}
     rm dist/* && mkdir dist/in && echo built | tee dist/new >dist/in/file`)
-    expect(filesIn((await collect(yaml, isDirty)).code.folder)).toEqual([
+    expect(filesIn((await collect(yaml, isDirty)).code.directory)).toEqual([
       'app.js',
       'dist/in/file',
       'dist/new',
@@ -89,7 +89,7 @@ test.for([
 
 test('a directory that was replaced by a symlink is sent as a symlink, without the files behind it', async () => {
   sh(`mkdir data && touch data/file && ${COMMIT} && rm -r data && ln -s ../outside data`)
-  expect(filesIn((await collect('', true)).code.folder)).toEqual(['app.js', 'data'])
+  expect(filesIn((await collect('', true)).code.directory)).toEqual(['app.js', 'data'])
   expectOutsideUnchanged()
 })
 
@@ -97,7 +97,7 @@ test("a submodule's files are sent, and its symlinks remain symlinks", async () 
   sh(
     `git init -q lib && cd lib && touch a.js && ln -s ../../outside out && ${COMMIT} && cd .. && ${COMMIT}`,
   )
-  expect(filesIn((await collect('')).code.folder)).toEqual(['app.js', 'lib/a.js', 'lib/out'])
+  expect(filesIn((await collect('')).code.directory)).toEqual(['app.js', 'lib/a.js', 'lib/out'])
 })
 
 test.for([
@@ -122,8 +122,8 @@ include: [token]
 log: { ship: { otlp: { url: "https://a", token_file: token, ca_file: ca.pem } } }
 services: { web: { command: x, env_file: [./.env, ../outside/file] } }`
   const source = await collect(yaml)
-  expect(filesIn(source.code.folder)).toEqual(['app.js', 'ca.pem'])
-  expect([...source.secrets].map(([part, { folder }]) => [part, filesIn(folder)])).toEqual([
+  expect(filesIn(source.code.directory)).toEqual(['app.js', 'ca.pem'])
+  expect([...source.secrets].map(([part, { directory: folder }]) => [part, filesIn(folder)])).toEqual([
     ['balancer-secrets', ['tls/a.pem']],
     ['secrets', ['token']],
   ])

@@ -57,23 +57,23 @@ interface SourceFiles {
 export async function collectSource(
   application: ApplicationSpec,
   {
-    folder,
+    directory,
     applicationFiles,
     isDirty,
-  }: { folder: string; applicationFiles: readonly string[]; isDirty: boolean },
+  }: { directory: string; applicationFiles: readonly string[]; isDirty: boolean },
 ): Promise<SourceFiles> {
   const excludedPaths = applicationFiles.map(path => relative('.', path))
-  const { commit, changed } = await exportCommit(folder, isDirty, excludedPaths)
+  const { commit, changed } = await exportCommit(directory, isDirty, excludedPaths)
   for (const path of application.include) {
     assertNoSymlink('include', findSymlink('.', dirname(path)))
     if (!existsSync(path)) throw new DeployRefusedError({ code: 'include-missing', path })
-    copyPath('.', folder, path)
+    copyPath('.', directory, path)
   }
-  for (const path of excludedPaths) removePath(folder, path)
+  for (const path of excludedPaths) removePath(directory, path)
   for (const { setting, path } of listRepositoryPaths(application))
-    assertNoSymlink(setting.join('.'), findSymlink(folder, path))
-  const secretTrees = extractSecretFiles(application, folder)
-  const code = new LocalTree(folder)
+    assertNoSymlink(setting.join('.'), findSymlink(directory, path))
+  const secretTrees = extractSecretFiles(application, directory)
+  const code = new LocalTree(directory)
   const secrets = new Map([...secretTrees, ...listCodeParts(application, code)])
   // Don't report `.gitignore` as uncommitted, because the first deploy adds a line to it and the hosts
   // don't need it.
@@ -217,13 +217,13 @@ function extractSecretFiles(application: ApplicationSpec, directory: string): So
  */
 function* listCodeParts(
   application: ApplicationSpec,
-  { folder, entries }: LocalTree,
+  { directory, entries }: LocalTree,
 ): Generator<[string, LocalTree]> {
-  const treeOf = (paths: readonly string[]) => new LocalTree(folder, selectEntries(entries, paths))
+  const treeOf = (paths: readonly string[]) => new LocalTree(directory, selectEntries(entries, paths))
   for (const service of application.services.filter(each => each.hasSettingsPart)) {
     const servicePaths = listRepositoryPaths({ ...application, sections: {}, services: [service] })
     for (const { setting, path } of servicePaths)
-      if (lstatInside(folder, path) === undefined)
+      if (lstatInside(directory, path) === undefined)
         throw new DeployRefusedError({ code: 'file-not-sent', setting: setting.join('.'), path })
     yield [chooseSettingsPart(service), treeOf(servicePaths.map(({ path }) => path))]
   }
@@ -234,12 +234,12 @@ function* listCodeParts(
 
 function describeFiles(
   application: ApplicationSpec,
-  { folder, entries, digest }: LocalTree,
+  { directory, entries, digest }: LocalTree,
   secrets: SourceFiles['secrets'],
 ) {
   const files = entries.filter(isFile)
-  const read = (path: string) => readFileSync(join(folder, path), 'utf8')
-  const projects = listProcessDirectories(application, openProject(folder))
+  const read = (path: string) => readFileSync(join(directory, path), 'utf8')
+  const projects = listProcessDirectories(application, openProject(directory))
   const hooks = listRepositoryPaths(application).filter(({ setting }) =>
     String(setting.at(-1)).endsWith('hook'),
   )
@@ -253,7 +253,7 @@ function describeFiles(
     hooks: hooks.map(({ setting, path }) => ({
       setting: setting.join('.'),
       path,
-      isExecutable: (lstatSync(join(folder, path)).mode & 0o100) !== 0,
+      isExecutable: (lstatSync(join(directory, path)).mode & 0o100) !== 0,
       readsAction: read(path).includes('MUSTER_ACTION'),
     })),
     declarations: listVersionDeclarations(projects),

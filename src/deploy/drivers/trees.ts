@@ -69,10 +69,10 @@ export class Trees {
     // Give each build a unique tag, because two builds of the same sources can produce different
     // images.
     const prefix = step.input.prefix + randomBytes(6).toString('hex')
-    const cwd = join(this.#work.folder, 'code')
-    const folder = join(this.#work.folder, prefix)
+    const cwd = join(this.#work.directory, 'code')
+    const directory = join(this.#work.directory, prefix)
     output.say(`building the image of ${step.service} for ${step.platform}`)
-    await buildImage(step, toImageName(application, `${prefix}.`) ?? '', folder, {
+    await buildImage(step, toImageName(application, `${prefix}.`) ?? '', directory, {
       cwd,
       signal,
       onLine: line => {
@@ -80,7 +80,7 @@ export class Trees {
         onLine(line)
       },
     })
-    this.built.push(this.add(prefix, new LocalTree(folder)))
+    this.built.push(this.add(prefix, new LocalTree(directory)))
   }
 
   /**
@@ -178,7 +178,7 @@ export class Trees {
 async function buildImage(
   { service, platform, input }: StepOf<'build-image'>,
   name: string,
-  folder: string,
+  directory: string,
   options: RunOptions,
 ): Promise<void> {
   const { dockerfile, context, target, args, isClean } = input
@@ -191,9 +191,9 @@ async function buildImage(
   ]
   const failure = `the image of ${service} failed to build for ${platform}:`
   await run(['docker', 'build', ...flags.flat(), context], { ...options, failure })
-  mkdirSync(folder, { recursive: true })
-  await run(['docker', 'save', '--output', `${folder}.tar`, name], options)
+  mkdirSync(directory, { recursive: true })
+  await run(['docker', 'save', '--output', `${directory}.tar`, name], options)
   await run(['docker', 'rmi', name], options)
-  await run(['tar', '-xf', `${folder}.tar`, '-C', folder], options)
-  rmSync(`${folder}.tar`)
+  await run(['tar', '-xf', `${directory}.tar`, '-C', directory], options)
+  rmSync(`${directory}.tar`)
 }

@@ -29,7 +29,7 @@ export interface Work {
   readonly output: Output
   readonly signal: AbortSignal
   /** The path of the command's temporary directory. */
-  readonly folder: string
+  readonly directory: string
   readonly connectionTo: (host: string) => Connection
   readonly mayReceive: (host: string, secret: Secret) => boolean
 }

@@ -43,6 +43,6 @@ export function* checkProtectedCode({ services, sections }: ApplicationSpec): Fi
 }
 
 function identifyProgram({ php, static: site, build, settings }: DeclaredService): unknown[] {
-  const folder = posix.join(settings.cwd ?? '.', php ?? site ?? '.', '/')
-  return [folder, settings.command, settings.image, typeof build === 'object' && build]
+  const directory = posix.join(settings.cwd ?? '.', php ?? site ?? '.', '/')
+  return [directory, settings.command, settings.image, typeof build === 'object' && build]
 }

@@ -129,7 +129,7 @@ export interface Facts {
   /** The IP addresses of each domain in `listDomainsToResolve`. */
   readonly dns: Readonly<Record<string, readonly string[]>>
   /** For each other application in `listNeighborsToQuery`, what each host reports about it. */
-  readonly neighbours: Readonly<Record<string, Readonly<Record<string, Agent | undefined>>>>
+  readonly neighbors: Readonly<Record<string, Readonly<Record<string, Agent | undefined>>>>
   /**
    * How the running commit relates to the code being deployed, according to git.
    * - `included`: the new code contains the running commit.

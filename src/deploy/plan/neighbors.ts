@@ -114,7 +114,7 @@ function* planCopies(
     const member = site.members.find(other => other.agent.node === agent.node)
     const input =
       member && past?.isTrusted && past.hasRoutes ? buildReleaseCopy(site, past, member) : undefined
-    if (input !== undefined || currentSite.facts.neighbours[application] === undefined)
+    if (input !== undefined || currentSite.facts.neighbors[application] === undefined)
       yield { kind: 'copy', host, application, input }
     else yield { code: 'neighbour-not-copied', host, application, problem: undefined }
     lacks.push(...(input?.delivery.release.lacks ?? []))
@@ -136,7 +136,7 @@ function buildNeighborSite(
   const hosts = members.flatMap(host => {
     const label =
       findLabelInApplication(site, summary, host) ?? `${host.label} of ${intent.application.name}`
-    const told = facts.neighbours[name]?.[host.label]
+    const told = facts.neighbors[name]?.[host.label]
     if (!host.muster || !told || !(lacking.includes(host) || findApplicationOnHost(host, name)))
       return []
     const { application, releases, trees, running } = told

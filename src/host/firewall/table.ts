@@ -16,9 +16,9 @@ const FAMILIES = [
   {
     ip: 'ip',
     type: 'ipv4_addr',
-    neighbours: '10.0.0.0/8, 100.64.0.0/10, 172.16.0.0/12, 192.168.0.0/16',
+    neighbors: '10.0.0.0/8, 100.64.0.0/10, 172.16.0.0/12, 192.168.0.0/16',
   },
-  { ip: 'ip6', type: 'ipv6_addr', neighbours: 'fc00::/7' },
+  { ip: 'ip6', type: 'ipv6_addr', neighbors: 'fc00::/7' },
 ] as const
 
 /**
@@ -169,7 +169,7 @@ export function buildTableCommands(
     ${[...sets, CLIENTS].join('\n    ')}
   chain refuse {
     meta l4proto udp drop
-    ${forFamilies(({ ip, neighbours }) => `${ip} saddr { ${neighbours} } counter update @refused_${ip} { ${ip} saddr }`)}
+    ${forFamilies(({ ip, neighbors }) => `${ip} saddr { ${neighbors} } counter update @refused_${ip} { ${ip} saddr }`)}
     reject with tcp reset
   }
   chain first {

@@ -108,7 +108,7 @@ export class HttpClients {
   #newRequest(method: 'GET' | 'POST', id: string, isKept: boolean): http.ClientRequest {
     const { hostname, port, pathname, search } = this.#url
     const { request } = this.#isTls ? https : http
-    const { visitors: clientCount } = this.#settings
+    const { clients: clientCount } = this.#settings
     const forwardedHeader = clientCount > 0 && {
       'x-forwarded-for': `203.0.113.${this.#sent++ % clientCount}`,
     }

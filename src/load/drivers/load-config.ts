@@ -27,7 +27,7 @@ export interface LoadConfig {
    * The number of different clients to simulate by varying `X-Forwarded-For`, at most 256. By default,
    * the header isn't sent.
    */
-  readonly visitors?: number
+  readonly clients?: number
   /**
    * If true, a response only counts as good if it contains the request's ID. This detects responses
    * that were meant for another client. Default: false.
@@ -61,7 +61,7 @@ export function withDefaults(config: LoadConfig): LoadSettings {
     rates: { close: ratePerSecond * 0.4, 'keep-alive': ratePerSecond * 0.4, post: ratePerSecond * 0.2 },
     timeoutMs: 15_000,
     serverHeader: 'x-backend-ip',
-    visitors: 0,
+    clients: 0,
     echo: false,
     inFlightMax: 5000,
     socketPath: '/ws',

@@ -360,34 +360,34 @@ export function hasRoutes(release: Release | null | undefined): boolean {
 
 /** Returns the paths of an application's files. */
 export function applicationPaths(stateDir: string, application: string) {
-  const folder = `${applicationsDirectory(stateDir)}/${application}`
+  const directory = `${applicationsDirectory(stateDir)}/${application}`
   return {
-    folder,
-    state: `${folder}/state.json`,
-    salt: `${folder}/salt`,
-    volumes: `${folder}/volumes.json`,
+    directory,
+    state: `${directory}/state.json`,
+    salt: `${directory}/salt`,
+    volumes: `${directory}/volumes.json`,
     /** The directory for backups, which only root can access. */
-    backups: `${folder}/backups`,
-    repository: `${folder}/backups/restic`,
+    backups: `${directory}/backups`,
+    repository: `${directory}/backups/restic`,
     /**
      * A file with the number of a completed deploy whose services must not run on this host, because a
      * restore has taken over their data.
      */
-    fence: `${folder}/fence`,
+    fence: `${directory}/fence`,
     /**
      * A directory that is empty on the host. Each process sees the `app/`, `home/` and `tmp/`
      * directories of its writable layer here.
      */
-    current: `${folder}/current`,
-    releases: `${folder}/releases`,
+    current: `${directory}/current`,
+    releases: `${directory}/releases`,
     /** The directory with the `secretFiles` of the releases, which only root can access. */
-    secrets: `${folder}/secrets`,
-    trees: `${folder}/trees`,
-    layers: `${folder}/layers`,
-    release: (id: string) => `${folder}/releases/${id}.json`,
+    secrets: `${directory}/secrets`,
+    trees: `${directory}/trees`,
+    layers: `${directory}/layers`,
+    release: (id: string) => `${directory}/releases/${id}.json`,
     /** A tree's directory. It contains `files/`, and `list.json` with the hashes of those files. */
-    tree: (name: string) => `${folder}/trees/${name}`,
-    layer: (id: string) => `${folder}/layers/${id}`,
+    tree: (name: string) => `${directory}/trees/${name}`,
+    layer: (id: string) => `${directory}/layers/${id}`,
   }
 }
 

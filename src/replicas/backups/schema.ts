@@ -165,18 +165,18 @@ export const Catalog = z.object({
 export type Catalog = z.output<typeof Catalog>
 
 export function buildBackupPaths(stateDir: string, application: string) {
-  const { backups: folder, repository } = applicationPaths(stateDir, application)
+  const { backups: directory, repository } = applicationPaths(stateDir, application)
   return {
-    folder,
+    directory,
     repository,
-    password: `${folder}/password`,
-    settings: `${folder}/settings.json`,
-    catalog: `${folder}/catalog.json`,
+    password: `${directory}/password`,
+    settings: `${directory}/settings.json`,
+    catalog: `${directory}/catalog.json`,
     /** A directory with an empty file for each pinned snapshot, named after the snapshot's ID. */
-    pinned: `${folder}/pinned`,
-    lock: `${folder}/lock`,
+    pinned: `${directory}/pinned`,
+    lock: `${directory}/lock`,
     /** A restore touches this file while it waits for the lock. */
-    waiting: `${folder}/waiting`,
-    work: `${folder}/work`,
+    waiting: `${directory}/waiting`,
+    work: `${directory}/work`,
   }
 }

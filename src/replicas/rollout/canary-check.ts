@@ -60,7 +60,7 @@ const OLD_RESPONSE_MS = 2_000
  */
 const ROUNDS = 5
 /** How many failed client requests Muster replays, per client and per deploy. */
-const REPLAYS_MAX = { ofVisitor: 2, ofDeploy: 30 }
+const REPLAYS_MAX = { perClient: 2, ofDeploy: 30 }
 /** The canary check may finish early after the new servers have handled this many requests. */
 const ENOUGH_REQUESTS = 100
 
@@ -303,7 +303,7 @@ export class CanaryCheck {
     const { host, path, visitor } = visit
     if (path === undefined || this.#replayed.has(urlOf(visit))) return
     const perClient = [...this.#replayed.values()].filter(each => each === visitor)
-    if (perClient.length >= REPLAYS_MAX.ofVisitor || this.#replayed.size >= REPLAYS_MAX.ofDeploy) return
+    if (perClient.length >= REPLAYS_MAX.perClient || this.#replayed.size >= REPLAYS_MAX.ofDeploy) return
     const own = this.#domains.filter(each => each.pool === pool)
     const domain =
       own.find(each => matchesHost(each, host)) ??

@@ -13,7 +13,7 @@ const CLIENTS_MAX = 1_000
  * The thresholds that must all be reached for a release to be bad: the number of errors, the number of
  * affected clients, and their share of all clients.
  */
-const BAD = { errors: 5, visitors: 3, share: 0.05 }
+const BAD = { errors: 5, clients: 3, share: 0.05 }
 /**
  * Errors are only blamed on the new release if the share of affected clients is more than this many
  * times as high as on the old servers.
@@ -70,7 +70,7 @@ export class ErrorRates {
       countClients(some) / countClients(this.#visits.new.all())
     const proven = countClients(errors) >= MANY_CLIENTS ? errors : this.#filterToPagesThatWorked(errors)
     if (
-      countClients(proven) >= BAD.visitors &&
+      countClients(proven) >= BAD.clients &&
       shareOf(proven) >= BAD.share &&
       sumOf(proven, 'count') >= BAD.errors
     )

@@ -83,7 +83,11 @@ function agentFor(
           'web',
           spec,
           paths,
-          { engine, guard: new VolumeGuard(engine), volumeUserOf: each => toVolumeUser(each, socket) },
+          {
+            docker: engine,
+            guard: new VolumeGuard(engine),
+            volumeUserOf: each => toVolumeUser(each, socket),
+          },
           { ...deps, clock, owner },
           events,
         )

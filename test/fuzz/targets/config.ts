@@ -9,7 +9,7 @@ function worldWith(path: string, text: string) {
     readText: () => text,
     readEnvFile: () => '',
     writerOf: () => undefined,
-    readFolders: () => [],
+    scanSubdirectories: () => [],
     listFiles: () => [path],
     exists: (asked: string) => asked === path,
     isFile: () => false,

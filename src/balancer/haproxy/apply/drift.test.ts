@@ -24,7 +24,10 @@ test('the log recommends `muster drain` when someone takes a server out of rotat
 
 test('the delay between restores doubles up to 30 minutes, and stays there while someone keeps changing HAProxy', () => {
   const drift = new Drift(silentLog)
-  const layout = { config: { drift: 'restore' }, findMemberInSlot: () => undefined } as unknown as Layout
+  const layout = {
+    config: { drift: 'restore' },
+    findMemberInSlot: () => undefined,
+  } as unknown as Layout
   const change = {
     plan: { kind: 'runtime', out: [], after: [{ kind: 'state', server: 'web/slot1', to: 'ready' }] },
   } as unknown as Change

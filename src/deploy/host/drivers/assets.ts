@@ -38,8 +38,8 @@ export async function addAssetsToLayer(
   { folder, isSite }: Pick<AssetsPlan, 'folder' | 'isSite'>,
   { layer, app, user }: { layer: string; app: string; user: string },
 ): Promise<void> {
-  const root = resolveDirectoryInTree(tree.folder, folder)
-  const prefix = root?.slice(realpathSync(tree.folder).length + 1).replace(/.$/, '$&/') ?? ''
+  const root = resolveDirectoryInTree(tree.directory, folder)
+  const prefix = root?.slice(realpathSync(tree.directory).length + 1).replace(/.$/, '$&/') ?? ''
   const paths = tree.entries
     .filter(entry => root !== undefined && isFile(entry) && entry.path.startsWith(prefix))
     .map(({ path }) => path.slice(prefix.length))

@@ -114,7 +114,7 @@ export async function runBuild<T>(
     linkCaches(options)
     await disk.watch(options.signal, async signal => {
       signal.addEventListener('abort', () => (isFull = !options.signal.aborted))
-      await run(['cp', '-a', '--reflink=auto', code.folder, app], { signal })
+      await run(['cp', '-a', '--reflink=auto', code.directory, app], { signal })
       await run(['chown', '-hR', `${user.uid}:${user.gid}`, ...scratch])
       for (const command of commands) await runCommand(command, { ...options, signal })
       await copyBuildOutput(result, { ...options, signal })

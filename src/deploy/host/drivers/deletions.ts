@@ -88,7 +88,7 @@ export async function deleteSnapshot(
 ) {
   if (volumes.snapshots.list().some(snapshot => snapshot.id === id)) await volumes.snapshots.delete(id)
   const repository = new Repository(stateDir, application)
-  if (!existsSync(repository.paths.folder)) return
+  if (!existsSync(repository.paths.directory)) return
   using _lock = await repository.waitForLock(signal)
   signal.throwIfAborted()
   await repository.list(signal)

@@ -27,13 +27,13 @@ export class Disk {
   #freed = { bytes: 0, inodes: 0 }
 
   /**
-   * @param folder The directory that contains all applications. It doesn't have to exist yet.
+   * @param directory The directory that contains all applications. It doesn't have to exist yet.
    * @param subject Names the data that is being written, for error messages.
    */
-  constructor(folder: string, subject = 'the release') {
+  constructor(directory: string, subject = 'the release') {
     this.#subject = subject
-    this.#directory = existsSync(folder) ? folder : dirname(folder)
-    this.#ballast = `${folder}/${BALLAST.name}`
+    this.#directory = existsSync(directory) ? directory : dirname(directory)
+    this.#ballast = `${directory}/${BALLAST.name}`
     this.#reserveBytes = Math.max(RESERVE.bytesMin, Math.min(RESERVE.bytes, this.#readFreeBytes() / 2))
   }
 

@@ -85,7 +85,7 @@ test('pruning keeps an old release in which a scheduled service still runs', {
 }, async () => {
   const { files, paths } = setUp()
   const saved = [{ service: 'shop_backup', times: '', settledMs: 0, release: GONE }]
-  writeFileSync(`${paths.folder}/../../schedules.json`, JSON.stringify(saved))
+  writeFileSync(`${paths.directory}/../../schedules.json`, JSON.stringify(saved))
   await files.prune()
   expect(readdirSync(paths.trees)).toContain(treeOf(GONE))
 })
@@ -104,7 +104,7 @@ test('pruning sets aside the files that an old release wrote, even with invalid 
   await files.prune()
   await files.prune()
   expect(readdirSync(victim)).toEqual([])
-  const snapshots = `${paths.folder}/volumes/snapshots`
+  const snapshots = `${paths.directory}/volumes/snapshots`
   const filesOf = (reason: string) =>
     files.data.volumes.snapshots
       .list()
@@ -137,6 +137,6 @@ test("files that don't stop a deploy are still kept when their release is replac
     writeFileSync(`${paths.layer(EARLIER)}/${path}`, path)
   }
   await files.prune()
-  const kept = Object.values(readTree(`${paths.folder}/volumes/snapshots`))
+  const kept = Object.values(readTree(`${paths.directory}/volumes/snapshots`))
   expect(kept).toEqual(expect.arrayContaining(written))
 })

@@ -116,7 +116,7 @@ export class HostFiles {
     this.paths = applicationPaths(stateDir, application)
     this.#stateDir = stateDir
     this.#application = application
-    this.#disk = new Disk(dirname(this.paths.folder))
+    this.#disk = new Disk(dirname(this.paths.directory))
     this.trees = new TreeStore(this.paths, this.#disk)
     this.#layers = new WritableLayers(this.paths, this.#disk)
   }
@@ -126,7 +126,7 @@ export class HostFiles {
    * disk is full, frees the ballast to make room.
    */
   async prepare(salt: string | undefined, isClean = false): Promise<void> {
-    const { folder, current, releases, trees, layers } = this.paths
+    const { directory, current, releases, trees, layers } = this.paths
     this.#mustPrune = true
     this.#isPrepared = true
     if (isClean && (this.#disk.isFull || isSliceFull(this.#application))) await this.#freeze()
@@ -134,9 +134,9 @@ export class HostFiles {
     this.#account ??= await this.#addUser(applicationUserName(this.#application))
     if (!existsSync(layers)) {
       const user = this.#account.name
-      await run(['install', '-d', '-m', '711', dirname(folder)])
+      await run(['install', '-d', '-m', '711', dirname(directory)])
       chmodSync(this.#stateDir, statSync(this.#stateDir).mode | 0o011)
-      await run(['install', '-d', '-m', '750', '-g', user, folder, current])
+      await run(['install', '-d', '-m', '750', '-g', user, directory, current])
       await run(['install', '-d', '-m', '700', releases, trees, layers])
     }
     // Always create `DATA_DIR`, because every process and build uses it. If it was lost, the loss is
@@ -174,9 +174,9 @@ export class HostFiles {
       '--groups',
       this.#getUser().name,
     )
-    const keep = async (folder: string, all: LocalTree['entries'] = listTreeEntries(folder)) => {
+    const keep = async (directory: string, all: LocalTree['entries'] = listTreeEntries(directory)) => {
       const result = new LocalTree(
-        folder,
+        directory,
         only ? selectEntries(all, only, `${this.paths.current}/app`) : all,
         0,
       )
@@ -185,7 +185,7 @@ export class HostFiles {
       return name
     }
     if (commands.length === 0)
-      return await keep(this.trees.open(code).folder, this.trees.open(code).entries)
+      return await keep(this.trees.open(code).directory, this.trees.open(code).entries)
     try {
       const gid = this.#layers.chooseFreeGid(commands.some(({ cloudMetadata }) => cloudMetadata))
       const options = { ...work, application: this.#application, layer, gid, user, disk: this.#disk }
@@ -379,7 +379,7 @@ export class HostFiles {
       await this.trees.delete(tree)
     }
     await this.#pruneSecrets()
-    await pruneRuntimes(dirname(this.paths.folder))
+    await pruneRuntimes(dirname(this.paths.directory))
   }
 
   /**
@@ -502,14 +502,14 @@ export class HostFiles {
     if (image === undefined) return
     await this.#loads.run(async () => {
       if (await commandSucceeds(['docker', 'image', 'inspect', image])) return
-      const { folder, entries } = this.trees.open(tree)
+      const { directory, entries } = this.trees.open(tree)
       // Only count files with a single hard link, because the others also belong to an earlier image
       // that Docker already has. This is only an estimate, since Docker may use a different disk.
       const added = entries.filter(
-        ({ path, bytes }) => bytes > 0 && statSync(`${folder}/${path}`).nlink === 1,
+        ({ path, bytes }) => bytes > 0 && statSync(`${directory}/${path}`).nlink === 1,
       )
       this.#disk.assertRoom(sumOf(added, 'bytes'))
-      await run(['sh', '-c', 'tar -C "$0" -c . | docker load --quiet >/dev/null', folder], {
+      await run(['sh', '-c', 'tar -C "$0" -c . | docker load --quiet >/dev/null', directory], {
         signal: work.signal,
         failure: `cannot load ${image}:`,
       })

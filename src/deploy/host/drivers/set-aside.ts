@@ -285,7 +285,7 @@ async function saveSnapshot(
   if (paths.length === 0) return undefined
   const written = volumes.snapshots.list().filter(({ volume }) => isWrittenVolume(volume))
   const sequence = Math.max(0, ...written.map(each => each.sequence)) + 1
-  const disk = new Disk(applicationPaths(stateDir, application).folder, 'the copy')
+  const disk = new Disk(applicationPaths(stateDir, application).directory, 'the copy')
   const description = { volume: toWrittenVolumeName(replica), generation: 0, sequence, reason }
   return await volumes.snapshots.create(description, files =>
     disk.watch(new AbortController().signal, signal => copy(files, signal)),

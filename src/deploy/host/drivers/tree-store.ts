@@ -82,10 +82,10 @@ export class TreeStore {
    * @throws if the tree is not on this host
    */
   open(name: string): LocalTree {
-    const folder = this.#paths.tree(TreeName.parse(name))
-    if (!existsSync(folder)) throw new Error(`the files ${name} are no longer on this host`)
-    const entries = () => JSON.parse(readFileSync(`${folder}/list.json`, 'utf8')) as Entry[]
-    const tree = this.#open.get(name) ?? new LocalTree(`${folder}/files`, entries())
+    const directory = this.#paths.tree(TreeName.parse(name))
+    if (!existsSync(directory)) throw new Error(`the files ${name} are no longer on this host`)
+    const entries = () => JSON.parse(readFileSync(`${directory}/list.json`, 'utf8')) as Entry[]
+    const tree = this.#open.get(name) ?? new LocalTree(`${directory}/files`, entries())
     this.#open.set(name, tree)
     return tree
   }
@@ -96,7 +96,7 @@ export class TreeStore {
    */
   receive(name: string, owner: Owner): TreeReceiver {
     const target = this.#paths.tree(TreeName.parse(name))
-    const folder = this.#paths.tree(`incoming-${this.#incomingCount++}-${process.pid}`)
+    const directory = this.#paths.tree(`incoming-${this.#incomingCount++}-${process.pid}`)
     const donors = this.listNames()
       .filter(other => parseTreePart(other) === parseTreePart(name))
       .slice(0, DONORS_MAX)
@@ -108,16 +108,16 @@ export class TreeStore {
         if (!name.endsWith(`.${computeTreeDigest(entries)}`))
           throw new Error(describeHashMismatch('the list of files'))
         this.#disk.assertRoom(entries.filter(({ type }) => type === 'folder').length * BLOCK_BYTES)
-        mkdirSync(folder, 0o700)
+        mkdirSync(directory, 0o700)
         missing = populateFromDonors(
           entries,
-          `${folder}/files`,
+          `${directory}/files`,
           owner,
           donors.map(donor => this.open(donor)),
         )
         this.#disk.assertRoom(sumOf(missing, index => bytesOnDisk(entries[index])))
         for (const index of missing)
-          writeFileSync(`${folder}/files/${entries[index]?.path}`, '', { flag: 'wx' })
+          writeFileSync(`${directory}/files/${entries[index]?.path}`, '', { flag: 'wx' })
         return splitIntoBatches(missing, entries)
       },
       write: async (ranges, data) => {
@@ -126,15 +126,15 @@ export class TreeStore {
         if (!ranges.every(([index]) => wanted.has(index)))
           throw new Error('received a file that was not requested')
         this.#disk.assertRoom(length)
-        writeRanges(`${folder}/files`, entries, ranges, await decompress(data, length))
+        writeRanges(`${directory}/files`, entries, ranges, await decompress(data, length))
       },
       end: async () => {
-        for (const index of missing) finishFile(`${folder}/files`, entries[index] as Entry, owner)
-        writeFileSync(`${folder}/list.json`, JSON.stringify(entries))
-        await run(['sync', '-f', folder])
+        for (const index of missing) finishFile(`${directory}/files`, entries[index] as Entry, owner)
+        writeFileSync(`${directory}/list.json`, JSON.stringify(entries))
+        await run(['sync', '-f', directory])
         // Another deploy may have uploaded the same tree in the meantime.
-        if (existsSync(target)) await removeRecursively(folder)
-        else renameSync(folder, target)
+        if (existsSync(target)) await removeRecursively(directory)
+        else renameSync(directory, target)
       },
     }
   }
@@ -144,13 +144,13 @@ export class TreeStore {
    * tree.
    */
   async delete(name: string): Promise<void> {
-    const folder = this.#paths.tree(`incoming-${this.#incomingCount++}-${process.pid}`)
+    const directory = this.#paths.tree(`incoming-${this.#incomingCount++}-${process.pid}`)
     try {
-      renameSync(this.#paths.tree(name), folder)
+      renameSync(this.#paths.tree(name), directory)
     } catch (failure) {
       if (!hasCode(failure, 'ENOENT')) throw failure
     }
-    await removeRecursively(folder)
+    await removeRecursively(directory)
   }
 
   /**
@@ -199,8 +199,8 @@ function populateFromDonors(
   const known = new Map(
     donors
       .toReversed()
-      .flatMap(({ folder, entries: own }) =>
-        own.map(entry => [keyOf(entry), { folder, entry }] as const),
+      .flatMap(({ directory, entries: own }) =>
+        own.map(entry => [keyOf(entry), { directory, entry }] as const),
       ),
   )
   mkdirSync(root)
@@ -214,7 +214,7 @@ function populateFromDonors(
       return []
     }
     const donor = known.get(keyOf(entry))
-    if (donor === undefined || !tryLink(`${donor.folder}/${entry.path}`, path)) return index
+    if (donor === undefined || !tryLink(`${donor.directory}/${entry.path}`, path)) return index
     entry.mtime = donor.entry.mtime
     return []
   })

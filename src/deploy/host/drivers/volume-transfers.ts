@@ -261,7 +261,7 @@ export class Transfers {
    */
   async #takeLock({ signal, onLine }: Work): Promise<void> {
     const { repository } = this.#stores
-    mkdirSync(repository.paths.folder, { recursive: true, mode: 0o700 })
+    mkdirSync(repository.paths.directory, { recursive: true, mode: 0o700 })
     this.#lock ??= await repository.tryLock()
     if (this.#lock === undefined) onLine('waiting for a backup or a restore on this host to finish')
     this.#lock ??= await repository.waitForLock(signal)

@@ -79,7 +79,7 @@ export class WritableLayers {
         mkdirSync(`${layer}/${name}`)
         chownSync(`${layer}/${name}`, uid, gid)
       }
-      symlinkSync(tree.folder, `${layer}/lower`)
+      symlinkSync(tree.directory, `${layer}/lower`)
       if (!tryMount(layer)) await this.#copy(tree, layer)
       symlinkSync(basename(layer), `${layer}/link`)
       renameSync(`${layer}/link`, link)
@@ -101,8 +101,8 @@ export class WritableLayers {
     moved: readonly string[],
     { name: user }: Account,
   ): Promise<void> {
-    const { folder, current, layer } = this.#paths
-    const data = buildDataDirPath(folder)
+    const { directory, current, layer } = this.#paths
+    const data = buildDataDirPath(directory)
     const command = [
       'env',
       '-C',
@@ -175,7 +175,7 @@ export class WritableLayers {
    */
   chooseFreeGid(hasMetadata: boolean): number {
     const used = gidsInUse()
-    const applications = dirname(this.#paths.folder)
+    const applications = dirname(this.#paths.directory)
     for (const application of readdirSync(applications)) {
       const layers = `${applications}/${application}/layers`
       for (const name of listNewestFirst(layers))
@@ -193,7 +193,7 @@ export class WritableLayers {
   async #copy(tree: LocalTree, layer: string): Promise<void> {
     this.#disk.assertRoom(sumOf(tree.entries, 'bytes'))
     await removeRecursively(...['current/app', 'work', 'files'].map(name => `${layer}/${name}`))
-    await run(['cp', '-a', '--reflink=auto', tree.folder, `${layer}/current/app`])
+    await run(['cp', '-a', '--reflink=auto', tree.directory, `${layer}/current/app`])
     symlinkSync('current/app', `${layer}/files`)
   }
 }

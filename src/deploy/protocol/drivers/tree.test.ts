@@ -57,7 +57,7 @@ test('a tree arrives intact but without setuid bits, and only the changes are se
   expect(await send(second, second.digest)).toBeLessThan(1_000)
 
   for (const { digest } of [first, second]) {
-    const arrived = store.open(`code.${digest}`).folder
+    const arrived = store.open(`code.${digest}`).directory
     expect(new LocalTree(arrived).digest).toBe(digest)
     expect(statSync(`${arrived}/run`).mode & 0o7777).toBe(0o755)
   }

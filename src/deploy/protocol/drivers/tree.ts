@@ -91,14 +91,14 @@ export async function copyTree(
  * replace part of a path with a symlink.
  */
 export class LocalTree implements TreeSender {
-  readonly folder: string
+  readonly directory: string
   readonly entries: readonly Entry[]
   readonly digest: string
   readonly #level: number
 
   /** @param level the gzip compression level, from 0 to 9 */
-  constructor(folder: string, entries: readonly Entry[] = listTreeEntries(folder), level = 4) {
-    this.folder = folder
+  constructor(directory: string, entries: readonly Entry[] = listTreeEntries(directory), level = 4) {
+    this.directory = directory
     this.entries = entries
     this.digest = computeTreeDigest(entries)
     this.#level = level
@@ -112,7 +112,7 @@ export class LocalTree implements TreeSender {
     const data = Buffer.alloc(measureBatch(ranges, this.entries))
     let position = 0
     for (const [index, offset, length] of ranges) {
-      using file = openFile(`${this.folder}/${this.entries[index]?.path}`)
+      using file = openFile(`${this.directory}/${this.entries[index]?.path}`)
       readSync(file.fd, data, position, length, offset)
       position += length
     }
@@ -124,10 +124,10 @@ export class LocalTree implements TreeSender {
  * Lists a directory recursively in a deterministic order, with parents before their children. Sockets,
  * pipes and devices are omitted.
  */
-export function listTreeEntries(folder: string): Entry[] {
+export function listTreeEntries(directory: string): Entry[] {
   const entries: Entry[] = []
   const add = (path: string) => {
-    const fullPath = `${folder}/${path}`
+    const fullPath = `${directory}/${path}`
     const stats = lstatSync(fullPath)
     const empty = { path, content: '', bytes: 0, mtime: 0 }
     if (stats.isSymbolicLink())
@@ -141,7 +141,7 @@ export function listTreeEntries(folder: string): Entry[] {
       for (const name of readdirSync(fullPath).sort()) add(`${path}/${name}`)
     }
   }
-  for (const name of readdirSync(folder).sort()) add(name)
+  for (const name of readdirSync(directory).sort()) add(name)
   return entries
 }
 

@@ -25,7 +25,7 @@ export interface SupervisorConfig {
  * its files.
  */
 export class Runtimes {
-  readonly engine: DockerClient
+  readonly docker: DockerClient
   readonly guard: VolumeGuard
   readonly volumeUserOf: (spec: ServiceSpec) => VolumeUser
   readonly #config: SupervisorConfig
@@ -33,8 +33,8 @@ export class Runtimes {
   constructor(config: SupervisorConfig) {
     this.#config = config
     const { dockerSocket = '/var/run/docker.sock' } = config
-    this.engine = new DockerClient(dockerSocket)
-    this.guard = new VolumeGuard(this.engine)
+    this.docker = new DockerClient(dockerSocket)
+    this.guard = new VolumeGuard(this.docker)
     this.volumeUserOf = spec => toVolumeUser(spec, dockerSocket)
   }
 
@@ -55,7 +55,7 @@ export class Runtimes {
     // configuration.
     const isContainer =
       isContainerRunning(paths.record) ??
-      (spec.image !== undefined || (!isWanted && existsSync(paths.engineTime)))
+      (spec.image !== undefined || (!isWanted && existsSync(paths.dockerTime)))
     return isContainer
       ? new ContainerRuntime(key, spec, paths, this, deps, events)
       : new ProcessRuntime(spec, paths, deps, events, next => this.#openVolumes(next))

@@ -351,7 +351,7 @@ export class Supervisor implements AsyncDisposable {
    */
   async pullServiceImage({ image }: ServiceSpec, isAlwaysPulled = false): Promise<void> {
     if (image !== undefined)
-      await pullImage(this.#runtimes.engine, image, isAlwaysPulled, this.#ended.signal)
+      await pullImage(this.#runtimes.docker, image, isAlwaysPulled, this.#ended.signal)
   }
 
   /**

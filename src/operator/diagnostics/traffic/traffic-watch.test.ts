@@ -10,11 +10,11 @@ import { TrafficWatch } from './traffic-watch.ts'
 function alertsAfter(...seconds: (readonly [requests: number, ...failures: number[]])[]) {
   const watch = new TrafficWatch()
   for (const [index, [requests, ...failures]] of seconds.entries()) {
-    const failedByVisitor = new Map(failures.map((count, visitor) => [String(visitor), count]))
+    const failedByClient = new Map(failures.map((count, visitor) => [String(visitor), count]))
     const failed = failures.reduce((sum, count) => sum + count, 0)
     watch.add(
       index * 1_000,
-      sampleOf({ web: { requests, failed, failedByVisitor } }, { atMs: index * 1_000 }),
+      sampleOf({ web: { requests, failed, failedByClient } }, { atMs: index * 1_000 }),
     )
   }
   return watch.alerts

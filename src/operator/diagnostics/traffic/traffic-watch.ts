@@ -30,11 +30,11 @@ const MISSED_FAILURES_MAX = 6
  */
 const FAILURE_THRESHOLDS = { countMin: 3, shareMin: 0.01 }
 /**
- * The thresholds at which `requests-fail` becomes critical. At least `visitorsMin` clients must be
+ * The thresholds at which `requests-fail` becomes critical. At least `clientsMin` clients must be
  * affected, and the failures must reach `countMin` and `shareMin` even without the client that has the
  * most. This prevents one client from causing an outage alert by requesting pages that fail.
  */
-const WIDESPREAD = { visitorsMin: 3, countMin: 3, shareMin: 0.05 }
+const WIDESPREAD = { clientsMin: 3, countMin: 3, shareMin: 0.05 }
 /**
  * The thresholds for the alert `unlisted-proxy`. The suspected proxies must send at least `shareMin` of
  * all requests, and at least `requestsMin` requests in a minute.
@@ -79,7 +79,7 @@ export class TrafficWatch {
     this.#samples = [{ atMs, wallMs, spanMs, pools, refused: sample.refused }, ...this.#samples]
     for (const [pool, counts] of pools) if (countFailed(counts) > 0) this.#failedAtMs.set(pool, atMs)
     this.#causes.add(sample.earlyEnds, wallMs)
-    this.#notableClients = sample.visitors ?? this.#notableClients
+    this.#notableClients = sample.clients ?? this.#notableClients
     const refused = this.#causes.unread
     this.#alerts = [
       ...[...pools].flatMap(([pool, { queued }]) => [
@@ -151,7 +151,7 @@ export class TrafficWatch {
       full || refused > 0 ? [{ code: 'connections-full', full, refused }] : []
     const named = [
       ...limited,
-      ...this.#causes.refused.map(visitor => ({ ...visitor, offence: 'refused' as const })),
+      ...this.#causes.refused.map(client => ({ ...client, offence: 'refused' as const })),
     ]
     const worst = named.find(({ offence }) => offence === 'blocked') ?? named[0]
     if (worst !== undefined) {
@@ -182,13 +182,13 @@ function countFailed({ failed, limited }: PoolSample): number {
 
 function isWidespread(samples: readonly PoolSample[]): boolean {
   const byClient = new Map<string, number>()
-  for (const [client, count] of samples.flatMap(({ failedByVisitor }) => [...failedByVisitor]))
+  for (const [client, count] of samples.flatMap(({ failedByClient }) => [...failedByClient]))
     byClient.set(client, count + (byClient.get(client) ?? 0))
   const [most = 0, ...others] = [...byClient.values()].sort((a, b) => b - a)
   const failed = others.reduce((sum, count) => sum + count, 0)
-  const { visitorsMin, countMin, shareMin } = WIDESPREAD
+  const { clientsMin, countMin, shareMin } = WIDESPREAD
   const requests = sumOf(samples, 'requests') - most
-  return byClient.size >= visitorsMin && failed >= Math.max(countMin, shareMin * requests)
+  return byClient.size >= clientsMin && failed >= Math.max(countMin, shareMin * requests)
 }
 
 function isLasting(cause: RequestCause): cause is RequestCause & RequestAlert {

@@ -21,7 +21,7 @@ export function createDataPlace(
   application: string,
   dockerSocket = '/var/run/docker.sock',
 ): DataPlace {
-  const { folder: directory } = applicationPaths(stateDir, application)
+  const { directory } = applicationPaths(stateDir, application)
   const volumes = new Volumes({
     application,
     directory,

@@ -22,7 +22,7 @@ test.for([
     const stateDir = mountDisk('16m')
     const otherDisk = mountDisk('8m')
     for (const name of ['blog', 'shop'])
-      mkdirSync(applicationPaths(stateDir, name).folder, { recursive: true })
+      mkdirSync(applicationPaths(stateDir, name).directory, { recursive: true })
     const services = [
       { spec: { application: 'blog' }, pid: await holdDeletedFile(stateDir, 15, enterDirectory) },
       { spec: { application: 'shop' }, pid: await holdDeletedFile(otherDisk, 4) },

@@ -111,11 +111,11 @@ export class DiskWatch {
         ? await this.#readDockerUsage(applications, signal)
         : []
     for (const name of applications) {
-      const { folder } = applicationPaths(this.#stateDir, name)
-      if (isOnSameDisk(folder))
+      const { directory } = applicationPaths(this.#stateDir, name)
+      if (isOnSameDisk(directory))
         users.push({
           name,
-          amount: await measureDirectoryUsage(new AppDirectory(folder), unit, signal),
+          amount: await measureDirectoryUsage(new AppDirectory(directory), unit, signal),
         })
       users.push({
         name: `deleted files that ${name} holds open`,

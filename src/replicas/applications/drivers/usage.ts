@@ -76,7 +76,7 @@ export class UsageMeter {
   async #measureDisk(application: string, measured: Measured): Promise<void> {
     const { stateDir, ip, clock, dockerSocket } = this.#deps
     const place = createDataPlace(stateDir, application, dockerSocket)
-    const home = new AppDirectory(applicationPaths(stateDir, application).folder)
+    const home = new AppDirectory(applicationPaths(stateDir, application).directory)
     const count = async () => {
       const signal = AbortSignal.timeout(DISK_MEASUREMENT_MS.max)
       const volumes: { name: string; bytes: number }[] = []

@@ -65,7 +65,7 @@ export class Repository {
   }
 
   async writeSettings(settings: BackupSettings): Promise<void> {
-    mkdirSync(this.paths.folder, { recursive: true, mode: 0o700 })
+    mkdirSync(this.paths.directory, { recursive: true, mode: 0o700 })
     if (this.password === undefined) await writeFileAtomic(this.paths.password, settings.password)
     await writeFileAtomic(this.paths.settings, JSON.stringify(settings))
   }
@@ -229,7 +229,7 @@ export class Repository {
   }
 
   async measureSize(): Promise<void> {
-    const bytes = await measureDiskUsage(this.paths.folder, 'bytes')
+    const bytes = await measureDiskUsage(this.paths.directory, 'bytes')
     if (Number.isFinite(bytes)) this.catalog.bytes = bytes
   }
 

@@ -157,7 +157,7 @@ export class TaskRun {
    * root.
    */
   #readDiskSpace(): Disk {
-    const { blocks, bfree, bavail, bsize } = statfsSync(this.#repository.paths.folder)
+    const { blocks, bfree, bavail, bsize } = statfsSync(this.#repository.paths.directory)
     return { totalBytes: (blocks - bfree + bavail) * bsize, freeBytes: bavail * bsize }
   }
 }

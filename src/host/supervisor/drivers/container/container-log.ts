@@ -28,12 +28,12 @@ export class ContainerLog {
   #hasFailed = false
 
   constructor(
-    engine: DockerClient,
+    docker: DockerClient,
     path: string,
     timePath: string,
     { clock, log }: Pick<Deps, 'clock' | 'log'>,
   ) {
-    this.#docker = engine
+    this.#docker = docker
     this.#path = path
     this.#timePath = timePath
     this.#clock = clock

@@ -76,7 +76,7 @@ const HEALTH_PAUSE_MS = 1_000
 const HEALTH_MS_MAX = 30_000
 
 interface ContainerHost {
-  readonly engine: DockerClient
+  readonly docker: DockerClient
   readonly guard: VolumeGuard
   readonly volumeUserOf: (spec: ServiceSpec) => VolumeUser
 }
@@ -115,7 +115,7 @@ export class ContainerRuntime implements Runtime {
     key: string,
     spec: ServiceSpec,
     paths: ServicePaths,
-    { engine, guard, volumeUserOf }: ContainerHost,
+    { docker: engine, guard, volumeUserOf }: ContainerHost,
     deps: RuntimeDeps,
     events: RuntimeEvents,
   ) {
@@ -128,7 +128,7 @@ export class ContainerRuntime implements Runtime {
     this.#deps = deps
     this.#events = events
     this.#recordFile = new RecordFile(paths.record, deps)
-    this.#output = new ContainerLog(engine, paths.log, paths.engineTime, deps)
+    this.#output = new ContainerLog(engine, paths.log, paths.dockerTime, deps)
     this.#tail = new LogTail(paths.log, spec.log_max_bytes, deps, line => events.output(line))
   }
 
@@ -254,7 +254,7 @@ export class ContainerRuntime implements Runtime {
     this.#tail.close()
     if (remove && !startsAgain) await this.#containers.removeStoppedContainers(this.#spec)
     if (remove)
-      for (const path of [this.#paths.record, this.#paths.engineTime]) rmSync(path, { force: true })
+      for (const path of [this.#paths.record, this.#paths.dockerTime]) rmSync(path, { force: true })
   }
 
   /** Pulls the service's image if necessary, and returns the ID of the image to run. */

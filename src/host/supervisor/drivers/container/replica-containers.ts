@@ -39,8 +39,8 @@ export class ReplicaContainers {
    * Creates the manager for the instance with the given `key`.
    * @param agent the supervisor's directory, which identifies this agent's containers
    */
-  constructor(engine: DockerClient, agent: string, key: string, deps: Deps) {
-    this.#docker = engine
+  constructor(docker: DockerClient, agent: string, key: string, deps: Deps) {
+    this.#docker = docker
     this.#agent = agent
     this.#key = key
     this.#deps = deps

@@ -54,7 +54,7 @@ export interface ServicePaths {
    * The file that stores Docker's timestamp of the last line copied from a container. It is created
    * before the container starts.
    */
-  readonly engineTime: string
+  readonly dockerTime: string
 }
 
 interface Launched {

@@ -392,6 +392,6 @@ export function buildServicePaths(key: string, stateDir: string, runDir: string)
     fifo,
     ready: join(runDir, `${key}.ready`),
     status: join(runDir, `${key}.status`),
-    engineTime: `${stem}${DOCKER_TIME_SUFFIX}`,
+    dockerTime: `${stem}${DOCKER_TIME_SUFFIX}`,
   }
 }
