@@ -136,6 +136,23 @@ test("the record lists all servers that don't fit in the tags, and the record's 
   expect(Object.keys(decodeTags(encodeTags(tags.all())).tags)).toEqual(['dc', 'muster.record'])
 })
 
+test('a host whose record is too large is still warned when its tags reach their limit, and each warning appears once', () => {
+  const warnings: string[] = []
+  const tags = new NodeTags({ note: 'x'.repeat(500) }, [web], {
+    clock: systemClock,
+    log: { ...silentLog, warn: (_fields, message) => void warnings.push(message) },
+    supervisor: { services: () => [] },
+    file: undefined,
+  })
+  const tooMany = Array.from({ length: 20_000 }, (_, i) => [`attachment-${i}`, 'abcdef12'] as const)
+  tags.setContainers([], new Map(tooMany))
+  tags.setContainers([], new Map(tooMany))
+  expect(warnings).toEqual([
+    expect.stringContaining('KiB to announce'),
+    expect.stringContaining('tags have reached their size limit'),
+  ])
+})
+
 test("a host with few pools keeps their tags for Serf's tools, even if it also has a record", () => {
   const tags = tagsWith('ready')
   tags.setDeploy('shop', 3)

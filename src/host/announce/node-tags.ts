@@ -92,7 +92,7 @@ export class NodeTags {
    * run replicas.
    */
   #mustNotifyReplicaHosts = false
-  #hasWarned = false
+  readonly #loggedWarnings = new Set<string>()
   /** The time at which the token bucket that enforces `ANNOUNCEMENT_RATE_LIMIT` will be full again. */
   #bucketFullAtMs = Number.NEGATIVE_INFINITY
   #timer: Timer | undefined
@@ -387,9 +387,9 @@ export class NodeTags {
     return this.#ownTags
   }
 
-  #warnOnce(sentence: string): void {
-    if (!this.#hasWarned) this.#deps.log.warn({}, sentence)
-    this.#hasWarned = true
+  #warnOnce(message: string): void {
+    if (!this.#loggedWarnings.has(message)) this.#deps.log.warn({}, message)
+    this.#loggedWarnings.add(message)
   }
 
   #computeEndpointState(status: ServiceStatus): OwnEndpoint['state'] {
