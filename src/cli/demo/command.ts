@@ -17,7 +17,10 @@ export const command: CommandSpec = {
     option('--check', 'add, stop and kill servers automatically, then print the results'),
     option('--template <NAME>', "HAProxy's template: slots, named or classic (default: slots)"),
     option('--seconds <N>', 'length of the check in seconds, 35 to 3600 (default: 60)'),
-    option('--rate <N>', 'requests per second, 1 to 5000 (default: 50 with --keys, 600 with --check)'),
+    option(
+      '--rate <N>',
+      'requests per second: 1 to 5000 with --keys (default: 50), 500 to 5000 with --check (default: 600)',
+    ),
     option(`${GUARD_FLAG} <RUN_AND_DIRECTORY...>`, 'clean up after another demo').hideHelp(),
   ],
   notes: `Without options, the demo takes about 80 seconds. The traffic rises and replicas are added, a host is killed and its

@@ -76,6 +76,7 @@ test.each([
   [['--seconds', '1'], '--seconds: "1" is not a whole number from 35'],
   [['--rate', 'x'], '--rate: "x" is not a whole number'],
   [['--template', 'named'], '--template is for --check and --keys'],
+  [['--check', '--rate', '100'], '--rate: the check needs at least 500 requests per second'],
   [['--check', '--keys'], 'give only one of --check and --keys'],
 ])('the demo refuses %j before it starts anything', async (args, error) => {
   await expect(runMuster(['demo', ...args])).rejects.toThrow(error)

@@ -6,6 +6,9 @@ import { type Format, resolveOutputFormat, type OutputOptions } from '../output/
 const SETTINGS = ['template', 'seconds', 'rate'] as const
 const TEMPLATES = ['slots', 'named', 'classic'] as const
 
+/** The check fails if it sends fewer than this many requests per second. */
+export const CHECK_RATE_MIN = 500
+
 /** The validated options of `muster demo`. */
 export interface DemoOptions {
   /**
@@ -52,6 +55,8 @@ export function parseDemoOptions(typed: TypedOptions): DemoOptions {
     seconds: toInteger('seconds', typed.seconds ?? '60', 35, 3600),
     ratePerSecond: toInteger('rate', typed.rate ?? (check ? '600' : '50'), 1, 5000),
   }
+  if (check && options.ratePerSecond < CHECK_RATE_MIN)
+    throw new UsageError(`--rate: the check needs at least ${CHECK_RATE_MIN} requests per second`)
   const given = SETTINGS.find(name => typed[name] !== undefined)
   if (given !== undefined && !check && !keys)
     throw new UsageError(`--${given} is for --check${given === 'seconds' ? '' : ' and --keys'}`)

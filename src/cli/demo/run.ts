@@ -5,7 +5,7 @@ import { describeFailure } from '../prove/report.ts'
 import { buildActsJson, formatActTable, listCheckFailures } from './act-table.ts'
 import { performActs } from './check.ts'
 import { watchLive } from './live.ts'
-import type { DemoOptions } from './options.ts'
+import { CHECK_RATE_MIN, type DemoOptions } from './options.ts'
 import { runDemoStory } from './story.ts'
 import { EXIT } from '../output/exit.ts'
 import { print, printJson } from '../output/output.ts'
@@ -13,8 +13,6 @@ import { type Sandbox, startSandbox } from '../../sandbox/index.ts'
 
 /** The number of servers at the start. */
 const SERVERS = 3
-/** The check fails if it sends fewer than this many requests per second. */
-const RATE_MIN = 500
 
 const clock = systemClock
 
@@ -86,7 +84,7 @@ async function runCheck(
   const failureReasons = listCheckFailures(acts, stats, {
     template: options.template,
     ranForMs,
-    rateMin: RATE_MIN,
+    rateMin: CHECK_RATE_MIN,
   })
   if (options.output === 'json') printJson(buildActsJson(acts, stats, failureReasons))
   else print(formatActTable(acts, stats))
