@@ -251,7 +251,7 @@ test('connecting throws a typed error if no agent responds, or if another progra
   onTestFinished(() => void other.close())
   const { port } = other.address() as { port: number }
   await expect(connectRpc(loopback(port), { timeoutMs: 5000 })).rejects.toMatchObject({
-    code: /^RPC_(PROTOCOL|CLOSED)$/,
+    code: expect.stringMatching(/^RPC_(PROTOCOL|CLOSED)$/),
   })
 })
 
