@@ -1,21 +1,21 @@
-# Three images:
+# This file builds three images:
 #   docker build -t muster .
-#     runs your application, and tells the balancers about it; MUSTER_CLUSTER_JOIN names one of them
+#     Runs your application and announces it to the load balancers. Set MUSTER_CLUSTER_JOIN to one of them.
 #   docker build -t muster-haproxy --target muster-haproxy .
-#     a balancer: its port 80 leads to all containers of pool web
+#     A load balancer that passes requests on port 80 to all containers in the pool `web`.
 #   docker build -t muster-small --target muster-small .
-#     like `muster`, but without Debian: it has only the programs that the agent needs
+#     Like `muster`, but without Debian. It contains only the programs that the agent needs.
 #
-# The Dockerfile of an application without npm packages:
+# An example Dockerfile for an application that has no npm dependencies:
 #   FROM muster
 #   COPY . /app
 #   ENV MUSTER_USER=nobody
 #   CMD ["node", "/app/server.js"]
 #
-# Any other image with glibc, such as node:24-slim or python:3-slim, gets the agent by the lines of the
-# stage `agent` below, from COPY on, with `--from=muster` in place of `--from=build`.
+# To add the agent to another image with glibc, such as node:24-slim or python:3-slim, copy the lines of the `agent`
+# stage below, starting at COPY, and replace `--from=build` with `--from=muster`.
 
-# Leaves out the lab's files, so that editing them does not rebuild the agent.
+# This stage removes the examples, so that editing the lab's files doesn't rebuild the agent.
 FROM debian:bookworm-slim AS source
 COPY . /source
 RUN rm -rf /source/examples
@@ -28,8 +28,8 @@ COPY package.json package-lock.json .npmrc ./
 RUN npm ci
 COPY --from=source /source .
 RUN node scripts/build.mjs
-# All that the agent needs is in one directory. Without symbols for debuggers, Node is 18 MB smaller.
-# The static tini also runs on an older glibc than that of this image.
+# Collect everything that the agent needs in one directory. Stripping the debug symbols makes Node 18 MB smaller. tini
+# is statically linked so that it also runs in images with an older glibc.
 WORKDIR /usr/lib/muster
 RUN mkdir bin \
   && strip /usr/local/bin/node -o bin/node \
@@ -41,22 +41,23 @@ RUN mkdir bin \
 
 FROM debian:bookworm-slim AS agent
 COPY --from=build /usr/lib/muster /usr/lib/muster
-# Docker kills a container 10 s after `docker stop`.
-# With a longer --stop-timeout, open requests can have more time.
+# Docker kills a container 10 s after `docker stop`, so the agent's stop timeout must be shorter than that. To give open
+# requests more time, raise both MUSTER_STOP_TIMEOUT and Docker's --stop-timeout.
 ENV PATH=$PATH:/usr/lib/muster/bin MUSTER_STOP_TIMEOUT=8s
-# Without -s, tini complains about `docker run --init`.
+# Without -s, tini prints a warning when the container is started with `docker run --init`.
 ENTRYPOINT ["tini", "-s", "--", "muster", "agent", "--"]
-# Healthy: all that this container runs is ready. `muster doctor` also fails because of other hosts.
+# The container is healthy if all of its services are ready. `muster doctor` isn't suitable here, because it also fails
+# when other hosts have problems.
 HEALTHCHECK CMD muster status -o json | node -e \
   'process.exit(JSON.parse(fs.readFileSync(0)).services.every(one => one.state === "ready") ? 0 : 1)'
 
-# Only a shared address (balancer.address) needs iproute2, keepalived and nftables.
+# iproute2, keepalived and nftables are only needed for a virtual IP (balancer.address).
 FROM agent AS muster-haproxy
 RUN apt-get update \
   && apt-get install -y --no-install-recommends haproxy iproute2 keepalived nftables \
   && rm -rf /var/lib/apt/lists/*
 COPY packaging/muster-haproxy.yaml /etc/muster/muster.yaml
-# As in muster.service.
+# Makes glibc return large buffers to the operating system, as in muster.service.
 ENV MALLOC_MMAP_THRESHOLD_=130000
 EXPOSE 80
 
@@ -69,7 +70,7 @@ RUN programs=$(which sh dd env flock mkfifo fallocate getent id setpriv choom pr
   && cp --parents -r /usr/lib/muster /usr/share/common-licenses /small \
   && find /usr/share/doc -name copyright -exec cp --parents -t /small {} +
 
-# The settings are those of the stage `agent`.
+# This stage repeats the settings of the `agent` stage.
 FROM scratch AS muster-small
 COPY --from=small-files /small /
 ENV PATH=/usr/local/bin:/usr/bin:/usr/lib/muster/bin MUSTER_STOP_TIMEOUT=8s

@@ -3,8 +3,9 @@ import { BaseSequencer, type TestSpecification } from 'vitest/node'
 import { networkPool } from './scripts/network-pool.ts'
 
 /**
- * The longest files start first, so that none of them runs alone at the end. Files that need much CPU time alternate
- * with files that mostly wait: a test under load sends more requests the longer it takes.
+ * The slowest test files, which start first so that none of them is left running alone at the end.
+ * CPU-intensive files alternate with files that mostly wait, because a test that generates load sends
+ * more requests the longer it runs.
  */
 const FIRST = [
   'test/main/deploy.test.ts',
@@ -38,7 +39,7 @@ class LongestFirst extends BaseSequencer {
   }
 }
 
-/** `scripts/suites.mjs` chooses the tests of each suite by their folder and their tags. */
+/** `scripts/suites.mjs` chooses the tests of each suite by their directory and their tags. */
 export default defineConfig({
   test: {
     include: ['{src,bench,examples,schema,test}/**/*.test.ts'],
@@ -53,9 +54,9 @@ export default defineConfig({
     isolate: false,
     pool: networkPool,
     sequence: { sequencer: LongestFirst },
-    maxWorkers: 3, // many tests mostly wait; with two, a core is idle for a third of the time
-    maxConcurrency: 4, // tests that mostly wait, each with a tier of its own
-    testTimeout: 300_000, // only a broken program takes so long, also on a busy machine
+    maxWorkers: 3, // many tests mostly wait, so two workers leave a core idle a third of the time
+    maxConcurrency: 4, // concurrent tests mostly wait, and each has its own cluster
+    testTimeout: 300_000, // only a broken program takes this long, even on a busy machine
     hookTimeout: 300_000,
   },
 })

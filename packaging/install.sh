@@ -1,18 +1,20 @@
 #!/bin/sh
 # sh install.sh VERSION [PACKAGE…]
 #
-# `muster deploy` runs this on a host, as root, in a temporary folder with Muster's files. It makes a Debian package of them,
-# and installs it together with the other packages. With - as VERSION, it installs only the others. Their daemons stay off.
+# Builds a Debian package from Muster's files, and installs it together with each PACKAGE, without starting daemons that
+# Muster doesn't need. If VERSION is -, only the listed packages are installed. `muster deploy` runs this script on a
+# host as root, in a temporary directory that contains Muster's files.
 set -eu
 cd "$(dirname "$0")/.."
 folder=$PWD
 version=$1
 shift
 
-# One installation runs at a time.
+# Allow only one installation at a time.
 umask 077 && exec 9>/run/muster-install.lock && flock 9 && umask 022
 
-# Another deploy may have installed this build meanwhile. A second handover would end that deploy's job.
+# Skip Muster's package if another deploy has installed the same build in the meantime, because a second handover would
+# abort that deploy's job.
 if [ "$(dpkg-query -W -f '${db:Status-Status}' muster 2>/dev/null)" = installed ] && cmp -s dist/main.js /usr/lib/muster/dist/main.js &&
   diff -r packaging/scripts /usr/lib/muster/packaging/scripts >/dev/null; then
   version=-
@@ -31,28 +33,31 @@ if [ "$version" != - ]; then
   cp packaging/postinst packaging/prerm packaging/postrm root/DEBIAN
   chmod -R u=rwX,go=rX root
   chmod 755 root/DEBIAN/* $lib/bin/muster $lib/node
-  # The time makes it newer than another build of the same version.
+  # The timestamp makes apt treat this package as newer than other builds of the same version.
   sed -e "s/VERSION/$version+$(date +%s)/; s/ARCHITECTURE/$(dpkg --print-architecture)/; s/SIZE/$(du -sk root/usr | cut -f 1)/" \
     -e '/^Recommends/d' packaging/control >root/DEBIAN/control
   dpkg-deb -Znone --root-owner-group --build root muster.deb
-  # apt reads the package as its own user. The files have the laptop's modes, and sh would run a line that is added to this one.
+  # The directory must be accessible because apt reads the package as an unprivileged user. Remove write permissions
+  # first, because the files still have their modes from the user's machine, and sh would run any line that another user
+  # appended to this script.
   chmod -R go-w .
   chmod 755 .
   set -- "$folder/muster.deb" "$@"
 fi
 
-# /run and /var/tmp often allow no programs.
+# The wrappers are in /var/lib because /run and /var/tmp are often mounted with noexec.
 wrappers=/var/lib/muster-install
 trap 'rm -rf $wrappers' EXIT
 for program in systemctl update-rc.d; do install -D packaging/no-daemons.sh $wrappers/$program; done
 path=$wrappers:/usr/sbin:/usr/bin:/sbin:/bin
 
-# A new machine often runs apt by itself, and has no lists of packages yet. needrestart must not restart the agent.
+# A new machine is often still running apt and has no package lists yet, so wait for apt's lock, and update the lists if
+# the installation fails. NEEDRESTART_SUSPEND stops needrestart from restarting the agent.
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
 apt_get() { apt-get -q -y -o DPkg::Lock::Timeout=300 -o DPkg::Path=$path -o Dpkg::Options::=--force-confold "$@" </dev/null 9>&-; }
 apt_get install "$@" || {
-  PATH=$path dpkg --force-confold --configure -a </dev/null 9>&- || : # apt demands this after a power loss
-  apt_get install --fix-broken --no-remove || : # and this, if a package was unpacked before one that it needs
+  PATH=$path dpkg --force-confold --configure -a </dev/null 9>&- || : # apt requires this after a power loss
+  apt_get install --fix-broken --no-remove || : # needed if a package was unpacked before its dependency
   apt_get install "$@" && exit
   for _ in 1 2 3 4 5 6; do ! apt_get update || break; sleep 5; done
   apt_get install "$@"

@@ -2,7 +2,7 @@
 # `muster init` writes this file for you, but without services and pools.
 # All settings are listed in /usr/share/doc/muster/docs/reference/configuration.md.
 cluster:
-  join: [10.0.0.2, 10.0.0.3] # other hosts of the cluster; only one of them has to answer
+  join: [10.0.0.2, 10.0.0.3] # other hosts of the cluster; only one of them has to be reachable
   # encrypt: the cluster key, which must be the same on all hosts. Create one with `muster keygen`
   # balancer_key: a second key, which protects the certificates. Set it only on load balancers
 

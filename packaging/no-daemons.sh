@@ -1,9 +1,10 @@
 #!/bin/sh
-# While install.sh runs apt, the scripts of packages find this file as `systemctl` and as `update-rc.d`. All of Debian's helpers
-# call these two. So no package starts, enables, restarts or stops a daemon, except that those which Muster needs are started.
+# Stops packages from starting, enabling, restarting or stopping daemons, except for starting the daemons that Muster
+# needs. While install.sh runs apt, this script takes the place of `systemctl` and `update-rc.d` in the PATH of the
+# packages' maintainer scripts. All of Debian's helpers call one of these two programs.
 #
-# A policy-rc.d and a preset could do the same. But they hold for the whole host, would replace those of the operator, and would
-# stay after a power loss.
+# A policy-rc.d script and a systemd preset could do the same. However, they would apply to the whole host, replace the
+# operator's own files, and stay in place after a power loss.
 if [ "${0##*/}" = update-rc.d ]; then
   for word; do
     shift

@@ -1,5 +1,6 @@
 #!/bin/sh
-# What test/package/package.sh runs in a bare Debian system. /mnt has the package, muster.deb, and a newer one, next.deb.
+# Tests the Debian package. test/package/package.sh runs this script in a bare Debian system, in which /mnt contains the
+# package (muster.deb) and a newer version of it (next.deb).
 set -eu
 
 say() { printf '%s\n' "  $*" >&2; }
@@ -11,7 +12,8 @@ fail() {
 }
 apt_get() { DEBIAN_FRONTEND=noninteractive apt-get -q -y "$@" >/tmp/apt 2>&1; }
 agent() { systemctl show -P MainPID muster; }
-# The processes that the agent runs. The haproxy.service of Debian has another file.
+# Lists the processes that the agent runs. Debian's haproxy.service doesn't match, because it uses another configuration
+# file.
 children() { pgrep -f 'dist/webapp.js|/var/lib/muster/haproxy.cfg' | sort || :; }
 until_well() {
   for _ in $(seq 60); do
@@ -71,7 +73,7 @@ echo 'wrong: key' >>/etc/muster/muster.yaml
 sed 's/127.0.0.1/10.0.0.1/' /tmp/good.yaml >/etc/muster/muster.yaml
 ! systemctl restart muster 2>/dev/null || fail 'systemctl restart succeeds without the address'
 cp /tmp/good.yaml /etc/muster/muster.yaml
-until_well # systemd has tried again
+until_well # systemd retries the failed start
 systemctl stop muster
 systemctl start muster
 journalctl --sync
@@ -80,7 +82,7 @@ for child in $(children); do
   ! grep -qz ^NOTIFY_SOCKET= "/proc/$child/environ" || fail 'a service has NOTIFY_SOCKET'
 done
 until_well
-# A process in the unit's control group, as a service is, must not speak for the agent.
+# A service runs in the unit's control group, but must not be able to send systemd notifications on the agent's behalf.
 sh -ec '
   for group in /sys/fs/cgroup"$0" /sys/fs/cgroup/*"$0"; do [ ! -d "$group" ] || echo $$ >"$group/cgroup.procs"; done
   NOTIFY_SOCKET=/run/systemd/notify setpriv --reuid=www-data systemd-notify --status=forged

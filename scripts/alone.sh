@@ -1,19 +1,20 @@
 #!/bin/sh
 # sh scripts/alone.sh command…
 #
-# Runs a command so that nothing of it outlives it, also when it is killed in the middle: in a process namespace whose end
-# is the end of everything in it, with a TMPDIR that exists only there (a tmpfs in a private mount namespace), and with a
-# loopback of its own, whose ports nobody else has taken. Needs root, or user namespaces; without them the command runs as
-# it is, and says so.
+# Runs a command in isolation, so that it leaves nothing behind even if it is killed. The command gets a PID namespace,
+# whose processes are all killed when it exits, and a TMPDIR on a tmpfs in a private mount namespace. It also gets its
+# own loopback interface, on which all ports are free. This requires root or user namespaces. Without them, the script
+# prints a warning and runs the command directly.
 set -u
 
-# If NODE_EXTRA_CA_CERTS is set, Node 20 reads all CA certificates at each start. That nearly doubles the time of a start.
+# If NODE_EXTRA_CA_CERTS is set, Node 20 reads all CA certificates whenever it starts, which nearly doubles its startup
+# time.
 unset NODE_EXTRA_CA_CERTS
 
 alone='-p -f -m -n --kill-child=KILL --mount-proc'
 [ "$(id -u)" = 0 ] || alone="-U -r $alone"
 
-# A directory of the system to lay the tmpfs over: not one that the checkout or the command's own files are in.
+# Choose a system directory to mount the tmpfs on. It must not contain the checkout, because the tmpfs would hide it.
 shade=
 for directory in /mnt /media /srv; do
   case $PWD/ in "$directory"/*) continue ;; esac
@@ -22,7 +23,7 @@ done
 
 # shellcheck disable=SC2086 # $alone is several words
 if [ -n "$shade" ] && unshare $alone sh -c 'mount -t tmpfs tmpfs "$0" && ip link set lo up' "$shade" 2>/dev/null; then
-  # The shell stays, as the first process of the namespace: it reaps what its descendants leave, which node does not.
+  # The shell remains PID 1 of the namespace so that it reaps orphaned processes, which Node wouldn't do.
   exec unshare $alone sh -c 'mount -t tmpfs tmpfs "$0" && ip link set lo up && TMPDIR=$0 "$@"; exit $?' "$shade" "$@"
 fi
 printf '%s\n' 'muster: namespaces are not available, so some processes may be left behind if this command is killed' >&2

@@ -1,8 +1,10 @@
 // node scripts/audit.mjs        (npm run audit)
 //
-// Fails if a package in dist/ has a known hole. `npm audit --omit=dev` would see nothing: the build bundles the packages,
-// so all are devDependencies. Holes in tools that are not shipped are only counted. Needs the registry, so `npm test`
-// does not run it. Exit status 1: a hole. 2: the audit did not work.
+// Fails if a package that is bundled in dist/ has a known vulnerability. `npm audit --omit=dev` would
+// find nothing, because all bundled packages are devDependencies. Vulnerabilities in tools that aren't
+// shipped are only counted. `npm test` doesn't run this script, because it needs access to the npm
+// registry.
+// Exits with status 1 if it finds a vulnerability, and with status 2 if the audit couldn't be run.
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 
@@ -17,7 +19,7 @@ if (vulnerabilities === undefined || bundled.size === 0) {
   process.exit(2)
 }
 
-// A name in `via` only says that a dependency has a hole. That one has an entry of its own.
+// Skip the strings in `via`. They only name a vulnerable dependency, which has a separate entry.
 const holes = Object.values(vulnerabilities).flatMap(({ via }) =>
   via.filter(cause => typeof cause === 'object'),
 )

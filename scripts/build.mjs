@@ -1,7 +1,10 @@
-// Bundles the command line, `muster/ledger` and the sample application into dist/, so that the published package has no
-// dependencies to resolve. With --types it also writes the declarations of `muster/ledger`. Code behind an `import()` gets a
-// file of its own: a backend agent loads neither the template engine nor the demo. The new dist/ replaces the old one in one
-// step, so that nobody starts from half of it. The dashboard becomes one compressed file, dist/page.html.br.
+// Bundles the command line, `muster/ledger` and the sample application into dist/, so that the
+// published package has no dependencies. With --types, it also writes the type declarations of
+// `muster/ledger`. The dashboard becomes one compressed file, dist/page.html.br.
+//
+// Code that is loaded with `import()` goes into separate files, so that an agent that only runs
+// services loads neither the template engine nor the demo. The finished build is renamed to dist/, so
+// that no process starts from a partial build.
 import { execFileSync } from 'node:child_process'
 import { existsSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { brotliCompressSync } from 'node:zlib'
@@ -22,8 +25,9 @@ process.on('exit', () => {
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => process.exit(1))
 
 /**
- * An `import` of these reads all their properties. Node 24 then loads fetch, WebSocket and all CA certificates: 7 MiB and
- * 0.1 s for each process. `getBuiltinModule` does not.
+ * The built-in modules that are loaded with `getBuiltinModule` instead of `import`. An `import` reads
+ * all of a module's properties, which makes Node 24 load fetch, WebSocket and all CA certificates. That
+ * costs each process 7 MiB and 0.1 s.
  */
 const COSTLY = ['node:crypto', 'node:http', 'node:https', 'node:tls']
 const withoutGetters = {
@@ -41,7 +45,10 @@ const withoutGetters = {
   },
 }
 
-/** V8 needs two bytes for each character of a file that has a single `…`. */
+/**
+ * Escapes non-ASCII characters, because a single `…` makes V8 use two bytes for every character of the
+ * file.
+ */
 const inAscii = {
   name: 'in-ascii',
   generateBundle(_options, files) {
@@ -51,7 +58,7 @@ const inAscii = {
 }
 const escaped = unit => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`
 
-/** The directories of the packages that these modules come from. */
+/** Returns the directories of the npm packages that contain the given modules. */
 function packagesOf(modules) {
   const directories = modules.flatMap(
     path => /^.*\/node_modules\/(?:@[^/]+\/)?[^/]+(?=\/)/.exec(path) ?? [],
@@ -60,7 +67,10 @@ function packagesOf(modules) {
 }
 const manifestIn = directory => JSON.parse(readFileSync(`${directory}/package.json`, 'utf8'))
 
-/** Their licenses ask for this: the text must be in every copy. */
+/**
+ * Returns the license texts of the bundled packages, whose licenses require the text to be included in
+ * every copy.
+ */
 function licensesOf(packages) {
   const texts = packages.map(directory => {
     const file = readdirSync(directory).find(name => /^licen[cs]e/i.test(name))
@@ -70,7 +80,10 @@ function licensesOf(packages) {
   return texts.join(`\n${'-'.repeat(80)}\n\n`)
 }
 
-/** Lists the bundled packages as CycloneDX. Scanners cannot find them, because the bundle has no package.json of them. */
+/**
+ * Returns a CycloneDX SBOM of the bundled packages. Vulnerability scanners couldn't find them
+ * otherwise, because the bundle doesn't contain their package.json files.
+ */
 function sbomOf(packages) {
   const componentIn = directory => {
     const { name, version, license } = manifestIn(directory)
@@ -79,7 +92,7 @@ function sbomOf(packages) {
     return { type: 'library', 'bom-ref': purl, name, version, purl, licenses }
   }
   const libraries = packages.map(componentIn)
-  const components = [...new Map(libraries.map(library => [library.purl, library])).values()] // npm may install one twice
+  const components = [...new Map(libraries.map(library => [library.purl, library])).values()] // npm may install a package twice
   const { name, version } = manifestIn('.')
   const metadata = { component: { type: 'application', name, version } }
   return `${JSON.stringify({ bomFormat: 'CycloneDX', specVersion: '1.6', version: 1, metadata, components }, undefined, 2)}\n`
@@ -87,7 +100,10 @@ function sbomOf(packages) {
 
 const PAGE_BYTES_MAX = 40_000
 
-/** Writes the dashboard with its script and its style inside. @returns the modules in it */
+/**
+ * Writes the dashboard as one compressed HTML file, with its script and styles inlined.
+ * @returns the paths of the bundled modules
+ */
 async function buildPage(path) {
   const page = await rolldown({
     input: 'src/operator/dashboard/index.tsx',
@@ -124,7 +140,7 @@ const bundle = await rolldown({
   transform: { target: 'node20' },
   logLevel: 'warn',
 })
-// Names stay, for stack traces; without white space and comments an agent is 0.7 MiB smaller.
+// Keep the names for stack traces. Removing whitespace and comments saves an agent 0.7 MiB.
 const { output } = await bundle.write({
   dir: fresh,
   format: 'esm',

@@ -1,6 +1,7 @@
-// Completes package-lock.json after an `npm install` against a registry that does not carry every platform's build of
-// a package: npm then leaves those optional packages out of the lock file, and `npm ci` refuses it everywhere. Adds the
-// missing entries, with the platform that their names tell; npm skips them wherever the platform is another.
+// Adds missing platform-specific packages to package-lock.json. If a registry doesn't have a package's
+// builds for every platform, `npm install` leaves those optional packages out of the lock file, and
+// `npm ci` then rejects the file on all platforms. Each added entry gets the platform that its name
+// indicates, so that npm skips it on other platforms.
 import { readFileSync, writeFileSync } from 'node:fs'
 
 const OSES = { android: 'android', darwin: 'darwin', linux: 'linux', win32: 'win32', windows: 'win32' }

@@ -1,8 +1,9 @@
 #!/bin/sh
 # sh scripts/conda-parts.sh
 #
-# Brings the registries, orchestrators and log servers that Debian does not have from conda-forge, into node_modules/.cache/conda (2 GB).
-# The slow suite and the benchmark use them. Without micromamba it says what to do, and is no failure.
+# Installs the registries, orchestrators and log servers that Debian doesn't package from conda-forge into
+# node_modules/.cache/conda (2 GB). The slow suite and the benchmark use them. If micromamba is missing, the script
+# prints instructions and exits with status 0.
 set -eu
 cd "$(dirname "$0")/.."
 

@@ -1,18 +1,19 @@
 # shellcheck shell=sh
-# A root of another Debian release with one package in it, for the scripts that test on the real part of that release. To
-# be sourced, after setting
-#   package     haproxy                              what debootstrap is asked for
-#   program     usr/sbin/haproxy                     its program in the root
-#   script      test:slow                            how a person starts the sourcing script
-#   inside_id   the user's number outside of all namespaces
-# Each root is made once, by debootstrap, and kept in node_modules/.cache/$package. Nothing in it is run but the program,
-# on the libraries there: files, addresses and processes are the host's. Needs to be root while a root is missing.
+# Creates a root file system of another Debian release with one package installed, so that tests can use that release's
+# version of the package. Set these variables, and then source this file:
+#   package     haproxy                              the package that debootstrap installs
+#   program     usr/sbin/haproxy                     the path of its program in the root file system
+#   script      test:slow                            the npm script that runs the calling script
+#   inside_id   the user's ID outside of all namespaces
+# Each root file system is created once with debootstrap, which requires root, and is cached in
+# node_modules/.cache/$package. Only the program and its libraries are used from it, so the program sees the host's
+# files, addresses and processes.
 
 : "${package:?}" "${program:?}" "${script:?}" "${inside_id:?}"
 cache=$PWD/node_modules/.cache/$package
 wrapper=usr/local/muster/$package
 
-# Prints the mirror from which apt has Debian's packages. On another system it prints nothing, and debootstrap takes its own.
+# Prints the Debian mirror that apt uses. On other systems it prints nothing, so debootstrap uses its default mirror.
 mirror() {
   {
     apt-get indextargets --format '$(REPO_URI)' 'Label: Debian'
@@ -22,7 +23,8 @@ mirror() {
   } | grep -E '^https?://' | head -n 1
 }
 
-# The program on the libraries of its root. HAProxy's reload runs what argv[0] names, which has to be the wrapper again.
+# Writes a wrapper that runs the program with the libraries of its root file system. The wrapper passes its own path as
+# argv[0], because HAProxy executes argv[0] when it reloads.
 write_wrapper() (
   cd "$1" || exit
   loader=$(find lib64/ lib/ -maxdepth 1 -name 'ld-linux-*.so.*' 2>/dev/null | head -n 1)
@@ -36,7 +38,8 @@ END
   chmod 755 "$wrapper"
 )
 
-# Whether the root of a suite is there and whole; one that was not finished has another name.
+# Succeeds if the root file system of a Debian release exists and its program runs. An unfinished one is named
+# RELEASE.new.
 is_made() { "$cache/$1/$wrapper" --version >/dev/null 2>&1 || "$cache/$1/$wrapper" -v >/dev/null 2>&1; }
 
 make_root() {
@@ -44,7 +47,7 @@ make_root() {
   say "creating a Debian $1 root file system that contains $package"
   rm -rf "${cache:?}/$1" "$cache/$1.new"
   eval "$(apt-config shell proxy Acquire::http::Proxy 2>/dev/null || :)"
-  # Not every debootstrap knows the newest names; all releases since are made as sid is.
+  # Use the script for sid, because an older debootstrap doesn't know the newest releases, and they all use that script.
   said=$(http_proxy=${proxy:-${http_proxy:-}} debootstrap --force-check-gpg --variant=minbase --include="$package" \
     "$1" "$cache/$1.new" "$from" /usr/share/debootstrap/scripts/sid 2>&1) || {
     printf '%s\n' "$said" | tail -n 15 >&2
@@ -55,7 +58,7 @@ make_root() {
   mv "$cache/$1.new" "$cache/$1"
 }
 
-# Two runs at once do not make the same root.
+# Creates the root file system of a release if it is missing. The lock stops two concurrent runs from both creating it.
 need_root() {
   ! is_made "$1" || return 0
   if [ "$inside_id" != 0 ]; then

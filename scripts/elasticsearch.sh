@@ -2,7 +2,8 @@
 # sh scripts/elasticsearch.sh
 #
 # Downloads Elastic's own build of Elasticsearch for integration tests (90 MB) with Maven, and unpacks it into
-# node_modules/.cache/elasticsearch for test/slow/elasticsearch.test.ts. Tests have no network, so they cannot download it.
+# node_modules/.cache/elasticsearch for test/slow/elasticsearch.test.ts. The test can't download it, because tests have
+# no network access.
 set -eu
 cd "$(dirname "$0")/.."
 

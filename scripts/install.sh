@@ -1,7 +1,8 @@
 #!/bin/sh
 # sh scripts/install.sh [NPM_OPTION…]        (npm run install-global)
 #
-# Installs the command `muster` from this clone, as a copy. Later changes of the clone do not reach it.
+# Installs the `muster` command globally from this clone. It installs a copy, so later changes to the clone don't affect
+# it.
 set -eu
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT

@@ -1,13 +1,16 @@
 /**
- * A pool for Vitest whose workers each have a network namespace of their own. A worker runs one file at a time, so files
- * that run side by side share no port, interface or firewall rule.
+ * A Vitest pool that runs each worker in a separate network namespace. A worker runs one file at a
+ * time, so test files that run in parallel don't share ports, interfaces or firewall rules.
  */
 import { fork, spawnSync } from 'node:child_process'
 import { ForksPoolWorker, type PoolRunnerInitializer } from 'vitest/node'
 
 const NAME = 'own-network'
 const WITH_LOOPBACK = ['--net', 'sh', '-c', 'ip link set lo up && exec "$@"', 'sh']
-/** The arguments of `unshare`. An ordinary user gets the right to set up that network, and drops it again. */
+/**
+ * The arguments for `unshare`. A user other than root gets the capabilities to set up the loopback
+ * interface, and drops them before the worker starts.
+ */
 const UNSHARE =
   process.getuid?.() === 0
     ? WITH_LOOPBACK
@@ -24,13 +27,17 @@ class NetworkWorker extends ForksPoolWorker {
       stdio: 'pipe',
       serialization: 'advanced',
     })
-    // Vitest has no option for the program of a worker. test/repository/suites.test.ts fails if this field changes.
+    // Set a private field, because Vitest has no option for a worker's executable.
+    // test/repository/suites.test.ts fails if Vitest changes this field.
     Object.assign(this, { _fork: child })
     await super.start()
   }
 }
 
-/** Without namespaces, this is Vitest's usual pool. Its workers then only use different loopback addresses. */
+/**
+ * The pool for running tests. If namespaces aren't available, it falls back to Vitest's default pool,
+ * whose workers are only separated by using different loopback addresses.
+ */
 export const networkPool: PoolRunnerInitializer | 'forks' =
   spawnSync('unshare', [...UNSHARE, 'true']).status === 0
     ? { name: NAME, createPoolWorker: options => new NetworkWorker(options) }

@@ -1,10 +1,11 @@
 // node scripts/package.mjs [DIRECTORY [ARCH…]]        (npm run package)
 //
-// Makes these files in DIRECTORY, by default dist-packages. ARCH is amd64 and arm64, unless it is given.
-//   muster-VERSION.tgz             runs with any Node from 20.19 on: npm install -g FILE, or unpack it
-//   muster_VERSION_ARCH.deb        brings its own Node, for Debian 12 and newer: apt install ./FILE
-//   muster_VERSION_ARCH.cdx.json   lists all that this Debian package has of others (an SBOM in CycloneDX)
-// The Debian package has the tarball's files in /usr/lib/muster. What else it needs is in packaging/.
+// Creates these files in DIRECTORY (default: dist-packages), for each ARCH (default: amd64 and arm64):
+//   muster-VERSION.tgz             needs Node 20.19 or newer: npm install -g FILE, or unpack it
+//   muster_VERSION_ARCH.deb        includes Node, for Debian 12 and newer: apt install ./FILE
+//   muster_VERSION_ARCH.cdx.json   lists the third-party software in the Debian package (a CycloneDX SBOM)
+// The Debian package installs the tarball's files in /usr/lib/muster. Its other files come from
+// packaging/.
 import { execFileSync } from 'node:child_process'
 import { hash } from 'node:crypto'
 import {
@@ -22,7 +23,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { gzipSync } from 'node:zlib'
 
-/** The names of Node and of GNU for each architecture of Debian. */
+/** The names that Node and the GNU toolchain use for each Debian architecture. */
 const ARCHITECTURES = {
   amd64: { node: 'x64', gnu: 'x86_64-linux-gnu' },
   arm64: { node: 'arm64', gnu: 'aarch64-linux-gnu' },
@@ -72,7 +73,10 @@ function write(path, content, mode = 0o644) {
   chmodSync(path, mode)
 }
 
-/** Makes the manual page from the program's own help. */
+/**
+ * Returns the man page, which is generated from the output of `muster help` and each command's
+ * `--help`.
+ */
 function manual() {
   const asIs = text => {
     const escaped = text.trimEnd().replaceAll('\\', '\\e').replaceAll('-', '\\-')
@@ -126,11 +130,13 @@ for (const name of ['postinst', 'prerm', 'postrm'])
 console.log(tarball)
 for (const architecture of architectures) makeDebianPackage(architecture)
 
-/** Adds Node, the only part that differs between architectures, and packs the whole. */
+/**
+ * Adds Node, which is the only part that differs between architectures, and builds the Debian package.
+ */
 function makeDebianPackage(architecture) {
   const names = ARCHITECTURES[architecture]
   const node = packagedNode(names.node)
-  // Without symbols for debuggers, which are 18 of 127 MB.
+  // Strip the debug symbols, which make up 18 MB of Node's 127 MB.
   run(`${names.gnu}-strip`, join(node, 'bin/node'), '-o', join(lib, 'node'))
   const licenses = ['packaging/copyright', join(lib, 'dist/licenses.txt'), join(node, 'LICENSE')]
   write(join(doc, 'copyright'), licenses.map(path => readFileSync(path, 'utf8')).join('\n'))
@@ -151,11 +157,15 @@ function packagedNode(arch) {
   return run(process.execPath, 'scripts/packaged-node.mjs', arch).trim()
 }
 
-/** The build's list of bundled packages, with the Node that is in the package now. */
+/**
+ * Returns the Debian package's SBOM, which is the build's SBOM plus the Node binary that is currently
+ * in the package.
+ */
 function sbomOf(architecture) {
   const sbom = JSON.parse(readFileSync(join(lib, 'dist/sbom.cdx.json'), 'utf8'))
   sbom.metadata.component.purl = `pkg:generic/muster@${version}?arch=${architecture}`
-  // Only this machine's Node can be asked. The other one is built from the same source.
+  // Get the library versions from the Node for this machine's architecture, because the other binary
+  // can't run here. Both are built from the same source.
   const versions = JSON.parse(
     run(join(packagedNode(process.arch), 'bin/node'), '-p', 'JSON.stringify(process.versions)'),
   )

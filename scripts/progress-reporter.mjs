@@ -1,10 +1,14 @@
-// A reporter for Vitest that shows the progress in plain lines, also without a terminal: one for each file that was slow or has
-// failed. Vitest's own reporters print either a line for each slow test, or nothing until the end.
+// A Vitest reporter that shows progress as plain lines, even without a terminal. It prints a line for
+// each test file that was slow or failed. Vitest's built-in reporters either print a line for each slow
+// test, or print nothing until the end.
 import { relative } from 'node:path'
 import { MinimalReporter } from 'vitest/node'
 
 const SLOW_FILE_MS = 5_000
-/** After this time without a line, the next test that ends prints the count. */
+/**
+ * If nothing was printed for this long, the number of finished tests is printed when the next test
+ * finishes.
+ */
 const SILENCE_MS_MAX = 15_000
 
 export default class ProgressReporter extends MinimalReporter {
@@ -22,7 +26,8 @@ export default class ProgressReporter extends MinimalReporter {
 
   onTestCaseResult(test) {
     super.onTestCaseResult(test)
-    // Vitest reports failures only at the end. If somebody stops the run, they are lost.
+    // Print failures immediately. Vitest only reports them at the end, so they would be lost if the run
+    // is interrupted.
     const { state, errors } = test.result()
     if (state !== 'skipped') this.#tests++
     if (state === 'failed') this.#print(`FAILED: ${test.fullName}\n${errors[0]?.stack ?? ''}`)
@@ -39,7 +44,10 @@ export default class ProgressReporter extends MinimalReporter {
     this.#print(`${relative('.', file.moduleId)} ${result}`)
   }
 
-  /** Vitest would count the tests of other suites as skipped. scripts/test.mjs prints the counts. */
+  /**
+   * Omits Vitest's summary, which would count the tests of other suites as skipped. scripts/test.mjs
+   * prints the counts instead.
+   */
   reportTestSummary() {}
 
   #print(text) {

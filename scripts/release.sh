@@ -1,12 +1,12 @@
 #!/bin/sh
 # sh scripts/release.sh TAG        (npm run release -- v1.2.3)
 #
-# Builds the files of a release from this folder, in dist-packages/TAG. It makes no tag, and publishes nothing.
-#   all files of scripts/package.mjs     the npm tarball, and both Debian packages with their lists of parts
-#   muster-VERSION.cdx.json              the list of the tarball's parts
-#   IMAGE_VERSION_ARCH.image.tar.gz      each image of the Dockerfile, for the engine's CPU: docker load -i FILE
+# Builds the files of a release from this checkout into dist-packages/TAG. It doesn't create a tag or publish anything.
+#   all files of scripts/package.mjs     the npm tarball, and both Debian packages with their SBOMs
+#   muster-VERSION.cdx.json              the tarball's SBOM (software bill of materials)
+#   IMAGE_VERSION_ARCH.image.tar.gz      each image of the Dockerfile, for Docker's architecture: docker load -i FILE
 #   NOTES.md                             this version's section of CHANGELOG.md
-#   SHA256SUMS                           is written last, so a folder without it is incomplete
+#   SHA256SUMS                           written last, so a directory without it is incomplete
 set -eu
 cd "$(dirname "$0")/.."
 
@@ -29,7 +29,7 @@ cp dist/sbom.cdx.json "$out/muster-$version.cdx.json"
 
 for image in muster muster-haproxy muster-small; do
   say "building the image $image"
-  # With this host's network and proxy, apt and npm reach in the build what they reach here.
+  # Use this host's network and proxy, so that apt and npm can reach the same servers during the build as on the host.
   docker build --quiet --network host --build-arg http_proxy --build-arg https_proxy \
     --target $image --tag "$image:$version" . >/dev/null
   docker run --rm --network none --entrypoint muster "$image:$version" version >/dev/null
@@ -38,7 +38,7 @@ for image in muster muster-haproxy muster-small; do
   gzip --no-name "$archive"
 done
 
-# On GitHub, relative links get the address of this tag's files.
+# On GitHub, turn relative links into absolute links to the files at this tag.
 files=${GITHUB_REPOSITORY:+$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$tag/}
 printf '%s\n' "$notes" | sed -E -e '/./,$!d' -e "s|\]\(([^):]+)\)|]($files\1)|g" >"$out/NOTES.md"
 

@@ -1,4 +1,4 @@
-// Renews the files that are made from schemas: npx tsx scripts/renew.ts
+// Regenerates the files that are derived from schemas: npx tsx scripts/renew.ts
 import { execFileSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { openApiDocument } from '../schema/api-documents.ts'

@@ -1,7 +1,8 @@
 // node scripts/runtimes.mjs
 //
-// Downloads the Node and the npm that `muster deploy` gives to an application by default, unless they are there. Tests
-// have no network, so their laptop gets them from node_modules/.cache/runtimes.
+// Downloads the versions of Node and npm that `muster deploy` gives an application by default, unless
+// they are already in node_modules/.cache/runtimes. Tests have no network access, so `muster deploy`
+// gets them from that directory during tests.
 import { execFileSync } from 'node:child_process'
 import { existsSync, mkdirSync, readFileSync } from 'node:fs'
 import { resolve } from 'node:path'
@@ -10,7 +11,8 @@ const { lts, integrity } = JSON.parse(
   readFileSync(resolve(import.meta.dirname, '../packaging/node.json'), 'utf8'),
 )
 const cwd = resolve(import.meta.dirname, '../node_modules/.cache/runtimes')
-// A first deploy writes this computer's major version into the file.
+// Also download this machine's major version of Node, because a first deploy writes that version to
+// `muster.yaml`.
 const own = `node-linux-${process.arch}@${Number.parseInt(process.versions.node, 10)}.`
 const missing = [
   `node-linux-${process.arch}@${lts}`,

@@ -1,7 +1,8 @@
 #!/bin/sh
 # sh scripts/shellcheck.sh        (npm run test:system -- shellcheck)
 #
-# Runs ShellCheck on each shell script of this repository. It finds them by their ending, and by their first line.
+# Runs ShellCheck on every shell script in this repository. Scripts are recognized by their .sh extension or their
+# shebang.
 set -eu
 cd "$(dirname "$0")/.."
 

@@ -1,8 +1,11 @@
-// The three suites, and their parts. CONTRIBUTING.md explains them.
+// Defines the three test suites and their parts. CONTRIBUTING.md explains them.
 //
-// A part is a `script`, or the test files whose paths begin with one of `paths`. Of those files, it runs the tests that have
-// the tag `only`, and none of the tags `without`. `isSerial`: one file at a time. `needsConda`: see conda-parts.sh.
-// `needsElasticsearch`: see elasticsearch.sh.
+// A part is either a shell `script`, or the test files whose paths begin with one of `paths`. Its other
+// fields are:
+// - `only`: run only the tests that have this tag
+// - `without`: skip the tests that have any of these tags
+// - `isSerial`: run one file at a time
+// - `needsConda`, `needsElasticsearch`: run conda-parts.sh or elasticsearch.sh first
 import { readdirSync, readFileSync } from 'node:fs'
 
 const MODULES = [
@@ -77,13 +80,17 @@ export const TEST_FILES = ['src', 'bench', 'examples', 'schema', 'test']
   .flatMap(folder => readdirSync(folder, { recursive: true }).map(name => `${folder}/${name}`))
   .filter(path => path.endsWith('.test.ts') && !path.includes('/node_modules/'))
 
-/** Returns the test files of a part. It leaves out a file whose tags show that it has no test for that part, because loading takes time. */
+/**
+ * Returns the test files of a part. Files whose tags show that they have no tests for the part are left
+ * out, because loading them takes time.
+ */
 export function filesOf({ paths = [], only, without = [] }) {
   return TEST_FILES.filter(file => {
     if (!paths.some(path => file.startsWith(path))) return false
     const text = readFileSync(file, 'utf8')
     if (without.some(tag => text.includes(`@module-tag ${tag}`))) return false
-    // A file of whole agents can import its tests.
+    // Only filter the files in `MODULES` by their text, because an end-to-end test file may import its
+    // tests from another file.
     return (
       only === undefined ||
       paths !== MODULES ||

@@ -1,8 +1,9 @@
 // node scripts/test.mjs test|system|slow [NAME…] [--shard=K/N] [VITEST_OPTION…]        (npm test, npm run test:system, npm run test:slow)
 //
-// Runs the parts of a suite, one after another. A name chooses the part of that name, or else the files that have it in their path.
-// `--shard=K/N` runs only every Nth of these parts, from the Kth on, so that N machines can share a suite.
-// Exit status 1: a test has failed. 2: there was no test to run.
+// Runs the parts of a test suite, one after another. Each NAME selects the part with that name or, if
+// there is no such part, the files whose paths contain NAME. `--shard=K/N` runs only every Nth selected
+// part, starting with the Kth, so that N machines can share a suite.
+// Exits with status 1 if a test failed, and with status 2 if no test was run.
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { createWriteStream, existsSync, mkdirSync, readFileSync, rmSync } from 'node:fs'
@@ -10,7 +11,11 @@ import { filesOf, SUITES, TEST_FILES } from './suites.mjs'
 
 const ALONE = 'scripts/alone.sh'
 const LOGS = 'test-logs'
-/** The tags for what a test needs. Each has a command that fails if this machine lacks it. Root in a container may have no namespaces. */
+/**
+ * Maps each tag for a test's requirement to a command that fails if this machine doesn't meet it. The
+ * `root` command also tries `unshare`, because root in a container may not be allowed to create
+ * namespaces.
+ */
 const NEEDS = {
   root: '[ "$(id -u)" = 0 ] && unshare -mnpf --mount-proc true',
   haproxy: 'command -v haproxy',
@@ -27,7 +32,8 @@ const missing = Object.keys(NEEDS).filter(need => spawnSync('sh', ['-c', NEEDS[n
 let running
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'])
   process.on(signal, () => {
-    // `unshare` ignores the other signals. Its end is the end of all tests in its namespace.
+    // Use SIGKILL for `unshare`, because it ignores the other signals. Killing it also kills all tests
+    // in its namespace.
     running?.kill(running.spawnargs.includes(ALONE) ? 'SIGKILL' : signal)
     process.exit(130)
   })
@@ -69,7 +75,7 @@ function refuse(reason) {
   process.exit(2)
 }
 
-/** Returns the parts that the names choose, each with its files. */
+/** Returns the parts that the NAME arguments select, each with its test files. */
 function chooseParts() {
   const all = SUITES[suite].map(part => ({ ...part, files: filesOf(part) }))
   if (names.length === 0) return all
@@ -133,7 +139,10 @@ function vitestFor({ files, only, without = [], isSerial }, report) {
   ]
 }
 
-/** Reads Vitest's report. It also lists the tests of other suites, which this leaves out. */
+/**
+ * Returns the results of a part's tests from Vitest's report, leaving out the tests that belong to
+ * other suites.
+ */
 function testsIn(report, { only, without = [] }) {
   if (!existsSync(report)) return []
   return JSON.parse(readFileSync(report, 'utf8'))
@@ -144,7 +153,10 @@ function testsIn(report, { only, without = [] }) {
     )
 }
 
-/** Runs a command. Its output goes to the terminal, and into the log of this name. */
+/**
+ * Runs a command, and returns true if it exits with status 0. Its output goes to the terminal and to
+ * `test-logs/NAME.log`.
+ */
 async function succeeds([program, ...args], name) {
   const log = createWriteStream(`${LOGS}/${name}.log`)
   running = spawn(program, args, { stdio: ['ignore', 'pipe', 'pipe'] })

@@ -1,10 +1,10 @@
 #!/bin/sh
 # sh scripts/with-parts.sh USE[,USE…] -- command…
 #
-# Runs a command with everything it needs, so that `npm run demo` and `npm test` work as the first command in a fresh
-# clone: node modules from the lock file, the build, and the system packages that packages.txt lists for each USE. On Debian
-# and Ubuntu, as root, missing packages are installed, without starting any service; elsewhere it says what to install.
-# With CI=true a missing part is a failure.
+# Prepares everything that a command needs and then runs it, so that `npm run demo` and `npm test` work in a fresh
+# clone. The script installs the npm packages from the lock file, builds Muster, and checks for the system packages that
+# packages.txt lists for each USE. As root on Debian or Ubuntu, it installs missing system packages without starting
+# their services. Otherwise it prints what to install. With CI=true, it fails if a package is still missing.
 set -eu
 
 use=${1:?usage: with-parts.sh USE[,USE…] -- command…}
@@ -12,7 +12,7 @@ shift
 [ "${1:-}" != -- ] || shift
 cd "$(dirname "$0")/.."
 
-PATH=$PATH:/usr/sbin:/sbin # where Debian keeps haproxy and ip, and where a user's PATH does not look
+PATH=$PATH:/usr/sbin:/sbin # Debian installs haproxy and ip here, outside a regular user's PATH
 export PATH
 policy=/usr/sbin/policy-rc.d
 policy_mark='# put here by muster: no service starts while its packages are installed'
@@ -21,7 +21,7 @@ apt=
 
 say() { printf '%s\n' "muster: $*" >&2; }
 
-# Succeeds if this run has one of the uses in a list such as `demo,test`.
+# Succeeds if a comma-separated list, such as `demo,test`, contains one of this run's USE arguments.
 is_for() {
   for listed in $(echo "$1" | tr , ' '); do
     case ,$use, in *,"$listed",*) return 0 ;; esac
@@ -39,7 +39,8 @@ need_node() {
   }
 }
 
-# Installs only if a package of the lock file is missing, or has another version. Optional ones are for other platforms.
+# Runs `npm ci` if a package in the lock file is missing or has a different version. Optional packages may be missing,
+# because they are for other platforms.
 need_modules() {
   node -e '
     const installed = require("./node_modules/.package-lock.json").packages
@@ -60,13 +61,13 @@ need_build() {
 
 # --- system packages -------------------------------------------------------------------------------------------------
 
-# Takes the name of a command, or the pattern of a path.
+# Succeeds if a command is installed. If the argument begins with a slash, succeeds if a file matches that glob pattern.
 is_there() {
   # shellcheck disable=SC2086 # the pattern is expanded
   case $1 in /*) ls -d $1 ;; *) command -v "$1" ;; esac >/dev/null 2>&1
 }
 
-# Names of the packages for $use whose command is not there.
+# Prints the names of the packages that $use needs and that aren't installed.
 missing_packages() {
   while read -r package command uses _; do
     case $package in '' | '#'*) continue ;; esac
@@ -82,13 +83,14 @@ put_policy() {
   chmod 755 $policy
 }
 
-# Puts things back as they were; nothing happens when they are.
+# Restores the original policy-rc.d. Does nothing if the file hasn't been replaced.
 restore_policy() {
   if grep -qsF "$policy_mark" $policy; then rm -f $policy; fi
   if [ -e $policy.kept-by-muster ]; then mv $policy.kept-by-muster $policy; fi
 }
 
-# Outlives a kill -9 of this script, and waits for the end of what may be using the policy.
+# Starts a background process that restores policy-rc.d even if this script is killed with SIGKILL. The process first
+# waits until this script, apt-get and dpkg have exited.
 watch_policy() {
   export policy policy_mark
   # shellcheck disable=SC2016
@@ -125,7 +127,7 @@ install_packages() {
   trap clean_up EXIT
   trap 'exit 130' INT
   trap 'exit 143' TERM HUP
-  restore_policy # of a run that was killed
+  restore_policy # in case an earlier run was killed
   watch_policy
   put_policy
   apt_get update || say 'apt-get update failed; trying with the existing package lists'
@@ -158,7 +160,7 @@ need_packages() {
   if [ "${CI:-}" = true ]; then exit 1; fi
   case $use in
     demo) command -v haproxy >/dev/null || exit 1 ;;
-    test) ;; # it leaves those tests out
+    test) ;; # the test runner skips the tests that need these packages
     *) say 'continuing, but anything that needs these packages will fail' ;;
   esac
 }

@@ -1,15 +1,15 @@
 #!/bin/sh
 # unshare --mount --pid --net --ipc --fork --kill-child sh confine.sh CAPABILITIES [ro|rw SOURCE INODE TARGET]… -- COMMAND…
 #
-# Runs a command in a root directory that contains only the system's programs, read-only, and the given directories.
-# The kernel follows no symlink in those directories. The command has no network, and sees no other process.
-# Unless INODE is empty, it is the DEVICE:INODE that SOURCE must have.
+# Runs a command in a root directory that contains only the system's programs (read-only) and the given directories. The
+# kernel doesn't follow symlinks in the given directories. The command has no network access, and can't see other
+# processes. INODE is either empty or the DEVICE:INODE that SOURCE must have.
 set -eu
 capabilities=$1
 shift
 umask 022
 
-# /sys exists on every host and never contains a volume, so the new root can cover it.
+# Mount the new root over /sys, because /sys exists on every host and never contains a volume.
 mount -n -t tmpfs -o mode=755,size=1m tmpfs /sys
 cd /sys
 mkdir dev
@@ -30,7 +30,7 @@ done
 while [ "$1" != -- ]; do
   mkdir -p ".$4"
   mount -n --bind -o "$1,nosuid,nodev,noexec,nosymfollow" -- "$2" ".$4"
-  # This looks at the mount, which nobody else can change, instead of at the path.
+  # Check the mount rather than the source path, because no other process can replace the mount.
   if [ -n "$3" ] && [ "$(stat -c %d:%i ".$4")" != "$3" ]; then
     echo "$2 was replaced by another directory" >&2
     exit 125
@@ -38,6 +38,7 @@ while [ "$1" != -- ]; do
   shift 4
 done
 
-# No exec: this shell stays the first process of the namespace, so that everything in it dies with the caller.
+# Don't use exec. This shell has to remain PID 1 of the namespace, so that all processes in the namespace are killed
+# when the caller exits.
 chroot . setpriv --clear-groups --no-new-privs \
   --bounding-set "$capabilities" --inh-caps -all "$@" || exit

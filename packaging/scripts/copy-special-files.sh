@@ -1,11 +1,13 @@
 #!/bin/bash
 # bash copy-special-files.sh <CANDIDATES >REPLACED
 #
-# Runs confined, with a volume in /files and an empty directory in /copies. It copies the files that can't simply be read:
-# SQLite databases, which must be consistent, into /copies/sqlite, and sparse files into /copies/sparse.tar,
-# because restic 0.14 would fill their holes. The copy of a sparse database also ends up in that archive.
-# Each candidate is a letter and a path, ended by NUL: d may be a database, s is sparse, and b is both.
-# It prints the paths that the copies stand in for, each ended by NUL.
+# Copies the files that a backup can't read directly. It runs under confine.sh, with a volume in /files and an empty
+# directory in /copies. SQLite databases are copied to /copies/sqlite, because a backup needs a consistent copy. Sparse
+# files, including the copies of sparse databases, are archived in /copies/sparse.tar, because restic 0.14 would fill in
+# their holes.
+#
+# Each candidate on stdin is a letter followed by a path and a NUL. The letter is d for a possible database, s for a
+# sparse file, or b for both. The script prints the paths that the copies replace, each followed by a NUL.
 set -euo pipefail
 cd /files
 mkdir /copies/sqlite
@@ -14,12 +16,13 @@ mkdir /copies/sqlite
 
 stamp_of() { stat -c '%z %i %s' -- "$1"{,-wal,-journal} 2>/dev/null || :; }
 
-# If nothing changes during the copy, it is as good as the state after a power loss. It is also byte for byte, which
-# matters for an upload that only looks like a database.
+# Copies a database and its logs, and fails if they changed during the copy. A successful copy is as consistent as the
+# files would be after a power loss. It is also identical byte for byte, which matters for an uploaded file that only
+# looks like a database.
 copy_unchanged() {
   local before file
   before=$(stamp_of "$1")
-  sleep 0.02 # a write in the same tick of the kernel's clock would not change the stamp
+  sleep 0.02 # a write within the same kernel clock tick wouldn't change the timestamp
   rm -f "/copies/sqlite/$1"{,-wal,-journal}
   for file in "$1"{,-wal,-journal}; do
     [ ! -f "$file" ] || cp -aT --reflink=auto "$file" "/copies/sqlite/$file" || return 1
@@ -27,14 +30,14 @@ copy_unchanged() {
   [ "$(stamp_of "$1")" = "$before" ]
 }
 
-# The open transaction keeps each write from restarting the copy.
+# Copies a database with SQLite's `.backup`. Without the open transaction, every write would restart the copy.
 copy_with_sqlite() {
   rm -f "/copies/sqlite/$1"{,-wal,-journal} /copies/busy*
   sqlite3 -bail "$1" '.timeout 10000' 'BEGIN; PRAGMA schema_version' '.backup /copies/busy' </dev/null >/dev/null &&
     chown --reference="$1" /copies/busy && chmod --reference="$1" /copies/busy && mv -T /copies/busy "/copies/sqlite/$1"
 }
 
-# A writer that never releases its lock leaves only the gaps between its writes.
+# If a writer never releases its lock, the database can only be copied between two writes, so try up to 30 times.
 copy_between_writes() {
   for _ in {1..30}; do ! copy_unchanged "$1" || return 0; done
   return 1
@@ -52,7 +55,8 @@ while IFS= read -r -d '' candidate; do
     copy_unchanged "$path" || copy_with_sqlite "$path" || copy_between_writes "$path" ||
       { printf 'cannot get a consistent copy of the SQLite database %q\n' "$path" >&2 && exit 1; }
     [[ $candidate = d* ]] || printf '%s\0' "$path" >>/copies/sparse-databases
-    # A log that appears after the copy would not fit it, so its name is reserved even if there is none now.
+    # Report the log files as replaced even if they don't exist yet, because a log that is created later wouldn't match
+    # the copy.
     for file in "$path"{,-wal,-journal}; do
       if [ -f "$file" ] || [[ ! -e $file && ! -L $file ]]; then printf '%s\0' "$file"; fi
     done
@@ -61,7 +65,8 @@ while IFS= read -r -d '' candidate; do
   fi
 done
 
-# The status is 1 if a file changed while it was read, as any other file may.
+# tar exits with status 1 if a file changed while it was being read. That is acceptable, as for any other file in a
+# backup.
 tar --create --file /copies/sparse.tar --sparse --format=posix --numeric-owner --xattrs --ignore-failed-read \
   --null --no-recursion --files-from /copies/sparse -C /copies/sqlite --files-from /copies/sparse-databases || [ $? = 1 ]
 cd /copies/sqlite

@@ -1,7 +1,7 @@
 #!/bin/sh
 # sh install-runtime.sh FOLDER [NAME=PATH…] <ARCHIVE
 #
-# Unpacks a package of npm, and links its programs into FOLDER/.bin. The folder appears whole, or not at all.
+# Unpacks an npm package into FOLDER, and creates symlinks to its programs in FOLDER/.bin. FOLDER is created atomically.
 set -eu
 folder=$1
 shift

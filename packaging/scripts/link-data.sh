@@ -1,9 +1,11 @@
 #!/bin/sh
 # sh link-data.sh DATA_DIR new:PATH… moved:PATH…
 #
-# Makes each path a link into DATA_DIR. The first time, that folder gets what the release has at the path,
-# unless the deploy moves written files there.
-# A missing path becomes a folder, unless its name has an extension. The application's user runs this.
+# Replaces each PATH with a symlink into DATA_DIR. This script runs as the application's user.
+#
+# If the symlink's target doesn't exist yet, a `new:` path is initialized with the release's files at that path. If the
+# release has nothing there, the target becomes an empty directory, unless its name has a file extension. A `moved:`
+# path isn't initialized, because the deploy moves the files that the application wrote to the target.
 set -eu
 data=$1
 shift

@@ -1,7 +1,8 @@
 #!/bin/sh
 # sh mysql.sh ready | dump [yield] | load server|database
 #
-# Runs in the container of a MySQL or MariaDB server, so the programs have its version. It knows the official images' variables.
+# Checks, dumps or loads a MySQL or MariaDB server. This script runs in the server's container, so that the client
+# programs match the server's version. It reads the environment variables of the official images.
 set -eu
 client=$(command -v mariadb || command -v mysql)
 unset MYSQL_HOST
@@ -9,13 +10,14 @@ unset MYSQL_HOST
 value_of() { printenv "MARIADB_$1" || printenv "MYSQL_$1" || cat "$(printenv "MARIADB_$1_FILE" || printenv "MYSQL_$1_FILE" || echo /dev/null)"; }
 sql() { "$client" --user "$user" --batch --raw --skip-column-names --binary-mode --max-allowed-packet=1G "$@"; }
 
-# Root's password can be a random one.
+# If the image generated a random password for root, log in as the regular user instead.
 user=root MYSQL_PWD=$(value_of ROOT_PASSWORD)
 export MYSQL_PWD
 [ -z "$(value_of RANDOM_ROOT_PASSWORD)" ] || user=$(value_of USER) MYSQL_PWD=$(value_of PASSWORD)
 own="NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema', 'lost+found', '#mysql50#lost+found')"
 
-# The schema `mysql` would bring earlier passwords back, and break the image's health check. So accounts are statements.
+# Prints the accounts as SQL statements. Dumping the `mysql` schema instead would restore old passwords, and break the
+# image's health check.
 print_accounts() {
   sql -e "SELECT CONCAT('SHOW CREATE USER ', name, '; SHOW GRANTS FOR ', name, ';') FROM (SELECT CONCAT(QUOTE(user), '@', QUOTE(host)) AS name
     FROM mysql.user WHERE host <> '' AND user NOT REGEXP '^(root|healthcheck|mysql|(mysql|mariadb)[.].*)?$') AS accounts" |
@@ -25,7 +27,7 @@ print_accounts() {
 
 case $1 in
 ready)
-  # The server that the image starts for its set-up has no port.
+  # Connect over TCP, because the temporary server that the image starts during initialization doesn't listen on a port.
   "$(command -v mariadb-admin || echo mysqladmin)" --host 127.0.0.1 ping || [ "$(sql -e 'SELECT @@skip_networking')" = 0 ]
   ;;
 dump)
@@ -45,7 +47,8 @@ dump)
   nice "$(command -v mariadb-dump || echo mysqldump)" --user "$user" $how --routines --events --hex-blob --no-tablespaces \
     --add-drop-database --max-allowed-packet=1G --loose-set-gtid-purged=OFF --loose-dump-history --databases -- $databases &
   dump=$!
-  # ALTER TABLE waits for the dump, and all later queries wait for ALTER TABLE.
+  # With `yield`, cancel the dump if it blocks a migration. Otherwise ALTER TABLE would wait for the dump, and all later
+  # queries would wait for ALTER TABLE.
   while [ "${2:-} $others" = 'yield 0' ] && sleep 0.3 && kill -0 $dump 2>/dev/null; do
     [ -z "$(sql -e "SELECT 1 FROM information_schema.processlist WHERE state = 'Waiting for table metadata lock'")" ] ||
       { echo 'the dump was cancelled because it was blocking a migration' >&2 && kill $dump; }
@@ -54,7 +57,8 @@ dump)
   echo '-- end of the dump'
   ;;
 load)
-  # Only the dumps of this script begin with accounts. The first other line belongs to the rest of the dump.
+  # Read the account statements, which only dumps from this script begin with. The loop also consumes the first line
+  # after them, so that line is passed on below with the rest of the dump.
   accounts=
   while IFS= read -r line; do
     case $line in '-- account: '*) accounts="$accounts${line#-- account: }
@@ -63,7 +67,8 @@ load)
   database=
   [ "$2" = server ] || database=$(value_of DATABASE)
   sql -e 'SET GLOBAL max_allowed_packet = 1073741824'
-  # A view needs its definer, and a grant needs its table.
+  # Run the account statements both before and after the dump, because a view needs its definer to exist, and a grant
+  # needs its table to exist.
   printf '%s\n' "$accounts" | sql --force 2>/dev/null || :
   { printf '%s\n' "$line" && cat; } | sql ${database:+--database "$database"}
   printf '%s\n' "$accounts" | sql --force || :

@@ -1,7 +1,8 @@
 #!/bin/sh
 # sh postgres.sh ready | dump [yield] | load server|database
 #
-# Runs in the container of a PostgreSQL server, so the programs have its version. It knows the official image's variables.
+# Checks, dumps or loads a PostgreSQL server. This script runs in the server's container, so that the client programs
+# match the server's version. It reads the environment variables of the official image.
 set -eu
 PGUSER=${POSTGRES_USER:-$(cat "${POSTGRES_USER_FILE:-/dev/null}")}
 PGPASSWORD=${POSTGRES_PASSWORD:-$(cat "${POSTGRES_PASSWORD_FILE:-/dev/null}")}
@@ -13,10 +14,12 @@ sql() { psql --no-psqlrc --no-password --quiet --set ON_ERROR_STOP=1 >/dev/null;
 
 case $1 in
 ready)
-  pg_isready --quiet --host 127.0.0.1 # the server that the image starts for its set-up has no port
+  # Connect over TCP, because the temporary server that the image starts during initialization doesn't listen on a port.
+  pg_isready --quiet --host 127.0.0.1
   ;;
 dump)
-  # ALTER TABLE waits for the dump, and all later queries wait for ALTER TABLE.
+  # With `yield`, cancel the dump if it blocks another query. Otherwise ALTER TABLE would wait for the dump, and all
+  # later queries would wait for ALTER TABLE.
   if [ "${2:-}" = yield ]; then
     while echo "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'muster-backup'
       AND pid IN (SELECT unnest(pg_blocking_pids(pid)) FROM pg_stat_activity WHERE wait_event_type = 'Lock');"; do
@@ -32,17 +35,18 @@ load)
     PGDATABASE=${POSTGRES_DB:-$(cat "${POSTGRES_DB_FILE:-/dev/null}")}
     PGDATABASE=${PGDATABASE:-$PGUSER}
   fi
-  # The first user exists already. A function in an index or a view can name a table without its schema, so it needs the usual path.
+  # Skip the CREATE ROLE statement for PGUSER, because that role already exists. Also set `search_path` to `public`,
+  # because a function in an index or a view may refer to a table without naming its schema.
   {
     while [ "$2" = server ] && IFS= read -r line; do
       case $line in "CREATE ROLE $PGUSER;" | "CREATE ROLE \"$PGUSER\";") break ;; esac
       printf '%s\n' "$line"
-      case $line in 'CREATE DATABASE '* | '\connect '*) break ;; esac # the roles have ended
+      case $line in 'CREATE DATABASE '* | '\connect '*) break ;; esac # there are no more roles after this line
     done
     LC_ALL=C sed "/^\\\\connect/,/'search_path'/ s/'search_path', ''/'search_path', 'public'/"
   } | sql
   [ -z "$(find "$PGDATA/pg_wal" "$PGDATA/pg_tblspc" -type l 2>/dev/null)" ] || { echo 'the WAL or a tablespace is outside the data directory' >&2 && exit 1; }
-  # The dump may have an earlier password.
+  # Set the current password again, because the dump may contain an older one.
   [ -z "$PGPASSWORD" ] || sql <<'END'
 \set password `printenv PGPASSWORD`
 ALTER ROLE CURRENT_USER PASSWORD :'password';

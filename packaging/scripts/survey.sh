@@ -1,13 +1,15 @@
 #!/bin/sh
 # sh survey.sh [LANGUAGE…]
 #
-# Describes a host that may have nothing but a shell. Each line has a key and its words. It changes nothing.
+# Prints facts about a host, without changing anything. The host may have nothing installed but a shell. Each line of
+# output is a key followed by its values, separated by spaces.
 # shellcheck source=/dev/null
 . /etc/os-release
 PATH=$PATH:/usr/sbin
 exec 2>/dev/null
 
-# An installation first deletes the ballast and the folders that a power loss has left, so they count as free. See unpack.sh.
+# Prints the free disk space in KiB, as several numbers to be added up. The ballast and any directories left behind by a
+# power loss count as free, because unpack.sh deletes them before an installation.
 free_kib() {
   df -Pk /var/lib | awk 'END { print $4 }'
   du -k /var/lib/muster/apps/.ballast/large
@@ -36,9 +38,9 @@ for folder in /opt/muster/*; do echo "packages ${folder##*/}"; done
 export LC_ALL=C
 scratch=$(mktemp -d || mktemp -d -p /run) || exit 0
 trap 'rm -rf "$scratch"' EXIT
-# Without a cache, apt reads all its lists for each question.
+# Give apt a temporary cache, because it would otherwise read all of its package lists for every query.
 options="-o Dir::Cache=$scratch -o Dir::Cache::pkgcache=pkgcache.bin"
-# A new machine has no lists of packages yet.
+# A new machine has no package lists yet, so download them to the temporary directory.
 if ! apt-get indextargets | grep -q '^Identifier: Packages'; then
   timeout 120 apt-get -o Dir::State::Lists="$scratch" -o Dir::Cache="$scratch" update </dev/null >&2
   options="$options -o Dir::State::Lists=$scratch"
@@ -47,7 +49,7 @@ elif [ -e /var/cache/apt/pkgcache.bin ]; then
 fi
 # shellcheck disable=SC2086 # several words
 apt_cache() { apt-cache $options "$@"; }
-# A package such as ruby only depends on the real one, such as ruby3.1.
+# Prints the versioned package, such as ruby3.1, that a metapackage such as ruby depends on.
 real() { apt_cache depends "$1" | sed -n "s/^ *Depends: \($2\)$/\1/p" | head -n 1; }
 for language; do
   case $language in

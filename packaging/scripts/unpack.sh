@@ -1,21 +1,23 @@
 #!/bin/sh
 # sh unpack.sh VERSION [PACKAGE…] <ARCHIVES
 #
-# Unpacks Muster's files into a temporary folder, and runs their install.sh. It locks that folder, and deletes it at the end.
+# Unpacks Muster's files into a temporary directory, and runs the install.sh among them. The directory is locked while
+# it is in use, and deleted afterwards.
 set -eu
-trap '' HUP PIPE # dpkg must finish, also without the connection
+trap '' HUP PIPE # dpkg must finish even if the SSH connection is lost
 
-# Until the new folder is locked, another deploy would take it for a leftover.
+# Hold the installation lock until the new directory is locked, so that another deploy doesn't delete it as a leftover.
 (umask 077 && : >>/run/muster-install.lock)
 exec 9</run/muster-install.lock
 flock 9
 
-# Nobody locks a folder that a power loss has left. Other deploys delete theirs at any time, so each step may fail.
+# Delete directories that a power loss left behind, which are the ones that aren't locked. Errors are ignored, because
+# other deploys can delete their directories at any time.
 for old in /var/tmp/muster.??????; do
   if [ -d "$old" ] && [ ! -L "$old" ] && [ "$(stat -c %u "$old")" = 0 ]; then flock -n "$old/." rm -rf "$old" || :; fi
 done 2>/dev/null
 
-# This folder holds space for a deploy on a full disk. The deploy makes it again.
+# If 1 GiB or less is free, delete the ballast, which reserves disk space for this case. The deploy recreates it.
 [ "$(df -Pk /var/lib | awk 'END { print $4 }')" -gt 1048576 ] || rm -rf /var/lib/muster/apps/.ballast
 
 folder=$(mktemp -d /var/tmp/muster.XXXXXX)

@@ -1,26 +1,27 @@
 # shellcheck shell=bash disable=SC2034 # static.sh and php.sh use the variables
-# The first part of static.sh and php.sh. It decides which files are served, by their real paths.
+# Decides which files may be served, based on their real paths. This file is prepended to static.sh and php.sh.
 #
-# Neither nginx nor Apache can ask where a link leads. So the links are resolved at the start, and the servers follow no other.
-# A path has one of these kinds, and so has all below it:
-#   code        the served folder
-#   project     the same, if it is the whole application: only WEB_FILES are sent
-#   public      data that is sent
-#   executable  data that is sent, and whose scripts run
-#   closed      all else
+# Neither nginx nor Apache can test where a symlink points. This script therefore resolves the symlinks at startup, and
+# the servers refuse to follow any others. Each path has one of these kinds, which also applies to everything below it:
+#   code        the served directory
+#   project     the served directory, if it contains the whole application. Only WEB_FILES are served
+#   public      data that is served
+#   executable  data that is served, and whose scripts are executed
+#   closed      everything else, which is never served
 set -eu
 
-# These are Perl's regular expressions, for a path that begins with a slash.
+# These Perl-compatible regular expressions are matched against paths that begin with a slash.
 HIDDEN='/\.(?!well-known(/|$))'
 SCRIPTS='\.ph(ar|p|tml)$'
 WEB_FILES='\.(x?html?|css|m?js|map|wasm|webmanifest|txt|pdf|zip|rss|atom|ico|svg|png|jpe?g|gif|webp|avif|woff2?|[ot]tf|eot|mp[34]|m4a|og[gv]|wav|webm|vtt)$|/(sitemap[^/]*\.xml|manifest\.json)$|/\.well-known/'
-# A copy such as config.php.bak is a source, too. prism.php.js is none.
+# Matches PHP source files, including copies such as config.php.bak, but not assets such as prism.php.js.
 SOURCES='\.ph(p[s\d]?|tml)(?![a-z])(?![^/]*\.(html|css|js|svg|png|jpe?g)$)[^/]*$'
 
-declare -A kinds # by real path
+declare -A kinds # keyed by real path
 
 # read_paths FOLDER TOP KIND:PATH…
-# Sets `root` and `kinds`. TOP is the application's folder. Of two equal paths, the later one counts.
+# Sets `root` to the real path of FOLDER, the served directory, and fills in `kinds`. TOP is the application's root
+# directory. If two rules have the same path, the later rule wins.
 read_paths() {
   local top rule real
   root=$(cd -- "$1" 2>/dev/null && pwd -P) || { echo "$0: the release has no directory $1" >&2 && exit 1; }
@@ -31,24 +32,27 @@ read_paths() {
   fi
   for rule in "${@:3}"; do
     real=$(realpath -m -- "${rule#*:}")
-    # An intruder can leave a link in the place of a public folder.
+    # Skip a public path that resolves to somewhere else, because an attacker could have replaced it with a symlink.
     [[ $rule == closed:* || $real == */"$(realpath -ms --relative-to="$2" -- "${rule#*:}")" ]] || continue
     kinds[$real]=${rule%%:*}
   done
 }
 
-# Prints KIND:PATH and a zero byte for the root, and for each link and each path of data in it. A folder comes after all
-# that is in it. The caller defines `refused_in KIND`, which prints a pattern for the files that are never served.
+# Prints KIND:PATH and a NUL for the served directory, and for each symlink and data path in it. A directory is printed
+# after its contents. The caller must define `refused_in KIND`, which prints a pattern for the files that are never
+# served.
 list_paths() {
   visit "$root" | LC_ALL=C sort -zru -t : -k 2
 }
 
-# visit PATH [REAL_FOLDER…]: the folders are those to which the links in PATH lead.
+# visit PATH [REAL_DIRECTORY…]
+# Prints the entries for PATH and for the symlinks and data paths below it. The other arguments are the real paths of
+# the directories that were visited on the way to PATH, and are used to detect loops.
 visit() {
   local path=$1 real kind other
-  real=$(realpath -m -- "$path" && echo .) && real=${real%??} # a name can end with a newline
+  real=$(realpath -m -- "$path" && echo .) && real=${real%??} # the dot preserves a trailing newline in the name
   kind=$(kind_of "$path" "$real")
-  for other in "${@:3}"; do [ "$other" != "$real" ] || kind=closed; done # a loop
+  for other in "${@:3}"; do [ "$other" != "$real" ] || kind=closed; done # a symlink loop
   printf '%s:%s\0' "$kind" "$path"
   for other in "${!kinds[@]}"; do
     [[ $other != "$real"/* || $other == "$root" ]] || printf '%s:%s\0' "${kinds[$other]}" "$path${other#"$real"}"
@@ -63,7 +67,9 @@ visit() {
   esac
 }
 
-# kind_of PATH REAL_PATH. A link gives no other name to a file that is refused, or to a script.
+# kind_of PATH REAL_PATH
+# Prints the kind of a path. A symlink is `closed` if it points to a refused file, or to a script with a different file
+# extension, so that a symlink can't expose such a file under another name.
 kind_of() {
   local folder=$2 kind refused=$HIDDEN
   while [[ $folder && ! ${kinds[$folder]-} ]]; do folder=${folder%/*}; done
@@ -75,7 +81,8 @@ kind_of() {
   if printf %s "${2#"$folder"}" | LC_ALL=C grep -qziP "$refused"; then echo closed; else echo "$kind"; fi
 }
 
-# Prints a pattern for exactly this text. It has no character that means something in a server's settings.
+# Prints a regular expression that matches the given string literally. Special characters are hex-escaped, so that the
+# result is safe to use in a server's configuration.
 pattern_of() {
   local LC_ALL=C rest=$1
   while [[ $rest =~ ^([[:alnum:]/_-]*)([^[:alnum:]/_-])(.*)$ ]]; do

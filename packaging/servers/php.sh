@@ -1,9 +1,12 @@
 # shellcheck shell=bash disable=SC2154 # paths.sh sets root
 # bash -c "$(cat paths.sh php.sh)" php SETTINGS FOLDER TOP KIND:PATH…
 #
-# Serves an application in PHP. SETTINGS is the text of apache.conf. `read_paths` explains the others.
+# Serves a PHP application with Apache. SETTINGS is the content of apache.conf. For the other arguments, see
+# `read_paths` in paths.sh.
 PRIVATE='\.(sqlite3?|db3?|sql|inc|log|ini|env|lock|bak|old|orig)(-wal|-shm|-journal)?$|~$'
-# Matches an .htaccess that refuses or guards anything, except in a <Files> for scripts. In data, it closes its whole folder.
+# GUARDS matches .htaccess directives that restrict access, and ONLY_SCRIPTS matches a <Files> section that only applies
+# to scripts. If an .htaccess file in a data directory has such a directive outside such a section, nothing in that
+# directory is served.
 ONLY_SCRIPTS='<Files(Match)?(?=.*ph)([^a-z\n]|\b(ph(ar|ps?|t|tml)?|ar|ps?|tml|pl|py|cgi|sh|exe|aspx?|jsp|i|d)(?![a-z]))*+\n(?s:.*?)</Files'
 GUARDS='Deny\h|Allow\h+from\h++(?!all)|Require\h++(?!all\h+granted)|RewriteRule\h+\S+\h.*(\.php|[[,](F|G|R\w*=4))|Redirect\w*\h+4'
 FILE='%{REQUEST_FILENAME}'
@@ -17,18 +20,19 @@ refused_in() {
   esac
 }
 
-# Prints the sections for the macros in apache.conf. None is inside another one: for a folder's index and after a
-# rewrite, Apache would not test the inner one again.
+# Prints the <If> sections that use the macros in apache.conf. The sections aren't nested, because Apache wouldn't
+# evaluate an inner section again for a directory index or after a rewrite.
 path_settings() {
   local LC_ALL=C entry kind path pattern within refused depth section=If folders=''
   while IFS= read -rd '' entry; do
     kind=${entry%%:*} path=${entry#*:}
     pattern=$(pattern_of "$path")
     within="$FILE =~ m#^$pattern(/|\\z)#"
-    # A path without a file is a page of the application.
+    # Only refuse files that exist, because any other path is a route of the application.
     refused="-f $FILE && $FILE =~ m#(?s)^$root_pattern(.*)# && \$1 =~ m#(?is)$(refused_in "$kind")#"
     if [[ $kind != closed && ! -f $path ]]; then
-      # "Options -FollowSymLinks" would switch mod_rewrite off, and an .htaccess can undo it. So each level has a test.
+      # Test each level of the path for a symlink. "Options -FollowSymLinks" can't be used, because it disables
+      # mod_rewrite and an .htaccess file can override it.
       for depth in {0..15}; do
         refused+=" || $FILE =~ m#^($pattern(?:/[^/]+){$((depth + 1))})# && -L \$1"
         [[ $kind == code || $kind == project ]] ||
@@ -46,7 +50,7 @@ path_settings() {
 }
 
 read_paths "${@:2}"
-run=$TMPDIR/php-$PORT # two instances run during a deploy
+run=$TMPDIR/php-$PORT # includes the port because two instances run during a deploy
 rm -rf "$run" && mkdir -p "$run"
 
 php=$(printf '%s\n' /usr/lib/apache2/modules/libphp*.so | sort -V | tail -n 1)

@@ -1,8 +1,9 @@
 # shellcheck shell=bash disable=SC2154 # paths.sh sets root
 # bash -c "$(cat paths.sh static.sh)" static SETTINGS PREFIXES IMMUTABLE FOLDER TOP KIND:PATH…
 #
-# Serves a static site. SETTINGS is the text of nginx.conf. The next two are regular expressions: for the paths in the
-# service's domains, and for the files that browsers may keep. `read_paths` explains the others.
+# Serves a static site with nginx. SETTINGS is the content of nginx.conf. PREFIXES is a regular expression for the path
+# prefixes in the service's domains, and IMMUTABLE is one for the files that browsers may cache. For the other
+# arguments, see `read_paths` in paths.sh.
 refused_in() {
   case $1 in
   closed) echo '^' ;;
@@ -12,11 +13,11 @@ refused_in() {
 }
 
 read_paths "${@:4}"
-run=$TMPDIR/static-$PORT # two instances run during a deploy
+run=$TMPDIR/static-$PORT # includes the port because two instances run during a deploy
 rm -rf "$run" && mkdir -p "$run" && cd "$run" || exit
 
-# A site without 404.html is a single-page application, as at Cloudflare Pages: index.html answers for each page that
-# has no file. So does a 200.html, if there is one.
+# Like Cloudflare Pages, treat a site without 404.html as a single-page application, and serve index.html for every page
+# that has no file. If the site has a 200.html, serve that file for such pages instead.
 page=/index.html
 [ ! -e "$root/404.html" ] || page=/.none
 [ ! -e "$root/200.html" ] || page=/200.html

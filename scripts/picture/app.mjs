@@ -1,5 +1,7 @@
-// The application of the pictures. Its responses take about $TAKES_MS. A version with coupons does not start.
-// It loses its database while the folder $FAULTS has a file whose name is an address of its host.
+// The sample application for the dashboard screenshots. Its responses take about $TAKES_MS
+// milliseconds. It crashes at startup if its `version` file mentions coupons. It also crashes with a
+// database error while the directory $FAULTS contains a file that is named after one of its host's IP
+// addresses.
 import { existsSync, readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { networkInterfaces } from 'node:os'

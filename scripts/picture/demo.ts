@@ -1,4 +1,7 @@
-/** `npm run picture:demo`: runs `muster demo`, and saves the README's picture of its dashboard while the traffic is rising. */
+/**
+ * `npm run picture:demo` runs `muster demo`, and takes the README's screenshot of the dashboard while
+ * the traffic is rising.
+ */
 import { execFileSync } from 'node:child_process'
 import { setTimeout as pause } from 'node:timers/promises'
 import { openPage, startBrowser } from '../../test/harness/browser.ts'
@@ -9,7 +12,8 @@ const OUTPUT = 'docs/demo.png'
 /** The time for the new replica to start and to appear on the dashboard. */
 const SETTLE_MS = 2_000
 
-await using browser = await startBrowser() // first, because its start would show in the response times
+// Start the browser first, so that its startup doesn't affect the response times.
+await using browser = await startBrowser()
 const demo = new TestProcess([process.execPath, MUSTER, 'demo'])
 try {
   const [link = ''] = /http:\S+#code=\S+/.exec(await demo.untilOutput('Sending')) ?? []

@@ -1,9 +1,10 @@
 /**
- * Makes pictures of the dashboard beside real agents and HAProxy: the front page and an application, well and in trouble,
- * wide and on a phone, light and dark. Renews those in docs/guides/. Needs root.
+ * Takes screenshots of the dashboard with real agents and HAProxy, and updates the screenshots in
+ * docs/guides/. It captures the front page and an application's page, before and after a fault, at
+ * desktop and phone sizes, and in the light and dark themes. It must run as root.
  *
- * `npm run picture -- [--into DIRECTORY] [--step]`. `--step` waits for Enter before the fault, and
- * before the end.
+ * `npm run picture -- [--into DIRECTORY] [--step]`. With `--step`, the script waits for Enter before it
+ * causes the fault and before it exits.
  */
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
@@ -23,9 +24,9 @@ const IN_DOCS = {
   'trouble-wide-light': 'dashboard.png',
   'trouble-shop-wide-light': 'dashboard-application.png',
 }
-/** The charts show this much traffic before the fault, and a third of it after it. */
+/** How long traffic runs before the fault. After the fault, it runs for a third of this time. */
 const CALM_MS = 90_000
-/** The page needs this time for its requests. */
+/** How long to wait for the dashboard to load its data. */
 const SETTLE_MS = 2_500
 
 const { values: options } = parseArgs({
@@ -36,7 +37,8 @@ const { values: options } = parseArgs({
 })
 const shrinker = programPath('pngquant')
 mkdirSync(options.into, { recursive: true })
-await using browser = await startBrowser() // first, or its start would show in the response times
+// Start the browser first, so that its startup doesn't affect the response times.
+await using browser = await startBrowser()
 
 await using scope = new Scope()
 const scene = await startScene(scope)
@@ -77,7 +79,7 @@ async function save(page: Page, name: string): Promise<void> {
 async function linkTo({ balancer }: Scene): Promise<string> {
   const { secret } = await eventually(
     () => apiRequest(balancer.socket, 'POST /v1/keys', { role: 'operator', user: 'anna' }),
-    () => true, // on a busy machine, the agent can miss the first try
+    () => true, // retry, because the first request can fail on a busy machine
   )
   return `http://${balancer.address.replace(/\d+$/, '7375')}/#code=${secret}`
 }

@@ -1,4 +1,6 @@
-/** Seven applications on three hosts, put there by `muster deploy`. Two faults follow. */
+/**
+ * Sets up the cluster for the screenshots: seven applications that `muster deploy` puts on three hosts.
+ */
 import { chmodSync, copyFileSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Scope } from '../../src/base/tools/index.ts'
@@ -6,10 +8,10 @@ import { DeployTier } from '../../test/harness/deploy-tier.ts'
 import type { TierAgent } from '../../test/harness/tier.ts'
 import { visit } from './visitors.ts'
 
-/** Real agents and HAProxy under a small load. All is well, until `hurt` is called. */
+/** A cluster of real agents and HAProxy under light load. It is healthy until `hurt` is called. */
 export interface Scene {
   readonly balancer: TierAgent
-  /** A deploy of the shop fails. Then the shop keeps crashing on one host. */
+  /** Causes two faults: a deploy of `shop` fails, and then `shop` keeps crashing on one host. */
   hurt(): Promise<void>
 }
 
@@ -54,7 +56,7 @@ export async function startScene(scope: Scope): Promise<Scene> {
     copyFileSync(join(import.meta.dirname, 'app.mjs'), join(fleet.folderOf(name), 'app.mjs'))
     fleet.commit(name, subject)
     const ended = await fleet.muster(name, ['deploy', '--canary-time', '0'], { GITHUB_ACTOR: user })
-    // The exit status is always 1, because DNS does not know the domains.
+    // Check the output instead of the exit status, which is always 1 because the domains don't resolve.
     if (!ended.output.includes(`${name} runs release`)) throw new Error(ended.output)
   }
   await deploy('shop', 'dana', 'Sort the products by their price')

@@ -1,4 +1,4 @@
-/** The visitors of the pictures. */
+/** Generates the traffic for the screenshots. */
 import { Agent, request } from 'node:http'
 
 export interface Visits {
@@ -19,7 +19,7 @@ const REQUESTS = [
   'POST /checkout/pay',
 ]
 
-/** Sends the requests of visitors, who come at random. It ends when it is disposed. */
+/** Sends requests at random times, at each site's average rate, until the result is disposed. */
 export function visit(all: readonly Visits[]): Disposable {
   const agent = new Agent({ keepAlive: true })
   let open = 0

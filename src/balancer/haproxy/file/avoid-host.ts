@@ -66,16 +66,19 @@ export function smallPoolRules(pool: string): { readonly line: string; readonly 
  * The part of Muster's Lua script that defines `avoid_host` and registers the related actions and
  * commands. The script must define `now_ms` first.
  */
-export const AVOID_HOST_LUA = `-- By \`host_key\`: the servers whose weight is now 0, the tickets of the requests that avoid them, and the time limit.
+export const AVOID_HOST_LUA = `-- The hosts that are being avoided, keyed by \`host_key\`. Each entry
+-- has the servers whose weight was set to 0, a ticket for each request that is avoiding the host, and
+-- the time at which the weights are restored at the latest.
 local avoided_hosts = {}
--- By \`host_key\`: the end of the cooldown.
+-- The time at which each host's cooldown ends, keyed by \`host_key\`.
 local cooldowns = {}
 local ticket_count = 0
--- By backend and server name: the server, and its real weight while it is avoided. The separator is a space, because
--- \`srv_is_up\` overwrites the slash in its argument, which changes every equal string in Lua.
+-- Every server that has ever been avoided, with its real weight while it is avoided. The key is the
+-- backend name and the server name. They are separated by a space, because \`srv_is_up\` overwrites the
+-- slash in its argument, and that would corrupt every equal string in Lua.
 local known_servers = {}
 
--- Older versions of HAProxy return numbers for booleans, and Lua takes 0 for true.
+-- Older versions of HAProxy return 0 and 1 for booleans, and Lua treats 0 as true.
 local function is_true(value)
   return value == true or value == 1
 end
@@ -93,7 +96,7 @@ local function is_in_rotation(txn, name, server)
   return not is_true(server:is_draining()) and is_true(txn.f:srv_is_up(checked_backend .. '/' .. name))
 end
 
--- Returns the servers at an IP address that have a weight, or nil if no other host is in rotation.
+-- Returns the servers at \`ip\` whose weight is above 0, or nil if no other host is in rotation.
 local function find_servers_to_avoid(txn, ip)
   local found = {}
   local has_other_host = false
@@ -117,12 +120,14 @@ local function count_hosts(txn, prefix)
   return act.CONTINUE
 end
 
--- Keeps the next attempt away from the host at an IP address. Returns whether another host can take that attempt.
+-- Steers the request's next attempt away from the host at \`ip\`. Returns true if another host can take
+-- that attempt.
 local function avoid_host(txn, ip)
   local key = host_key(txn, ip)
   local servers = not avoided_hosts[key] and find_servers_to_avoid(txn, ip)
   if servers and cooldowns[key] then return true end
-  -- HAProxy can interrupt a long search, and another request may have avoided the host in the meantime.
+  -- Check again, because HAProxy can interrupt a long search, and another request may have started to
+  -- avoid the host in the meantime.
   if servers and not avoided_hosts[key] then
     avoided_hosts[key] = { servers = servers, tickets = {}, until_ms = now_ms() + ${AVOID_MS_MAX} }
   end
@@ -132,7 +137,7 @@ local function avoid_host(txn, ip)
   local ticket = key .. '#' .. ticket_count
   host.tickets[ticket] = true
   txn:set_var('txn.muster_avoids', ticket)
-  txn:set_priority_class(-2047) -- if the other hosts are full, the retry gets their first free connection
+  txn:set_priority_class(-2047) -- if the other hosts are at capacity, the retry gets their first free connection
   if host.servers ~= servers then return true end
   for _, entry in ipairs(servers) do
     entry.weight = entry.server:get_weight()
@@ -150,7 +155,8 @@ local function restore_host(key)
     -- If the weight is no longer 0, the agent has set a new one.
     if entry.weight and server:get_weight() == 0 then server:set_weight(tostring(entry.weight)) end
     entry.weight = nil
-    -- A new weight doesn't make an idle server take requests from the backend's queue, but setting its limit does.
+    -- Setting \`maxconn\` makes an idle server take requests from the backend's queue. Changing its
+    -- weight doesn't.
     if server:get_maxconn() > 0 then server:set_maxconn(tostring(server:get_maxconn())) end
   end
 end
@@ -192,7 +198,8 @@ end
 core.register_action('muster_count_hosts', { 'http-req' }, count_hosts, 1)
 core.register_action('muster_restore', { 'tcp-res' }, function(txn)
   return_ticket(txn:get_var('txn.muster_avoids'))
-  -- Otherwise a later \`txn:done\` would run the converter, and HAProxy crashes if one Lua function calls another that way.
+  -- Unset the variable so that a later \`txn:done\` doesn't run the \`muster_restore\` converter.
+  -- HAProxy crashes if one Lua function triggers another in that way.
   txn:unset_var('txn.muster_avoids')
   return act.CONTINUE
 end)
@@ -202,7 +209,8 @@ core.register_cli(${luaWords(CLEAR_AVOIDED)}, '${CLEAR_AVOIDED} <backend>/<serve
 core.register_task(function()
   while true do
     core.msleep(${EXPIRY_INTERVAL_MS})
-    -- HAProxy can interrupt a loop, and \`pairs\` can fail if the table has grown since. The next round makes up for it.
+    -- Ignore errors, because \`pairs\` can fail if HAProxy interrupts the loop and the table grows in
+    -- the meantime. The next iteration finishes the work.
     pcall(enforce_time_limits)
   end
 end)`

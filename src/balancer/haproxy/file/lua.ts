@@ -122,8 +122,9 @@ export const LUA_SCRIPT = `-- Written by Muster. Changes made here are lost.
 local SUSPECT_MS = 600000
 local SUSPECTS_MAX = 1000
 
--- Requests that have lost their last attempt, too. They may crash servers, so they are not retried.
--- Maps the hash of host, path and query to the time when that ends.
+-- The URLs of requests that failed even on their last attempt. Such a request may be what crashes the
+-- servers, so it is not retried. Maps the hash of the host, path and query to the time at which the
+-- entry expires.
 local suspects = {}
 local suspect_count = 0
 local suspects_end_ms = 0
@@ -140,7 +141,7 @@ local function add_suspect(txn, url)
   txn:set_var('proc.muster_suspects', 1) -- makes HAProxy call \`watch\` for first attempts, too
 end
 
--- A response shows that the request was only near a crash.
+-- Removes a URL from the suspects. A response shows that the URL doesn't crash servers.
 local function clear_suspect(txn, url)
   suspects[url] = nil
   if now_ms() > suspects_end_ms then suspects, suspect_count = {}, 0 end
@@ -152,7 +153,8 @@ local function answer(txn, status, text)
   txn:done({ status = status, headers = headers, body = (text or 'The server gave no response.') .. '\\n' })
 end
 
--- A request that is never retried has no \`url\`.
+-- Responds with 502, and adds the URL to the suspects. \`url\` is nil for a request that is never
+-- retried.
 local function give_up(txn, url)
   if url then add_suspect(txn, url) end
   return answer(txn, 502)
@@ -160,22 +162,27 @@ end
 
 ${AVOID_HOST_LUA}
 
--- HAProxy doesn't count the servers of an avoided host.
+-- Returns true if the pool has at most one server in rotation. The result is false while the host at
+-- \`ip\` is being avoided, because \`nbsrv\` doesn't count that host's servers.
 local function is_last_server(txn, ip)
   return txn.f:nbsrv(txn.f:be_name()) <= 1 and not avoided_hosts[host_key(txn, ip)]
 end
 
--- Waits for the server's response. If the server closes the connection instead, and the request may
--- not be retried, answers 502. HAProxy itself would retry the request, or close the client's
--- connection, which makes a browser retry it. A plain \`return\` leaves the request to HAProxy.
+-- Waits for the server's response. Responds with 502 if the server closes the connection instead and
+-- the request must not be retried. Without this action, HAProxy would either retry the request or close
+-- the client's connection, which makes a browser retry it. A plain \`return\` lets HAProxy handle the
+-- request as usual.
 local function watch(txn, retries_max)
   local url = txn:get_var('txn.muster_url')
   local status = txn.f:status()
-  if status == 425 then return answer(txn, 425, 'Too early.') end -- HAProxy would take it for the request queue's
+  -- HAProxy would mistake the application's 425 for one from the request queue, and retry the request.
+  if status == 425 then return answer(txn, 425, 'Too early.') end
   local is_suspect = (suspects[url] or 0) > now_ms()
   local may_retry = url and txn:get_var('txn.muster_sent') <= retries_max and not is_suspect
   if status and status < 200 and status ~= 101 then
-    -- An interim response hides how the attempt ends. So HAProxy may retry the last attempt, but only once.
+    -- After an interim (1xx) response, Lua can't see how the attempt ends. HAProxy may therefore retry
+    -- even the last allowed attempt, so the script gives up if that extra attempt gets an interim
+    -- response too.
     if txn:get_var('txn.muster_interim') then return give_up(txn, url) end
     if not may_retry then txn:set_var('txn.muster_interim', 1) end
     return
@@ -183,14 +190,16 @@ local function watch(txn, retries_max)
   if status then return url and clear_suspect(txn, url) end
   local may_excuse = url and not may_retry and not txn:get_var('txn.muster_excused')
   local host = txn.f:bc_dst()
-  -- Version 2.8 shows a reset in no way, and closes the client's connection if Lua yields after one.
-  -- But only the last server of a pool gets the retry of its own request. So that attempt does not count, once.
+  -- HAProxy 2.8 doesn't report a connection reset, and closes the client's connection if Lua yields
+  -- after one. A retry only returns to the same, dying server if that server is the last one in its
+  -- pool, so in that case the request gets one extra attempt.
   if may_excuse and not is_suspect and is_last_server(txn, host) and core.get_info().Version:find('^2%.[7-9]') then
     txn:set_var('txn.muster_excused', 1)
     return
   end
   local since_ms = txn:get_var('txn.muster_since')
-  -- For a whole request, a rule has noted the time. Rules have only the system's clock, which can step.
+  -- For a fully buffered request that is never retried, an HAProxy rule recorded \`since_ms\`. Rules
+  -- can only read the system clock, which can jump, so use that clock only in this case.
   local has_system_clock = retries_max == 0 and txn:get_var('txn.muster_whole')
   local time_ms = has_system_clock and txn.f:date() * 1000 + txn.f:date_us() // 1000 or now_ms()
   local is_upload = txn:get_var('txn.muster_upload')
@@ -198,23 +207,28 @@ local function watch(txn, retries_max)
   local has_error = (txn.f:bc_err() or 0) ~= 0
   local length = txn:get_var('txn.muster_length')
   if length and timeout_ms == txn.f:be_tunnel_timeout() and txn.res:may_recv() and not has_error then
-    -- The request has the timeout of a stream, so HAProxy does not limit the wait for the headers.
+    -- The request has the long timeout of a stream, so the script has to limit the wait for the
+    -- response headers.
     local limit_ms = txn.f:be_server_timeout()
     if is_upload then limit_ms = math.max(limit_ms, ${UPLOAD_TIMEOUT_MS}) + length // ${UPLOAD_BYTES_PER_MS} end
-    if since_ms then return time_ms - since_ms > limit_ms - 20 and answer(txn, 504) end -- or no valid response has come
+    -- On the second call, either the time limit has passed or the server sent an invalid response.
+    if since_ms then return time_ms - since_ms > limit_ms - 20 and answer(txn, 504) end
     txn:set_var('txn.muster_since', time_ms)
     act.wake_time(limit_ms)
     return act.YIELD
   end
   if txn.res:may_recv() and not has_error then
-    if since_ms then return end -- something has come that is no valid response
+    if since_ms then return end -- the server sent something that is not a valid response
     txn:set_var('txn.muster_since', time_ms)
     act.wake_time(is_upload and txn.f:be_tunnel_timeout() or timeout_ms + 1000)
     return act.YIELD
   end
-  if not txn.req:may_recv() and txn.req:output() == 0 then return end -- the buffer is not full, so the client has left
+  -- If HAProxy has stopped reading the request although the buffer isn't full, the client has
+  -- disconnected.
+  if not txn.req:may_recv() and txn.req:output() == 0 then return end
   if since_ms and time_ms - since_ms > timeout_ms - 20 then
-    -- This looks like HAProxy's timeout. But the server may have died, and then HAProxy would close the client's connection.
+    -- This looks like a server timeout, but the server may have died at the same moment. Respond from
+    -- Lua, because HAProxy would then close the client's connection.
     return (is_upload or retries_max == 0) and answer(txn, 504)
   end
   if may_retry then
@@ -223,12 +237,14 @@ local function watch(txn, retries_max)
     return
   end
   if may_excuse then
-    -- One attempt does not count if a dying process reset it unread, or if it died on the same host as the first attempt.
+    -- Allow one extra attempt if a dying process reset the connection without reading the request, or
+    -- if this attempt failed on the same host as the first attempt.
     txn:set_var('txn.muster_excused', 1)
     local is_same_host = host == txn:get_var('txn.muster_first_host') and not txn:get_var('txn.muster_has_avoided')
     if (has_error or is_same_host and not is_suspect) and avoid_host(txn, host) then return end
     if has_error then return end
-    -- Version 2.6 has no code for a reset. It refuses to yield after one, and retries the request.
+    -- HAProxy 2.6 has no error code for a connection reset. However, it refuses to yield after a reset
+    -- and retries the request instead, so trying to yield has the desired effect.
     if core.get_info().Version:find('^2%.6') then
       act.wake_time(1)
       return act.YIELD
@@ -237,7 +253,8 @@ local function watch(txn, retries_max)
   return give_up(txn, url)
 end
 
--- Waits until a server is up. HAProxy has not read the request's body, so its size does not matter.
+-- Delays a request until a server is up. This works for a body of any size, because HAProxy hasn't read
+-- the body yet.
 local function wait(txn, wait_ms)
   local until_ms = now_ms() + wait_ms
   local starting = 'proc.muster_starting.' .. txn.f:be_name():match('^[^.]+'):gsub('%W', '_')
@@ -247,11 +264,13 @@ end
 
 ${TURN_LUA}
 
--- Runs before the later attempts of a request in \`POOL.unsafe\`, and gives no value. \`leastconn\` prefers dead servers, so
--- the request would go to and fro between two of them. So it marks them down, until their next good check.
+-- Marks the server of the previous attempt as down, until its next successful health check, once a
+-- request in \`POOL.unsafe\` has failed to connect several times. Otherwise the request could alternate
+-- between two dead servers, because \`leastconn\` prefers them. This converter runs before the
+-- request's later attempts, and returns no value.
 local function attempt(text, pool, evaluations)
   local list, sent = text:match('=(.*)=(.*)')
-  local earlier = {} -- the servers of the earlier attempts, the last one first
+  local earlier = {} -- the servers of the earlier attempts, most recent first
   local position, failures = 0, -(tonumber(sent) or 0)
   for name in list:gmatch('[^/]+') do
     if position > 0 and position % tonumber(evaluations) == 0 then
@@ -265,7 +284,8 @@ local function attempt(text, pool, evaluations)
   if server then server:check_force_down() end
 end
 
--- If an action returns nothing, HAProxy takes the last result again, which may be \`act.YIELD\`.
+-- Registers an action that returns \`act.CONTINUE\` by default. If an action returns nothing, HAProxy
+-- reuses its previous result, which may be \`act.YIELD\`.
 local function register(name, place, action, argument_count)
   core.register_action(name, { place }, function(txn, value)
     return action(txn, tonumber(value)) or act.CONTINUE

@@ -156,7 +156,9 @@ export function turnLines(pool: string, { protocol, timeouts, client_limits }: P
  * The part of Muster's Lua script that defines `turn`, the action that delays a request until its
  * client is below the limit.
  */
-export const TURN_LUA = `-- The number of pauses of each visitor's waiting requests in this period, and who has had a probe in it.
+export const TURN_LUA = `-- The state of the current probe interval (\`period\`). \`pauses\` counts how
+-- often each client's waiting requests have slept, and \`probed\` records the clients for which a
+-- request was already let through as a probe.
 local period, pauses, probed = 0, {}, {}
 
 local function has_turn(txn, key, limit, factor)
@@ -168,7 +170,8 @@ local function has_turn(txn, key, limit, factor)
   local offence = txn.c:table_gpt0(key, '${LIMITED_TABLE}')
   if offence == ${OFFENSES.blocked} and count('conn_cur') > count('gpt0') then return false end
   local unanswered = count('gpc0') - count('gpc1')
-  -- After a slow response, all requests of a flood count, also those from before its last quick response.
+  -- Once a flooding client has received a slow response, count all of its open requests except streams,
+  -- including those that it sent before its last quick response.
   if offence == ${OFFENSES.flooded} and count('gpc1') > 0 then unanswered = count('conn_cur') - count('gpt0') end
   local each = offence == ${OFFENSES.flooded} and ${UNANSWERED_LIMITS.afterFlood} or limit
   if unanswered < each * servers * factor then return true end
@@ -177,12 +180,14 @@ local function has_turn(txn, key, limit, factor)
   return true
 end
 
--- Waits until the visitor has few unanswered requests. Leaves \`${LIMITED_VARIABLE}\` set if that does not happen.
+-- Delays a request until its client is below the limit of unanswered requests. If the wait times out,
+-- \`${LIMITED_VARIABLE}\` stays set, so that the request is refused.
 local function turn(txn)
   local key = txn:get_var('txn.muster_key')
   local limit, wait_ms = ${UNANSWERED_LIMITS.requests}, txn.f:be_server_timeout()
   if key:find('@upload$') then limit = ${UNANSWERED_LIMITS.uploads} end
-  -- An upload that waits stops its whole HTTP/2 connection, and so the uploads that it waits for. It waits only for a probe.
+  -- A waiting upload blocks its whole HTTP/2 connection, including the uploads that it is waiting for.
+  -- It therefore waits only long enough for a probe to reset the client's count.
   if limit == ${UNANSWERED_LIMITS.uploads} and txn.f:fc_http_major() >= 2 then
     limit, wait_ms = ${UNANSWERED_LIMITS.http2Uploads}, (txn.c:table_gpt0(key, '${LIMITED_TABLE}') or 0) > 0 and 0 or ${2 * QUICK_RESPONSE_MS}
   end
@@ -191,7 +196,7 @@ local function turn(txn)
   local until_ms = now_ms() + wait_ms
   while now_ms() < until_ms do
     pauses[key] = (pauses[key] or 0) + 1
-    core.msleep(math.random(20 + pauses[key] // 10)) -- many requests pause longer, so they cost little CPU
+    core.msleep(math.random(20 + pauses[key] // 10)) -- sleep longer when many requests are waiting, to save CPU time
     if has_turn(txn, key, limit, ${WAITED_FACTOR}) then
       txn:unset_var('${LIMITED_VARIABLE}')
       return
