@@ -61,7 +61,7 @@ const EXTREMES = { light: VIEWS.light, 'small dark phone': VIEWS['small dark pho
 
 for (const [state, report] of Object.entries(REPORTS))
   for (const [view, options] of Object.entries(state === 'faults' ? VIEWS : EXTREMES))
-    test(`everybody can read the state "${state}" in the view "${view}"`, {
+    test(`the state "${state}" is accessible in the view "${view}"`, {
       tags: `${state} ${view}` === 'faults light' ? [] : ['slow'],
     }, async () => {
       await using agent = await ScriptedAgent.start(report)

@@ -64,7 +64,7 @@ async function comeBack(cluster: Tier, joined: string): Promise<void> {
 for (const [at, order] of orders.entries()) {
   const isEncrypted = at === 0
   const title = order.map(([, name]) => name).join(', ')
-  test.concurrent(`Serf and Muster agents agree in one cluster, started ${title}${isEncrypted ? ', encrypted' : ''}`, async () => {
+  test.concurrent(`Serf and Muster agents agree on the members of a mixed cluster when started in the order ${title}${isEncrypted ? ', encrypted' : ''}`, async () => {
     await using cluster = Tier.ofAgents(...(isEncrypted ? [`-encrypt=${KEY}`] : []))
     let first: ClusterAgent | undefined
     for (const [kind, name] of order) {

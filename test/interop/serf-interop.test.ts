@@ -103,7 +103,7 @@ for (const encrypted of [false, true]) {
   const args = encrypted ? ['-encrypt', KEY] : []
   const more = () => (encrypted ? { keyring: new Keyring([Buffer.from(KEY, 'base64')]) } : {})
 
-  test(`a Serf agent that we join ${how} sees our tags, their change and our leave`, async () => {
+  test(`a Serf agent that we join ${how} sees our tags, sees them change and sees us leave`, async () => {
     const real = await realSerf('real', '-tag', 'dc=lausanne', ...args)
     const { serf } = await ours('muster', more())
     expect(await serf.join([real.at])).toMatchObject({ contacted: 1, errors: [] })

@@ -29,7 +29,7 @@ async function alive(agent: ClusterAgent, names: readonly string[]): Promise<voi
 }
 
 for (const first of ['serf', 'muster'] as const) {
-  test.concurrent(`a ${other(first)} agent that starts on the snapshot of a killed ${first} agent finds its peer, keeps the clocks and gets no event twice`, async () => {
+  test.concurrent(`a ${other(first)} agent that starts from the snapshot file of a killed ${first} agent finds its peer, keeps the clocks and receives no event twice`, async () => {
     await using cluster = Tier.ofAgents('-profile=local')
     const path = join(cluster.directory, 'serf.snapshot')
     const peer = await cluster.start(first, 'peer', 1)
@@ -70,7 +70,7 @@ for (const first of ['serf', 'muster'] as const) {
     expect(readFileSync(heard, 'utf8')).not.toMatch(/one|two|three/)
   })
 
-  test.concurrent(`a ${other(first)} agent that starts on the snapshot of a ${first} agent that left joins nobody, unless told to rejoin`, async () => {
+  test.concurrent(`a ${other(first)} agent that starts from the snapshot file of a ${first} agent that left does not join anyone unless told to rejoin`, async () => {
     await using cluster = Tier.ofAgents('-profile=local')
     const path = join(cluster.directory, 'serf.snapshot')
     const peer = await cluster.start('serf', 'peer', 1)

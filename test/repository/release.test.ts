@@ -9,10 +9,15 @@ import { endAll } from '../support/index.ts'
 afterEach(endAll)
 
 test.each([
-  ['its tag is not the version', 'v1.2.4', '## 1.2.3\nNew.\n', 'package.json has 1.2.3'],
-  ['CHANGELOG lacks its section', 'v1.2.3', '## 1.2.30\nNew.\n', 'no text under "## 1.2.3"'],
-  ['its section is empty', 'v1.2.3', '## 1.2.3\n\n## 1.2.2\nOld.\n', 'no text under "## 1.2.3"'],
-  ['no Docker engine answers', 'v1.2.3', '## 1.2.3\nNew.\n', 'need a running Docker engine'],
+  ['its tag does not match the version', 'v1.2.4', '## 1.2.3\nNew.\n', 'package.json has 1.2.3'],
+  ['CHANGELOG has no section for it', 'v1.2.3', '## 1.2.30\nNew.\n', 'no text under "## 1.2.3"'],
+  [
+    'its CHANGELOG section is empty',
+    'v1.2.3',
+    '## 1.2.3\n\n## 1.2.2\nOld.\n',
+    'no text under "## 1.2.3"',
+  ],
+  ['Docker does not respond', 'v1.2.3', '## 1.2.3\nNew.\n', 'need a running Docker engine'],
 ])('a release is refused if %s', (_why, tag, changelog, message) => {
   const folder = temporaryDirectory()
   const script = join(folder, 'scripts/release.sh')

@@ -65,7 +65,7 @@ test('nomad: a rolling update in Nomad loses no request', async () => {
 })
 
 for (const provider of ['nomad', 'consul'] as const)
-  test(`${provider}: a scale from 5 to 2, and to 0, is not taken for a loss of data`, async () => {
+  test(`${provider}: scaling from 5 to 2 and then to 0 is not mistaken for a loss of data`, async () => {
     await using tier = await Tier.open()
     const { nomad, balancer } = await startSite(tier, provider)
     await nomad.run({ provider, count: 5, shutdownDelayMs: LONG_DELAY_MS })

@@ -65,7 +65,7 @@ test.each([
   ['the same name', 'a', '_index_template/a', { template: OWN }],
   ['the same priority', 'b', '_index_template/own-b', { template: OWN }],
   ['a higher priority', 'c', '_index_template/own-c', { template: OWN, priority: 5 }],
-  ['the older form', 'e', '_template/own-e', OWN],
+  ['the legacy format', 'e', '_template/own-e', OWN],
 ])("an operator's own template with %s stays in effect", async (_, name, path, body) => {
   await server.api('PUT', path, { index_patterns: [`${name}-*`], ...body })
   expect(await write(`${name}-%Y`, numberedRecords(1))).toEqual(ALL_IS_WELL)

@@ -126,16 +126,22 @@ const THAW = {
 }
 
 test.each<[string, Partial<History>]>([
-  ['one run in each minute', runsAt(60, 125, 180)],
-  ['a run on each side of a split', { ...runsAt(60, 120, 125, 180), acts: [...WORK, SPLIT] }],
-  ['a run without a fault', {}],
+  ['one job run per minute', runsAt(60, 125, 180)],
+  [
+    'a job run on each side of a network partition',
+    { ...runsAt(60, 120, 125, 180), acts: [...WORK, SPLIT] },
+  ],
+  ['a soak without faults', {}],
   ['a failed deploy to a host without power', failedDeploy({})],
   ['a failed deploy to a full disk', failedDeploy({ kind: 'full-disk' })],
-  ['a POST that was open at a power loss', failure({})],
+  ['a POST that was in flight during a power loss', failure({})],
   ['a 504 from a frozen host', failure({ method: 'GET', result: 504 }, { kind: 'freeze' })],
-  ['a connection to a balancer without power', failure({ result: 'ECONNRESET' }, { hosts: ['lb-1'] })],
   [
-    'a connection that a thawed backup has taken',
+    'a broken connection to a load balancer without power',
+    failure({ result: 'ECONNRESET' }, { hosts: ['lb-1'] }),
+  ],
+  [
+    'a broken connection when an unfrozen standby takes the virtual IP',
     { ...THAW, moves: [{ atMs: 64_000, balancer: 'lb-2' }] },
   ],
 ])('the judge accepts %s', (_, change) => {
@@ -143,19 +149,23 @@ test.each<[string, Partial<History>]>([
 })
 
 test.each<[string, Partial<History>, string]>([
-  ['a GET that fails at a power loss', failure({ method: 'GET' }), 'lost'],
-  ['a failure on another host than the fault', failure({}, { hosts: ['web-2'] }), 'lost'],
-  ['a failure long after the power loss', failure({}, { startMs: 10_000 }), 'lost'],
-  ['a broken connection at a thaw that has moved no address', THAW, 'lost'],
-  ['a broken connection to a healthy balancer', failure({ result: 'ECONNRESET' }), 'lost'],
+  ['a GET that fails during a power loss', failure({ method: 'GET' }), 'lost'],
   [
-    'a 503 from a balancer that was cut off long ago',
+    'a failure on a different host from the one with the fault',
+    failure({}, { hosts: ['web-2'] }),
+    'lost',
+  ],
+  ['a failure long after the power loss', failure({}, { startMs: 10_000 }), 'lost'],
+  ['a broken connection when a host is unfrozen but the virtual IP does not move', THAW, 'lost'],
+  ['a broken connection to a healthy load balancer', failure({ result: 'ECONNRESET' }), 'lost'],
+  [
+    'a 503 from a load balancer that was partitioned long ago',
     failure({ result: 503 }, { kind: 'split', hosts: ['lb-1'], startMs: 40_000 }),
     'lost',
   ],
   ['a POST that ran twice', { executions: [RUN, RUN] }, 'twice'],
   [
-    '`ok` after five failures',
+    'the status `ok` after five failed requests',
     {
       ...failure({}),
       requests: Array(5).fill({ ...REQUEST, result: 502 }),
@@ -164,16 +174,20 @@ test.each<[string, Partial<History>, string]>([
     'status was ok',
   ],
   ['a missing log line', { logs: GOOD.logs.slice(1) }, 'missing'],
-  ['two holders', ending({}, { holdsAddress: true }), '2 holders'],
-  ['two versions', ending({}, { replicas: [{ ...REPLICA, version: '2' }] }), 'runs 2 and 1'],
-  ['a deploy that has changed nothing', { acts: [...WORK, { ...DEPLOY, version: '2' }] }, 'runs 1'],
-  ['an uneven spread', ending({}, { replicas: [] }, { replicas: [REPLICA, REPLICA] }), '0+2'],
-  ['an alert', ending({ doctor: 'the disk is full' }), 'doctor'],
-  ['an old process', ending({ inventory: ['haproxy', 'haproxy'] }), 'left over'],
-  ['a minute without a run', { ...runsAt(60, 180), acts: [...WORK, SPLIT] }, 'not one run'],
-  ['two runs without a fault', runsAt(60, 120, 125, 180), 'not one run'],
+  ['two holders of the virtual IP', ending({}, { holdsAddress: true }), '2 holders'],
   [
-    'three moves in one split',
+    'two versions running at the end',
+    ending({}, { replicas: [{ ...REPLICA, version: '2' }] }),
+    'runs 2 and 1',
+  ],
+  ['a deploy that changed nothing', { acts: [...WORK, { ...DEPLOY, version: '2' }] }, 'runs 1'],
+  ['unevenly spread replicas', ending({}, { replicas: [] }, { replicas: [REPLICA, REPLICA] }), '0+2'],
+  ['an alert that remains at the end', ending({ doctor: 'the disk is full' }), 'doctor'],
+  ['a leftover process', ending({ inventory: ['haproxy', 'haproxy'] }), 'left over'],
+  ['a minute without a job run', { ...runsAt(60, 180), acts: [...WORK, SPLIT] }, 'not one run'],
+  ['two job runs in one minute without a fault', runsAt(60, 120, 125, 180), 'not one run'],
+  [
+    'three failovers during one network partition',
     {
       ...runsAt(60, 120, 180),
       acts: [...WORK, SPLIT],
@@ -184,13 +198,21 @@ test.each<[string, Partial<History>, string]>([
   ['a history without requests', { requests: [] }, 'too few good requests'],
   ['one request in a whole minute', { minutes: 1 }, 'too few good requests'],
   ['a history without an upgrade', { acts: [DEPLOY, { ...DEPLOY }] }, 'too few good upgrades'],
-  ['a deploy that fails by lost packets', failedDeploy({ kind: 'packet-loss' }), 'without a fault'],
   [
-    'a deploy that fails by an old hung replica',
+    'a deploy that fails because of packet loss',
+    failedDeploy({ kind: 'packet-loss' }),
+    'without a fault',
+  ],
+  [
+    'a deploy that fails because an old replica hangs',
     failedDeploy({ kind: 'hang', pid: 7 }),
     'without a fault',
   ],
-  ['a deploy that fails by a host that it skips', failedDeploy({}, ['web-1']), 'without a fault'],
+  [
+    'a deploy that fails because of a host that it skips',
+    failedDeploy({}, ['web-1']),
+    'without a fault',
+  ],
   ['a deploy that fails 20 s after a fault', failedDeploy({ endMs: 80_000 }), 'without a fault'],
   [
     'a 500 from a good version during its deploy',
@@ -206,7 +228,7 @@ test.each<[string, Partial<History>, string]>([
     'over its budget: POST open on a failed server, 4 of 1',
   ],
   [
-    'a log line that is missing long before the disk was full',
+    'a log line that went missing long before the disk was full',
     {
       acts: [...WORK, { ...SPLIT, kind: 'full-disk' }],
       logs: [
@@ -216,15 +238,15 @@ test.each<[string, Partial<History>, string]>([
     },
     'missing',
   ],
-  ['a leak', { usage: usageOf(70, 100, 130) }, 'not flat'],
+  ['a resource leak', { usage: usageOf(70, 100, 130) }, 'not flat'],
 ])('the judge refuses %s', (_, change, words) => {
   expect(judge({ ...GOOD, ...change }).violations[0]).toContain(words)
 })
 
 test.for([
-  ['a jump of its clock', 'web-1', 'dropped', 0],
-  ["a jump of another host's clock", 'web-2', 'dropped', 1],
-  ['a jump of its clock, and no report', 'web-1', 'agent', 1],
+  ['its clock jumps', 'web-1', 'dropped', 0],
+  ["another host's clock jumps", 'web-2', 'dropped', 1],
+  ['its clock jumps, but it reports no drop', 'web-1', 'agent', 1],
 ] as const)(
   'a missing log line is excused only if its host reported a drop after its own clock jumped two hours: %s',
   ([, host, dataset, count]) => {
@@ -275,7 +297,7 @@ function violationsOf(change: Partial<Ledger>): string[] {
 test.each<[string, Partial<Ledger>]>([
   ['a refused edit', withEdit('rename-volume', REFUSED)],
   [
-    'a missing row that nobody has confirmed',
+    'a missing row whose write was never confirmed',
     { writes: [...LEDGER.writes, { store: 'files', number: 5_000, atMs: 0, isConfirmed: false }] },
   ],
 ])('the judge accepts a ledger with %s', (_, change) => {
@@ -286,12 +308,12 @@ test.each<[string, Partial<Ledger>, string]>([
   ['a row that PostgreSQL has lost', withRows({ postgres: ROWS.slice(1) }), 'lost: 0 in postgres'],
   ['a row that SQLite has lost', withRows({ sqlite: ROWS.slice(0, -1) }), 'lost: 1199 in sqlite'],
   [
-    'another row in the place of a lost one',
+    'a different row in place of a lost one',
     withRows({ files: ROWS.with(7, 5_000) }),
     'lost: 7 in files',
   ],
-  ['a doubled row', withRows({ files: [...ROWS, 7] }), 'twice'],
-  ['stores that nobody has read', { rows: undefined }, 'not read'],
+  ['a duplicated row', withRows({ files: [...ROWS, 7] }), 'twice'],
+  ['stores that were never read', { rows: undefined }, 'not read'],
   [
     'a store that was always down',
     { writes: LEDGER.writes.map(write => ({ ...write, isConfirmed: write.store !== 'sqlite' })) },
@@ -303,12 +325,12 @@ test.each<[string, Partial<Ledger>, string]>([
     'too few complete edits',
   ],
   [
-    'an edit that only a full disk has stopped',
+    'an edit that was only stopped by a full disk',
     withEdit('rename-path', { status: 2, refusals: ['disk-full'] }),
     'never run: rename-path',
   ],
-  ['a damaging image that has not run', withEdit('damaging-image', { hasDamaged: false }), 'never run'],
-  ['a damaging image whose deploy has worked', withEdit('damaging-image', { status: 0 }), 'accepted'],
+  ['a damaging image that never ran', withEdit('damaging-image', { hasDamaged: false }), 'never run'],
+  ['a damaging image whose deploy succeeded', withEdit('damaging-image', { status: 0 }), 'accepted'],
 ])('the judge refuses a ledger with %s', (_, change, words) => {
   expect(violationsOf(change)).toEqual([expect.stringContaining(words)])
 })

@@ -38,7 +38,7 @@ export interface ProviderRig {
 
 /** @param open starts a provider without servers. The end of `scope` ends all that it has started */
 export function providerConformance(name: string, open: (scope: Scope) => Promise<ProviderRig>): void {
-  test(`${name}: each new server is reported, in a list that has all servers`, async () => {
+  test(`${name}: each new server is reported as part of a complete server list`, async () => {
     await using scope = new Scope()
     const rig = await open(scope)
     const reported = follow(rig.provider)
@@ -60,7 +60,7 @@ export function providerConformance(name: string, open: (scope: Scope) => Promis
     await reported.untilAlive([stays])
   })
 
-  test(`${name}: a source that fails removes no server, and is followed again afterwards`, async () => {
+  test(`${name}: no server is removed while the source fails, and updates resume once it recovers`, async () => {
     await using scope = new Scope()
     const rig = await open(scope)
     const reported = follow(rig.provider)

@@ -48,7 +48,7 @@ export function registryConformance(
   open: (tier: Tier) => Promise<RegistryRig>,
   { tags = [], hosts }: ConformanceOptions = {},
 ): void {
-  test(`${name}: servers come, drain and go, the registry dies and comes back empty, and no request is lost`, {
+  test(`${name}: no request is lost when servers are added, drained and removed, or when the registry restarts empty`, {
     tags,
   }, async () => {
     await using tier = await Tier.open(await hosts?.())

@@ -251,19 +251,19 @@ test.each<[string, object | null, string, string[]]>([
     [],
   ],
   [
-    'domains that are used as routes',
+    'domains that are used in routes',
     { domains: 'http://a.test' },
     '{{#each frontends}}{{#each routes}}# {{condition}}{{/each}}{{/each}}',
     [],
   ],
   [
-    'a check that HAProxy does not make',
+    'a health check that HAProxy does not perform',
     { check: { http: '/up' } },
     'option httpchk GET /',
     ['check.http'],
   ],
   [
-    'a check that the template has as fixed text',
+    'a health check that is hard-coded in the template',
     { check: { http: '/up' } },
     'option httpchk GET /up',
     [],

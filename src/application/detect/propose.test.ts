@@ -573,9 +573,13 @@ test("when Django's check fails in a container, the output says that no migratio
 })
 
 test.for([
-  ['PHP gets the extensions that shared hosts have', { 'index.php': '' }, /php-gd.*php-zip/s],
   [
-    'a Python directory that is itself a package is imported as one',
+    'a PHP application gets the extensions that shared hosting usually provides',
+    { 'index.php': '' },
+    /php-gd.*php-zip/s,
+  ],
+  [
+    'a Python directory that is itself a package is imported as a package',
     { 'backend/requirements.txt': 'flask', 'backend/__init__.py': 'def create_app():' },
     /'backend:create_app\(\)'.*PYTHONPATH: \.:\.\./s,
   ],
@@ -585,18 +589,18 @@ test.for([
     /python: "3.12"/,
   ],
   [
-    'the Go program with the name of the repository is the default',
+    'the Go program that is named after the repository is the default',
     { 'go.mod': '', 'cmd/import/main.go': GO['main.go'], 'cmd/shop/main.go': GO['main.go'] },
     /build: go build .*cmd\/shop/,
   ],
   [
-    'a declared DB_PASSWORD suggests the other names',
+    'a declared DB_PASSWORD suggests the names of the other database variables',
     express('express pg', { '.env.example': 'DB_PASSWORD=' }),
     /DB_HOST: \$/,
   ],
-  ['Prisma without a schema adds no command', express('express prisma'), /^(?!.*prisma)/s],
+  ['Prisma without a schema does not add a command', express('express prisma'), /^(?!.*prisma)/s],
   [
-    'a Redis that is switched off is not started',
+    'Redis is not started if the application has it disabled',
     express('express ioredis bull', { '.env.example': 'REDIS_ENABLED=false\nREDIS_HOST=localhost' }),
     /^(?!.*redis:7)/s,
   ],

@@ -614,7 +614,7 @@ test.each([
     (bind: string) => ({ frontends: { www: { ...FRONTEND, bind: [`127.0.21.1:0,${bind}`] } } }),
   ],
   [
-    'for the statistics',
+    'in the statistics listener',
     (bind: string) => ({ stats: { ip: '127.0.21.1', port: Number(bind.split(':')[1]) } }),
   ],
 ])(

@@ -115,8 +115,8 @@ test('a POST runs only once, even if its server resets the connection before HAP
 })
 
 test.for([
-  ['just at the timeout', 30_000],
-  ["after a step of the system's clock", 7_200_000],
+  ['exactly at the timeout', 30_000],
+  ['after the system clock jumps', 7_200_000],
 ] as const)('a POST runs once if its server dies %s', async ([, ageMs]) => {
   const { servers, runsOf } = await application(2)
   // Make the request appear to have started `ageMs` ago.

@@ -60,16 +60,19 @@ const during = (atMs: number, forMs: number) => atMs >= BEGIN_MS && atMs < BEGIN
 describe('harmless conditions never replace a server, time out a request, or eject more than half of the pool', () => {
   const sites: Record<string, Site & { readonly isNeverEjected?: true }> = {
     'a healthy site': { answer: () => FAST, isNeverEjected: true },
-    'one bad path': {
+    'a site with one failing path': {
       answer: ({ path = 1 }) => (path < 0.3 ? ERROR : FAST),
       isNeverEjected: true,
     },
-    'a bad start page': { answer: ({ path = 0 }) => (path < 0.3 ? ERROR : FAST), isNeverEjected: true },
-    'a database that is gone for a minute': {
+    'a site with a failing home page': {
+      answer: ({ path = 0 }) => (path < 0.3 ? ERROR : FAST),
+      isNeverEjected: true,
+    },
+    'a database that is down for a minute': {
       answer: ({ atMs, path = 1 }) => (during(atMs, 60_000) && path > 0.1 ? ERROR : FAST),
       isNeverEjected: true,
     },
-    'a database whose clients notice that one after the other': {
+    'a database outage that the servers notice one after another': {
       answer: ({ atMs, server }) => (during(atMs - server * 3_000, 60_000) ? ERROR : FAST),
     },
     'a database that is locked for 25 s': {
@@ -98,7 +101,7 @@ describe('harmless conditions never replace a server, time out a request, or eje
       rateAt: atMs => (during(atMs, 10_000) ? 60 : 26),
       isNeverEjected: true,
     },
-    'a visitor who asks one server for errors': {
+    'a client that deliberately triggers errors on one server': {
       answer: ({ path }) => (path === -1 ? ERROR : FAST),
       aimed: 50,
     },

@@ -23,10 +23,10 @@ const SERVERSET = { serviceEndpoint: { host, port: 8080 }, additionalEndpoints: 
 
 test.each<[string, string | object]>([
   ['host:port', '10.0.0.1:8080\n'],
-  ['a text in JSON', '"10.0.0.1:8080"'],
+  ['a JSON string', '"10.0.0.1:8080"'],
   ['a URL', 'http://10.0.0.1:8080/'],
-  ['a port as text', { ip: host, port: '8080' }],
-  ["gRPC's naming", { Op: 0, Addr: '10.0.0.1:8080', Metadata: null }],
+  ['an entry whose port is a string', { ip: host, port: '8080' }],
+  ["an entry in gRPC's naming format", { Op: 0, Addr: '10.0.0.1:8080', Metadata: null }],
   ['SkyDNS', { host, port: 8080, ttl: 30 }],
   ['Nerve', { host, port: 8080, name: 'i-1', labels: { az: 'a' } }],
   ['Curator', CURATOR],

@@ -77,9 +77,14 @@ test("a load balancer's health drops one second after it loses all servers, and 
 })
 
 test.for([
-  ['another one gains a pool', [1, 1], true, 30_000],
-  ['another one gains the only pool', [0, 0], true, 10_000],
-  ['another one gains a pool, and a move breaks nothing', [1, 1], false, 10_000],
+  ['another load balancer gains a pool', [1, 1], true, 30_000],
+  ['another load balancer gains the only pool', [0, 0], true, 10_000],
+  [
+    'another load balancer gains a pool, and a switchover would not break connections',
+    [1, 1],
+    false,
+    10_000,
+  ],
   ['it loses a pool', [2, 1], true, 10_000],
   ['it loses the only pool', [1, 0], true, 1_000],
 ] as const)(

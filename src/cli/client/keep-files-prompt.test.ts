@@ -10,8 +10,8 @@ test.for([
   ['a database on the first host', [on('a', 'notes.db')], undefined],
   ['the same new database on both hosts', [on('a', 'notes.db'), on('b', 'notes.db')], undefined],
   ['the settings that an installer wrote', [on('a', 'config.php')], undefined],
-  ['a file of the repository that is code', [on('a', 'vitest.config.ts')], /part of your code/],
-  ['built code', [on('a', 'dist/server.js')], /part of your code/],
+  ['a source file from the repository', [on('a', 'vitest.config.ts')], /part of your code/],
+  ['build output', [on('a', 'dist/server.js')], /part of your code/],
   [
     'a larger database on another host',
     [on('a', 'notes.db'), on('b', 'notes.db', 9e8)],

@@ -21,11 +21,11 @@ function open(secrets: string[]): Terminal {
 }
 
 test.each([
-  ['that a program has put into JSON', ['say "hunter22"'], JSON.stringify('say "hunter22"'), '"***"'],
-  ['each time that it appears', ['hunter22'], 'hunter22, hunter22, hunter22', '***, ***, ***'],
-  ['that begins with another one', ['hunter22', 'hunter22-admin'], 'as hunter22-admin', 'as ***'],
+  ['that a program has encoded as JSON', ['say "hunter22"'], JSON.stringify('say "hunter22"'), '"***"'],
+  ['every time it appears', ['hunter22'], 'hunter22, hunter22, hunter22', '***, ***, ***'],
+  ['that begins with another secret', ['hunter22', 'hunter22-admin'], 'as hunter22-admin', 'as ***'],
   ['of which only one line appears', ['first line\nsecond line'], 'bad: second line', 'bad: ***'],
-  ['that a build has coloured in part', ['hunter22'], 'hun\x1b[31mter22', '***'],
+  ['that a build has partly colored', ['hunter22'], 'hun\x1b[31mter22', '***'],
 ])('a deploy masks a secret %s, both in its output and in its log', (_, secrets, text, shown) => {
   using terminal = open(secrets)
   terminal.progress(text)

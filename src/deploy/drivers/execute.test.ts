@@ -147,9 +147,9 @@ async function failAt(kind: Step['kind'], site: ModelSite, command: ModelCommand
 }
 
 test.for<[string, Step['kind'], ModelCommand, string | undefined]>([
-  ['a failed import starts the former release again', 'switch', { imports: { DATA_DIR: 'x' } }, 'c1'],
+  ['a failed import restarts the previous release', 'switch', { imports: { DATA_DIR: 'x' } }, 'c1'],
   [
-    'a failed swap starts nothing, because some hosts may have swapped',
+    'a failed volume swap starts nothing, because some hosts may already have swapped',
     'swap',
     { imports: { DATA_DIR: 'x' } },
     undefined,

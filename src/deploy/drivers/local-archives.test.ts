@@ -25,13 +25,14 @@ const REFUSED: Record<string, (home: string) => Buffer> = {
   'a file behind an absolute symlink': home => tar(symlink('link', home), { name: 'link/key' }),
   'a file behind a chain of symlinks': () =>
     tar(symlink('here', '.'), symlink('here/link', '../../home'), { name: 'link/key' }),
-  'a hard link to outside': home => tar({ name: 'link', type: 1, link: `${home}/key` }),
+  'a hard link that points outside the directory': home =>
+    tar({ name: 'link', type: 1, link: `${home}/key` }),
   'a hard link through a symlink': home =>
     tar(symlink('link', home), { name: 'key', type: 1, link: 'link/key' }),
   'a symlink in place of the directory itself': home => tar(symlink('.', home), { name: 'key' }),
   'a device node': () => tar({ name: 'd/null', type: 3 }),
-  'a cut inside a file': () => tar().subarray(0, 1_024),
-  'text instead of tar': () => Buffer.from('text'.repeat(999)),
+  'data that is truncated in the middle of a file': () => tar().subarray(0, 1_024),
+  'plain text instead of a tar archive': () => Buffer.from('text'.repeat(999)),
 }
 
 test.for(Object.entries(REFUSED))(

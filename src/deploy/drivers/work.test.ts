@@ -37,9 +37,9 @@ async function sendToAll(kind: 'deploy' | 'restore', ...[name, request]: Request
 }
 
 test.for<[string, Request, string]>([
-  ['the credentials of the bucket', ['listOffsite', { offsite: OFFSITE }], 'ab'],
+  ["the bucket's credentials", ['listOffsite', { offsite: OFFSITE }], 'ab'],
   [
-    'backup settings with those credentials',
+    "backup settings that contain the bucket's credentials",
     [
       'setBackups',
       {

@@ -60,43 +60,51 @@ const hostsOfDatabase = (site: ModelSite) =>
   site.hosts.flatMap(host => (host.running('shop')?.settings.services['shop_db'] ? host.label : []))
 
 test.for<[string, ModelCommand, string]>([
-  ['the data follows its service', db({ hosts: 'c' }), 'files to c'],
+  ['a volume moves to the new host of its service', db({ hosts: 'c' }), 'files to c'],
   [
-    'it stays behind with the consent',
+    'a volume is left behind if the operator accepts that',
     { ...db({ hosts: 'c' }), accepts: ['database-restarts', 'volume-left'], skipped: ['b'] },
     '',
   ],
   [
-    'a deploy never takes a snapshot for a skipped host',
+    "a deploy never falls back to a snapshot if the volume's host is skipped",
     { ...db({ hosts: 'c' }), skipped: ['b'] },
     'volume-left',
   ],
   [
-    'a move does not excuse another path',
+    'moving a volume does not also allow mounting it at a different path',
     db({ hosts: 'c', volumes: ['data:/var/lib/postgresql'] }),
     'volume-remounted',
   ],
-  ['a restore takes the last snapshot', { ...db(), restore: {} }, 'new to b'],
-  ['a restore takes the last one before a time', { ...db(), restore: { timeMs: 19 } }, 'old to b'],
-  ['a restore stops if none is that old', { ...db(), restore: { timeMs: 9 } }, 'nothing-to-restore'],
+  ['a restore uses the latest snapshot', { ...db(), restore: {} }, 'new to b'],
   [
-    'a restore knows only the volumes of the release',
+    'a restore to a given time uses the latest snapshot before that time',
+    { ...db(), restore: { timeMs: 19 } },
+    'old to b',
+  ],
+  [
+    'a restore is refused if no snapshot is old enough',
+    { ...db(), restore: { timeMs: 9 } },
+    'nothing-to-restore',
+  ],
+  [
+    'restoring a volume that is not in the release is refused',
     { ...db(), restore: { volumes: ['x'] } },
     'volume-unknown',
   ],
   [
-    'a volume takes only one snapshot',
+    'restoring two snapshots into one volume is refused',
     { ...db(), restore: { snapshots: ['new', 'old'] } },
     'two-snapshots',
   ],
   [
-    'a skipped host is not taken for a lost one',
+    'a restore does not treat a skipped host as lost',
     { ...db(), skipped: ['b'], restore: {} },
     'nothing-to-restore',
   ],
-  ['a restore from a silent host goes to the one with the copy', FROM_B, 'new to a'],
+  ["an unreachable host's volume is restored on its backup host", FROM_B, 'new to a'],
   [
-    'a restore from a host without data changes nothing',
+    'restoring from a host that has no data is refused',
     { ...db(), skipped: ['c'], restore: { from: 'c' } },
     'not-a-data-host',
   ],

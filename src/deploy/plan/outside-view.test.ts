@@ -50,28 +50,33 @@ const WITHOUT_B = {
 const EMPTY = alertWith('pool', { severity: 'critical' })
 
 test.for<[string, string, Partial<OutsideFacts>, string]>([
-  ['all balancers report, and the name works', 'ok', {}, ''],
+  ['all load balancers report their status and the domain works', 'ok', {}, ''],
   [
-    'the name leads to a balancer that answers 503',
+    'the domain resolves to a load balancer that returns 503',
     'outage',
     { visits: [at('b', 'bad')] },
     'at b: bad',
   ],
   [
-    'the name leads to closed ports',
+    'the domain resolves to a host whose ports are closed',
     'outage',
     { visits: [at('b', 'blocked')], ports: openOn('a') },
     'muster move-address a',
   ],
   [
-    'the name leads to a dead host',
+    'the domain resolves to a dead host',
     'outage',
     { ...WITHOUT_B, visits: [at('b', 'blocked')] },
     'muster move-address a',
   ],
-  ['a balancer does not report', 'degraded', WITHOUT_B, 'b is not reporting its status: timed out'],
   [
-    'the ports of the backup are closed',
+    'a load balancer does not report its status',
+    'degraded',
+    WITHOUT_B,
+    'b is not reporting its status: timed out',
+  ],
+  [
+    "the standby's ports are closed",
     'degraded',
     { ports: openOn('a') },
     'cannot connect to b, port 443',
@@ -82,15 +87,15 @@ test.for<[string, string, Partial<OutsideFacts>, string]>([
     { visits: [at('a', 'good'), at(undefined, 'blocked')] },
     '192.0.2.1',
   ],
-  ['the firewalls let only a CDN in', 'ok', { visits: [at(undefined, 'good')], ports: openOn() }, ''],
+  ['the firewalls only allow a CDN', 'ok', { visits: [at(undefined, 'good')], ports: openOn() }, ''],
   [
-    'the firewalls keep this computer out',
+    'the firewalls block your machine',
     'unknown',
     { visits: [at('a', 'blocked')], ports: openOn() },
     'Try it in a browser',
   ],
   [
-    'only port 80 is open to all',
+    'only port 80 is open to everyone',
     'unknown',
     {
       visits: [at('a', 'blocked')],
@@ -98,15 +103,20 @@ test.for<[string, string, Partial<OutsideFacts>, string]>([
     },
     '',
   ],
-  ['no balancer reports', 'unknown', { ...WITHOUT_B, hosts: new Map() }, 'is not reporting'],
   [
-    'only a balancer without visitors lacks servers',
+    'no load balancer reports its status',
+    'unknown',
+    { ...WITHOUT_B, hosts: new Map() },
+    'is not reporting',
+  ],
+  [
+    'only a load balancer that gets no traffic lacks servers',
     'degraded',
     { hosts: new Map([balancer('a'), balancer('b', { alerts: [EMPTY] })]) },
     '',
   ],
   [
-    'each host calls the other dead',
+    'each host reports that the other has failed',
     'degraded',
     { hosts: new Map([balancer('a', { failed: ['b'] }), balancer('b', { failed: ['a'] })]) },
     'their tunnel. Allow UDP traffic on port 51820',
@@ -130,10 +140,15 @@ test('the status shows the newest release, even if the first host missed it', ()
 
 test.for([
   ['a new address', { ips: ['203.0.113.2'] }, undefined, '203.0.113.2'],
-  ['a written address', { ips: ['203.0.113.2'], writtenIn: 'blog' }, 'shop', '203.0.113.2'],
-  ['a file that says nothing', { ips: ['203.0.113.2'] }, 'shop', '203.0.113.1'],
-  ['a file that has lost its public_ip', { ips: ['203.0.113.2'] }, 'blog', '203.0.113.2'],
-  ['a laptop in a VPN', { ips: ['10.0.0.2'] }, undefined, '203.0.113.1'],
+  [
+    'an address set in its muster.yaml',
+    { ips: ['203.0.113.2'], writtenIn: 'blog' },
+    'shop',
+    '203.0.113.2',
+  ],
+  ['no public_ip, while another application sets one', { ips: ['203.0.113.2'] }, 'shop', '203.0.113.1'],
+  ['public_ip removed from its muster.yaml', { ips: ['203.0.113.2'] }, 'blog', '203.0.113.2'],
+  ['your machine on a VPN', { ips: ['10.0.0.2'] }, undefined, '203.0.113.1'],
 ] as const)(
   'after a deploy of blog with %s, the hook gets the last confirmed address',
   ([, found, writtenIn, ip]) => {

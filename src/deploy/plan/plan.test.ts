@@ -130,54 +130,54 @@ function hideAgent(site: ModelSite): void {
 
 const ROWS: Record<string, Row> = {
   // Common cases
-  'bare hosts in one network become a cluster': {
+  'fresh hosts on the same network form a cluster': {
     before: [],
     steps: `install a b c, first-balancer a, join b c, build c, ${ALL}`,
     says: 'whether the other hosts can reach b and c',
   },
-  'bare hosts with public addresses get a tunnel': {
+  'fresh hosts with public addresses are connected by a tunnel': {
     networks: PUBLIC,
     before: [],
     steps: `install a b c, tunnel-key a b c, tunnel a b c, first-balancer a, join b c, build c, ${ALL}`,
   },
-  'a repeat has no step and no note': { steps: '', notes: [] },
-  'a second deploy only builds and switches': {
+  'repeating a deploy produces no steps and no notes': { steps: '', notes: [] },
+  'a second deploy only builds the release and switches to it': {
     command: V2,
     steps: `build c, ${ALL}`,
     notes: [],
     says: 'web: changed (the build)',
   },
-  'a removal builds nothing': { command: { kind: 'remove' }, steps: ALL },
+  'removing an application does not build anything': { command: { kind: 'remove' }, steps: ALL },
   'removing an application lists its database among the removed services': {
     before: [db()],
     command: { ...db(), kind: 'remove' },
     steps: ALL,
     says: 'this deploy removes web, db',
   },
-  'a clean start stops only after the release is stored': {
+  'a clean start stops the services only after the release is stored': {
     command: { isClean: true },
     steps: 'build c, store a b c, stop, switch',
   },
-  'a host with a database does not build': {
+  'a host that runs a database is not chosen for the build': {
     before: [db()],
     command: { ...db(), ...V2 },
     steps: `build a, ${ALL}`,
   },
-  'hosts of two kinds get one build each': {
+  'hosts with different CPU architectures get one build per architecture': {
     change: system('b', { cpu: 'arm64' }),
     command: V2,
     steps: `build c b, ${ALL}`,
     notes: ['several-builds'],
   },
-  'a service that is called address needs no keepalived': {
+  'a service named "address" does not cause keepalived to be installed': {
     command: file({ services: { address: { ...WEB, compress: true } } }),
     steps: ALL,
   },
-  'a shared address needs keepalived': {
+  'a virtual IP causes keepalived to be installed on the load balancers': {
     command: file({ balancer: { address: '10.0.5.99' } }),
     steps: `install a b, ${ALL}`,
   },
-  'all refusals come together': {
+  'all refusals are reported together': {
     before: [db()],
     change: both(system('b', { freeKib: 1 }), lie('a', WRITTEN), git('newer')),
     command: {
@@ -188,71 +188,71 @@ const ROWS: Record<string, Row> = {
   },
 
   // The hosts
-  'an old system is refused': {
+  'an outdated operating system is refused': {
     before: [],
     change: system('b', { name: 'debian 11' }),
     refusals: ['wrong-system b'],
   },
-  'an old Python from "packages" is refused, with the line to write': {
+  'an outdated Python from "packages" is refused, and the message shows the line to add': {
     change: system('b', { languages: { python: '3.11.2' } }),
     command: declares('python', '>=3.12', { packages: ['python3-venv'] }),
     refusals: ['language-unfit b'],
     says: 'runtimes: { python: ">=3.12" }',
   },
-  'an old PHP is refused before the hosts are set up': {
+  'an outdated PHP is refused before the hosts are provisioned': {
     before: [],
     change: withLanguages,
     command: declares('php', '^8.3', { packages: ['php-xml'] }),
     refusals: ['language-unfit a'],
   },
-  'the Python of apt is taken if it fits': {
+  'Python is installed from apt if its version matches': {
     change: withLanguages,
     command: file(python('3.11')),
     notes: [],
     says: 'python3-venv',
   },
-  'only the host that builds gets mise, for the nearest Python that fits': {
+  'mise is only installed on the build host, and provides the closest matching Python': {
     before: [file({ packages: ['ca-certificates'] })],
     change: withLanguages,
     command: file(python('>=3.8 <3.11')),
     steps: `install c, build c, ${ALL}`,
     says: 'python 3.10 comes from mise',
   },
-  'a new need of the code narrows the range of the file': {
+  'a new version requirement in the code narrows the range in muster.yaml': {
     change: withLanguages,
     command: declares('go', '>=1.22', { runtimes: { go: '>=1.19' } }),
     says: 'go latest comes from mise',
   },
-  'a need that contradicts the file is refused': {
+  'a version requirement that contradicts muster.yaml is refused': {
     command: declares('python', '>=3.12', python('3.11')),
     refusals: ['runtime-unfit'],
     says: 'runtimes: { python: ">=3.12" }',
   },
-  'a version file that contradicts the file gets a note': {
+  'a version file that contradicts muster.yaml produces a note': {
     change: withLanguages,
     command: declares('python', '3.13', python('3.11'), true),
     notes: ['runtime-differs'],
   },
-  'a rollback to a Python from mise installs and builds nothing': {
+  'rolling back to a release with Python from mise does not install or build anything': {
     before: [file(python('3.13')), V2],
     command: ROLLBACK,
     steps: ALL,
   },
-  'an unknown CPU is refused': {
+  'an unsupported CPU architecture is refused': {
     before: [],
     change: system('b', { cpu: 'riscv64' }),
     refusals: ['wrong-cpu b'],
   },
-  'a Muster that apt did not install is not replaced': {
+  'a Muster installation that did not come from apt is not replaced': {
     change: both(system('b', { muster: undefined }), site => (site.host('b').survey.digest = 'other')),
     refusals: ['foreign-muster b'],
   },
-  'a host with an invalid response may have been broken into': {
+  'a host that sends an invalid response is refused, because it may be compromised': {
     change: site =>
       Object.assign(site.others, { failures: [{ host: 'c', problem: 'invalid', isInvalid: true }] }),
     refusals: ['invalid-response c'],
   },
-  'two names for one member are refused': {
+  'two host names that refer to the same member are refused': {
     change: lie('c', { node: 'b' }),
     refusals: ['same-member'],
   },
@@ -271,17 +271,17 @@ const ROWS: Record<string, Row> = {
     },
     refusals: ['tunnel-full a', 'tunnel-full b', 'tunnel-full c'],
   },
-  'a new load balancer needs a host that has the key': {
+  'adding a load balancer is refused unless a listed host has the balancer key': {
     command: blog({ hosts: ['c'] }),
     refusals: ['balancer-key-elsewhere'],
   },
-  'a load balancer with the routes cannot be left out of the file': {
+  "a load balancer that has the application's routes cannot be left out of muster.yaml": {
     before: [blog(), file({ hosts: ['a', 'c'], balancers: ['a'] })],
     change: lie('a', { withApplication: ['b'] }),
     command: file({ hosts: ['a', 'c'], balancers: ['a'] }),
     refusals: ['balancer-left-out'],
   },
-  'a hook must be executable, and read its action': {
+  'a failover hook must be executable and must read its action': {
     command: {
       source: {
         hooks: [
@@ -296,69 +296,75 @@ const ROWS: Record<string, Row> = {
     },
     refusals: ['hook-not-executable', 'hook-ignores-action'],
   },
-  'a newer Muster is not replaced': {
+  'a newer version of Muster is not downgraded': {
     change: site => (site.host('b').survey.version = '1.10.0'),
     refusals: ['newer-muster b'],
   },
-  'a Muster that cannot answer is upgraded before all else': {
+  'a Muster installation that cannot respond is upgraded before any other step': {
     change: site => (site.host('a').muster = undefined),
     steps: 'install a',
     says: 'all other steps',
   },
-  'a host whose agent is down is not set up again': {
+  'a host whose agent is down is not provisioned again': {
     change: site => (site.host('c').survey.agent = undefined),
     refusals: ['agent-down c'],
   },
-  'nginx on one of the first two hosts is refused, with the line that chooses others': {
-    before: [],
-    change: system('a', NGINX),
-    refusals: ['port-taken a'],
-    says: 'balancers: ["b", "c"]',
-  },
-  'nginx on a named balancer is refused before anything is installed': {
+  'nginx on one of the first two hosts is refused, and the message shows how to choose other load balancers':
+    {
+      before: [],
+      change: system('a', NGINX),
+      refusals: ['port-taken a'],
+      says: 'balancers: ["b", "c"]',
+    },
+  'nginx on a host listed in "balancers" is refused before anything is installed': {
     before: [],
     change: system('a', NGINX),
     command: ONE_BALANCER,
     refusals: ['port-taken a'],
   },
-  'nginx on a later host is no obstacle': { before: [], change: system('c', NGINX), notes: [] },
-  'reordering the hosts does not move the load balancers unasked': {
+  'nginx on a host that is not a load balancer does not block the deploy': {
+    before: [],
+    change: system('c', NGINX),
+    notes: [],
+  },
+  'reordering the hosts does not move the load balancers without confirmation': {
     command: file({ hosts: ['c', 'b', 'a'] }),
     refusals: ['balancers-change'],
     says: 'add this line: balancers: ["b", "a"]',
   },
-  'nor does it while the one that would lose its role is skipped': {
-    command: { ...file({ hosts: ['c', 'b', 'a'] }), skipped: ['a'] },
-    refusals: ['balancers-change'],
-  },
-  "nor does a neighbour's first deploy add a load balancer": {
+  'reordering the hosts also needs confirmation if the load balancer that would be demoted is skipped':
+    {
+      command: { ...file({ hosts: ['c', 'b', 'a'] }), skipped: ['a'] },
+      refusals: ['balancers-change'],
+    },
+  "another application's first deploy does not add a load balancer without confirmation": {
     command: blog({ hosts: ['c', 'b', 'a'] }),
     refusals: ['balancers-change'],
   },
-  'the operator can move the load balancers by reordering': {
+  'the operator can move the load balancers by reordering the hosts and confirming': {
     command: { ...file({ hosts: ['c', 'b', 'a'] }), ...accept('balancers-change') },
     steps: 'install c, promote c, store c b a, switch, demote a',
   },
-  'a host that stays a load balancer for a neighbour is not asked about again': {
+  'a host that remains a load balancer for another application does not need a second confirmation': {
     before: [{}, { ...blog({ hosts: ['c', 'b', 'a'] }), ...accept('balancers-change') }],
     command: blog({ hosts: ['c', 'b', 'a'] }),
     steps: '',
   },
-  'a rollback keeps the load balancers, whatever the order is': {
+  'a rollback keeps the load balancers, regardless of the order of the hosts': {
     before: [{}, V2, { ...file({ hosts: ['c', 'b', 'a'] }), ...ROLLBACK }],
     steps: '',
   },
-  'a balancer that nobody names becomes a plain host': {
+  'a load balancer that no application lists is demoted to an ordinary host': {
     command: ONE_BALANCER,
     steps: `${ALL}, demote b`,
   },
-  'a balancer stays while DNS leads to it': {
+  'a load balancer is not demoted while DNS resolves to it': {
     change: dnsTo('10.0.5.2'),
     command: ONE_BALANCER,
     steps: ALL,
     notes: ['stays-balancer-in-dns b'],
   },
-  'a balancer stays while another application names it': {
+  'a load balancer is not demoted while another application lists it': {
     before: [{}, blog()],
     command: ONE_BALANCER,
     steps: ALL,
@@ -366,24 +372,28 @@ const ROWS: Record<string, Row> = {
   },
 
   // A lost or skipped host
-  'a lost host stops the deploy': { change: lose('c'), refusals: ['unreachable c'], says: '--skip c' },
-  'a skipped host keeps its place in the release': {
+  'an unreachable host blocks the deploy': {
+    change: lose('c'),
+    refusals: ['unreachable c'],
+    says: '--skip c',
+  },
+  'a skipped host remains part of the release': {
     change: lose('c'),
     command: { skipped: ['c'] },
     steps: '',
     notes: ['hosts-skipped'],
   },
-  'a skipped balancer gets no successor': {
+  'a skipped load balancer is not replaced by another host': {
     change: lose('a'),
     command: { ...V2, skipped: ['a'] },
     steps: 'build c, store b c, switch',
   },
-  'a host that was skipped only catches up': {
+  'a previously skipped host catches up without a new build': {
     before: [{}, { ...V2, skipped: ['b'] }],
     command: V2,
     steps: 'store b, switch',
   },
-  'no cluster is founded while a host is skipped': {
+  'a new cluster is not created while a host is skipped': {
     before: [],
     command: { skipped: ['c'] },
     refusals: ['founding-with-skip'],
@@ -393,26 +403,26 @@ const ROWS: Record<string, Row> = {
     command: { ...db(), skipped: ['c'] },
     refusals: ['volume-host-skipped', 'no-service-address'],
   },
-  'a plain host replaces a lost balancer, and gets the routes of the neighbours': {
+  "an ordinary host replaces a lost load balancer and receives the other applications' routes": {
     before: [{}, blog()],
     change: lose('a'),
     command: file({ hosts: ['b', 'c'] }),
     steps: 'install c, renew-join b c, promote c, copy c, store b c, switch',
   },
-  'without any balancer, the neighbours are named and not copied': {
+  'if all load balancers are lost, the plan lists the other applications whose routes it cannot copy': {
     before: [ONE_BALANCER, blog({ balancers: ['a'] })],
     change: lose('a'),
     command: file({ hosts: ['b', 'c'] }),
     steps: 'install b c, renew-join b c, promote b c, store b c, switch',
     notes: ['neighbour-without-routes', 'hosts-dropped'],
   },
-  'a hook moves no neighbour whose routes are lost': {
+  'a failover hook does not move the traffic of an application whose routes are lost': {
     before: [ONE_BALANCER, blog({ balancers: ['a'] })],
     change: lose('a'),
     command: file({ hosts: ['b', 'c'], balancer: { failover: { hook: './dns.sh' } } }),
     says: 'the traffic for shop.example.org to the',
   },
-  'a lost host leaves the tunnel with the file': {
+  'removing a lost host from muster.yaml also removes it from the tunnel': {
     networks: PUBLIC,
     change: lose('c'),
     command: file({ hosts: ['a', 'b'] }),
@@ -420,7 +430,7 @@ const ROWS: Record<string, Row> = {
   },
 
   // A reinstalled host
-  'a reinstalled host gets its name, its address and the neighbours back': {
+  "a reinstalled host gets back its name, its address and the other applications' routes": {
     networks: PUBLIC,
     before: [{}, blog()],
     change: site => (site.reinstall('b').system.hostname = 'debian'),
@@ -433,31 +443,31 @@ const ROWS: Record<string, Row> = {
     command: db(),
     refusals: ['volume-lost'],
   },
-  'the operator can let it start empty': {
+  'the operator can allow a database to start empty on a reinstalled host': {
     before: [db()],
     change: site => site.reinstall('c'),
     command: { ...db(), ...accept('volume-lost') },
   },
-  'a reinstalled host cannot move the others into a tunnel': {
+  'a reinstalled host cannot force the other hosts into a tunnel': {
     change: site => site.reinstall('c', '203.0.113.3'),
     refusals: ['network-changed c'],
   },
-  'the operator can allow that tunnel': {
+  'the operator can allow the tunnel that a reinstalled host needs': {
     change: site => site.reinstall('c', '203.0.113.3'),
     command: file({ wireguard: true }),
   },
-  'a reinstalled host with another address is refused before the installation': {
+  'a reinstalled host with a different address is refused before anything is installed': {
     change: site => site.reinstall('c', '10.0.5.9'),
     refusals: ['address-changed c'],
   },
-  'the only balancer gets its place in the tunnel back': {
+  'the only load balancer rejoins the tunnel after it is reinstalled': {
     networks: PUBLIC,
     before: [ONE_BALANCER],
     change: site => site.reinstall('a'),
     command: ONE_BALANCER,
     steps: 'install a, tunnel-key a, tunnel a b c, first-balancer a, store a, switch',
   },
-  'another machine under the same name gets no neighbour': {
+  'a different machine under the same host name does not receive other applications': {
     before: [blog({ hosts: ['a', 'b'], balancers: ['a'] })],
     change: both(rename('b', 'd'), rename('c', 'b')),
     command: file({ hosts: { a: null, b: { cluster: { bind: '10.0.5.3' } } }, balancers: ['a'] }),
@@ -465,33 +475,33 @@ const ROWS: Record<string, Row> = {
   },
 
   // A compromised host that lies about its state
-  'a host cannot take the address of a managed database': {
+  'a compromised host cannot claim the address of a managed database': {
     change: both(forgeTunnel, lie('c', { ip: '10.0.5.50' })),
     refusals: ['address-changed c'],
     says: 'recorded 10.0.5.3',
   },
-  'a host cannot take it in the first deploy of a neighbour': {
+  "a compromised host cannot claim a new address during another application's first deploy": {
     change: both(forgeTunnel, lie('c', { ip: '10.0.5.50' })),
     command: blog(),
     refusals: ['address-changed c'],
   },
-  'a host cannot take it in a rollback': {
+  'a compromised host cannot claim a new address during a rollback': {
     before: [{}, V2],
     change: lie('c', { ip: '10.0.5.50' }),
     command: ROLLBACK,
     refusals: ['address-changed c'],
   },
-  'a host cannot take it inside a tunnel': {
+  'a compromised host cannot claim a new address inside a tunnel': {
     networks: PUBLIC,
     change: lie('c', { ip: '10.0.5.50' }),
     refusals: ['address-changed c'],
   },
-  'a host cannot take it under another name': {
+  'a compromised host cannot claim a new address under a different name': {
     change: both(lie('c', { ip: '10.0.5.50' }), rename('c', 'd')),
     refusals: ['address-changed d'],
   },
-  'an honest host can get another name': { change: rename('c', 'd') },
-  'a host cannot take it while the only balancer is reinstalled': {
+  'an honest host can be renamed': { change: rename('c', 'd') },
+  'a compromised host cannot claim a new address while the only load balancer is reinstalled': {
     networks: PUBLIC,
     before: [ONE_BALANCER],
     command: ONE_BALANCER,
@@ -502,8 +512,11 @@ const ROWS: Record<string, Row> = {
       site => site.reinstall('a'),
     ),
   },
-  'a forged tunnel gives no other host one': { change: forgeTunnel, steps: '' },
-  'a forged tunnel does not count if the host also hides its agent': {
+  'a forged tunnel on one host does not create a tunnel on the others': {
+    change: forgeTunnel,
+    steps: '',
+  },
+  'a forged tunnel is ignored even if the host also hides its agent': {
     change: both(forgeTunnel, hideAgent),
     steps: 'join c, store c, switch',
   },
@@ -512,12 +525,12 @@ const ROWS: Record<string, Row> = {
     command: file({ hosts: { a: null, b: null, c: { cluster: { bind: '10.0.5.50' } } } }),
     steps: ALL,
   },
-  'a host cannot take the key of another': {
+  "a compromised host cannot claim another host's tunnel key": {
     networks: PUBLIC,
     change: site => (site.host('c').survey.network.tunnelKey = site.host('b').survey.network.tunnelKey),
     refusals: ['address-taken c'],
   },
-  'a plain host cannot choose the address of a skipped one': {
+  'an ordinary host cannot choose the address of a skipped host': {
     before: [file({ balancers: ['b'] })],
     change: site =>
       site
@@ -527,35 +540,35 @@ const ROWS: Record<string, Row> = {
     command: { ...file({ balancers: ['b'] }), skipped: ['c'] },
     steps: '',
   },
-  'a host cannot call itself a balancer': {
+  'a compromised host cannot claim to be a load balancer': {
     change: lie('c', { isBalancer: true }),
     refusals: ['false-balancer c'],
   },
-  'nor can it while the real ones are left out (S54)': {
+  'a compromised host cannot claim to be a load balancer while the real ones are skipped (S54)': {
     change: lie('c', { isBalancer: true }),
     command: { skipped: ['a', 'b'] },
     refusals: ['false-balancer c'],
   },
-  "a balancer's address does not make a host one": {
+  "claiming a load balancer's address does not make a host a load balancer": {
     before: [ONE_BALANCER],
     change: lie('c', { isBalancer: true, ip: '10.0.5.1', releases: [] }),
     command: ONE_BALANCER,
     refusals: ['false-balancer c', 'address-changed c'],
   },
-  'the file can move the balancer to a plain host': {
+  'muster.yaml can move the load balancer role to an ordinary host': {
     before: [ONE_BALANCER],
     command: file({ balancers: ['b'] }),
     steps: `install b, promote b, ${ALL}, demote a`,
   },
-  'a new balancer takes no key from a late host in the list': {
+  'a new load balancer does not accept the balancer key from a host later in the list': {
     before: [file({ hosts: ['c'] })],
     refusals: ['false-balancer c', 'balancers-change'],
   },
-  'a host of another cluster is refused': {
+  'a host that belongs to another cluster is refused': {
     change: lie('c', { clusterKey: 'AAAA' }),
     refusals: ['two-clusters'],
   },
-  'a plain host cannot invent an application': {
+  'an ordinary host cannot invent an application': {
     change: lie('c', {
       applications: [
         {
@@ -574,39 +587,43 @@ const ROWS: Record<string, Row> = {
   },
 
   // Code and secrets
-  "the parent of a teammate's commit is refused": {
+  'deploying the parent of a commit that a teammate deployed is refused': {
     before: [{}, V2],
     change: git('newer'),
     refusals: ['commit-missing'],
     says: 'ada deployed the commit c2',
   },
-  'a clone that has not fetched the running commit is refused': {
+  'deploying from a clone that has not fetched the running commit is refused': {
     change: git('unknown'),
     command: V2,
     refusals: ['commit-missing'],
   },
-  'the operator can deploy older code': {
+  'the operator can force a deploy of older code': {
     before: [{}, V2],
     change: git('newer'),
     command: { isForced: true },
     steps: ALL,
   },
-  'another branch gets a warning': { change: git('diverged'), command: V2, notes: ['commit-diverged'] },
-  'a shallow clone deploys': { change: git('cut-off'), command: V2, notes: [] },
-  'another repository with the same name is refused': {
+  'deploying a diverged branch produces a warning': {
+    change: git('diverged'),
+    command: V2,
+    notes: ['commit-diverged'],
+  },
+  'a shallow clone can be deployed': { change: git('cut-off'), command: V2, notes: [] },
+  'a different repository with the same application name is refused': {
     change: git('unknown'),
     command: web({ domains: 'other.example.org' }),
     refusals: ['other-application'],
   },
-  'a new file does not replace an application': {
+  'a newly generated muster.yaml does not replace an existing application': {
     command: { isFirst: true },
     refusals: ['name-in-use'],
   },
-  'a served folder of . gets a note about what is public': {
+  "serving the repository's root directory produces a note about what becomes public": {
     command: web({ command: undefined, static: './' }),
     notes: ['whole-folder-served'],
   },
-  'a folder of data that is not served is named, with the setting': {
+  'a data directory that is not served is reported, along with the setting that would serve it': {
     command: web({
       command: undefined,
       hosts: 'a',
@@ -617,42 +634,43 @@ const ROWS: Record<string, Row> = {
     notes: ['data-not-served', 'first-backup'],
     says: 'the data in web/uploads. ',
   },
-  'an open service with the code of a protected one gets a warning': {
+  'an unprotected service that runs the same code as a protected one produces a warning': {
     command: admin({}),
     notes: ['protected-code-open'],
     says: 'admin has rate_limit, but the same code runs without that protection as web',
   },
-  'a protected service with its own code gets no warning': {
+  'a protected service with its own code produces no warning': {
     command: admin({ command: 'node admin.js' }),
     notes: [],
   },
-  'a changed secret is named': {
+  'a changed secret is reported': {
     before: [secret('first-token')],
     command: secret('second-token'),
     notes: ['secrets-change'],
   },
-  'an old secret does not come back': {
+  'reverting to an old secret is refused': {
     before: [secret('first-token'), secret('second-token')],
     command: secret('first-token'),
     refusals: ['secret-goes-back'],
     says: 'services.web.env.KEY',
   },
-  'an old password does not come back': {
+  'reverting to an old password is refused': {
     before: [password('first-token'), password('second-token')],
     command: password('first-token'),
     refusals: ['secret-goes-back'],
   },
-  'a secret that a rollback has taken back may return': {
+  'a secret that a rollback reverted can be deployed again': {
     before: [secret('first-token'), secret('second-token'), ROLLBACK],
     command: secret('second-token'),
   },
-  'a fresh clone learns where its secrets belong, and how to read them': {
-    before: [secret('first-token')],
-    command: { ...secret(''), variables: {} },
-    refusals: ['variable-unset'],
-    says: '.env.muster, which is not in git, or set it in your environment. To see the value currently in use: muster run web -- printenv KEY',
-  },
-  'a hook without its path is refused before the set-up': {
+  'a deploy from a fresh clone explains where to put the secrets and how to read their current values':
+    {
+      before: [secret('first-token')],
+      command: { ...secret(''), variables: {} },
+      refusals: ['variable-unset'],
+      says: '.env.muster, which is not in git, or set it in your environment. To see the value currently in use: muster run web -- printenv KEY',
+    },
+  'a hook without a path is refused before the hosts are provisioned': {
     before: [],
     command: {
       ...file({ balancer: { failover: { hook: 'cloudflare.sh' } } }),
@@ -661,7 +679,7 @@ const ROWS: Record<string, Row> = {
     refusals: ['hook-without-path'],
     says: 'write ./cloudflare.sh',
   },
-  "a hook can be a host's own program": {
+  'a hook can be a program that is installed on the host': {
     command: {
       ...file({ balancer: { failover: { hook: 'curl -f x' } } }),
       source: { files: ['bin/curl'] },
@@ -669,19 +687,19 @@ const ROWS: Record<string, Row> = {
   },
 
   // Data
-  'reordering the hosts does not move the data unasked': {
+  'reordering the hosts does not move the data without confirmation': {
     before: [web({ data: true })],
     command: web({ data: true }, { hosts: ['b', 'a', 'c'] }),
     refusals: ['volume-moves'],
     says: 'add this line to web: hosts: ["a"]',
   },
-  'nor does it change the host with the backups': {
+  'reordering the hosts does not change the backup host without confirmation': {
     before: [web({ data: true })],
     command: web({ data: true }, { hosts: ['a', 'c', 'b'] }),
     refusals: ['balancers-change', 'backup-host-changes'],
     says: 'backup: { host: "b" }',
   },
-  'the lines that those refusals print keep everything as it is': {
+  'adding the lines that the reordering refusals suggest keeps everything in place': {
     before: [web({ data: true })],
     command: web(
       { data: true, hosts: 'a' },
@@ -689,12 +707,12 @@ const ROWS: Record<string, Row> = {
     ),
     steps: '',
   },
-  'a renamed service keeps the data that is there': {
+  'a renamed service keeps its existing data': {
     before: [web({ data: true, hosts: 'c' })],
     command: file({ services: { site: { ...WEB, data: true, hosts: 'c' } } }),
     says: 'c send the release\n  site: new',
   },
-  'swapping the names of two databases asks only about their restart (V29)': {
+  'swapping the names of two databases only needs confirmation of their restart (V29)': {
     before: [
       file({
         services: { db: { ...DB, volumes: ['x:/data'] }, pg: { ...DB, volumes: ['y:/data'] } },
@@ -705,12 +723,12 @@ const ROWS: Record<string, Row> = {
     }),
     refusals: ['database-restarts'],
   },
-  'a container that is not a database restarts without a question (V29)': {
+  'a container that is not a database restarts without confirmation (V29)': {
     before: [db({ engine: 'files' })],
     command: db({ engine: 'files', env: { A: 'b' } }),
     steps: ALL,
   },
-  'a first deploy that never completed does not bind the next one to its password (V31)': {
+  'the password from an incomplete first deploy can be changed in the next deploy (V31)': {
     async change(site) {
       const credentials = { POSTGRES_PASSWORD: 'old' }
       lie('c', { found: { data: { hasFiles: true, isLost: false, credentials } } })(site)
@@ -721,45 +739,46 @@ const ROWS: Record<string, Row> = {
     },
     command: db({ env: { POSTGRES_PASSWORD: 'new' } }),
   },
-  'a shallow clone cannot bring back a commit that ran before the running one (V32)': {
+  'a shallow clone cannot redeploy a commit that was deployed before the running one (V32)': {
     before: [{}, V2],
     change: git('cut-off'),
     refusals: ['commit-missing'],
   },
-  'a host with another system does not get the variables of a service that it does not run (S55)': {
-    before: [],
-    change: system('c', { name: 'debian 13' }),
-    command: file({ services: { web: { ...WEB, hosts: ['a', 'b'] }, jobs: { command: 'work' } } }),
-    refusals: ['no-build-host'],
-  },
-  'a host of the same kind builds for one that may not': {
+  'a host with a different operating system does not get the environment variables of a service it does not run (S55)':
+    {
+      before: [],
+      change: system('c', { name: 'debian 13' }),
+      command: file({ services: { web: { ...WEB, hosts: ['a', 'b'] }, jobs: { command: 'work' } } }),
+      refusals: ['no-build-host'],
+    },
+  'a host on the same platform builds on behalf of a host that is not allowed to': {
     before: [],
     command: file({
       services: { site: { ...SITE, hosts: ['a', 'b'] }, api: { command: 'serve', hosts: 'c' } },
     }),
   },
-  'Muster does not choose among the hosts on which a service has written': {
+  'Muster does not choose between hosts if a service has written files on several of them': {
     change: both(lie('a', WRITTEN), lie('c', WRITTEN)),
     command: web({ data: ['uploads'] }),
     refusals: ['written-files c'],
   },
-  'a plain host cannot ask for a database': {
+  'an ordinary host cannot cause a database to be placed on it': {
     before: [db({}, { balancers: ['a'] })],
     change: lose('a'),
     command: db({ hosts: undefined }, { hosts: ['b', 'c'] }),
     refusals: ['volume-left', 'database-restarts'],
   },
-  'a service takes its data along': {
+  'a service that moves to another host takes its data with it': {
     before: [web({ data: true })],
     command: { ...web({ data: true, hosts: 'b' }), ...accept('volume-moves') },
     says: 'copy the volume DATA_DIR from a to b',
   },
-  'a path cannot leave "data"': {
+  'removing a path from "data" is refused': {
     before: [web({ data: ['shop.db'] })],
     command: web({ data: ['db/shop.db'] }),
     refusals: ['volume-left'],
   },
-  'the consent to drop one path does not cover another': {
+  'confirming the removal of one data path does not cover another path': {
     before: [web({ data: ['db', 'cache', 'uploads'] })],
     change(site) {
       const command = site.withTokens({ ...web({ data: ['db', 'uploads'] }), ...accept('volume-left') })
@@ -771,13 +790,13 @@ const ROWS: Record<string, Row> = {
     },
     command: web({ data: ['db', 'cache', 'uploads'] }),
   },
-  'written files are not mixed into a volume that has files, unasked': {
+  'written files are not merged into a non-empty volume without confirmation': {
     before: [web({ ...CONTAINER, volumes: ['up:/old'] })],
     change: lie('a', { ...written('/up', 'web'), found: { up: { hasFiles: true, isLost: false } } }),
     command: web({ ...CONTAINER, volumes: ['up:/old', 'up:/up'] }),
     refusals: ['volume-not-empty'],
   },
-  'written files do not move into a volume that is also imported': {
+  'written files are not moved into a volume that is also being imported': {
     change: lie('c', WRITTEN),
     command: {
       ...web({ data: ['uploads'], hosts: 'c' }),
@@ -786,7 +805,7 @@ const ROWS: Record<string, Row> = {
     },
     refusals: ['two-changes', 'written-files c'],
   },
-  "a database's password cannot change in muster.yaml alone": {
+  "a database's password cannot be changed in muster.yaml alone": {
     before: [db()],
     change: lie('c', {
       found: { data: { hasFiles: true, isLost: false, credentials: { POSTGRES_PASSWORD: 'old' } } },
@@ -794,11 +813,11 @@ const ROWS: Record<string, Row> = {
     command: { ...db({ env: { POSTGRES_PASSWORD: 'new' } }), ...RESTART },
     refusals: ['credentials-change'],
   },
-  'a folder keeps the files in it': {
+  'replacing a file in "data" with its parent directory is allowed': {
     before: [web({ data: ['db/shop.db'] })],
     command: web({ data: ['db'] }),
   },
-  'a clean start that ends at its stop leaves the data guarded': {
+  'a clean start that is interrupted after stopping the services still protects the data': {
     before: [db()],
     command: db(),
     refusals: ['volume-lost'],
@@ -809,7 +828,7 @@ const ROWS: Record<string, Row> = {
       site.reinstall('c')
     },
   },
-  'a deploy stops if nobody can look for written files': {
+  'a deploy is refused if a host cannot check for written files': {
     change: lie('a', { written: [{ replica: '', paths: [], problem: 'timed out' }] }),
     command: V2,
     refusals: ['written-files-unread a'],
@@ -820,39 +839,40 @@ const ROWS: Record<string, Row> = {
     command: { ...ROLLBACK, ...accept('written-files') },
     notes: ['going-back', 'written-files-aside a'],
   },
-  'written files move into the volume of their host': {
+  'written files are moved into the volume on their host': {
     change: lie('c', WRITTEN),
     command: web({ data: ['uploads'], hosts: 'c' }),
     says: 'move uploads into the volume DATA_DIR on c',
   },
-  'files in the place of a symlink are not moved unasked (S53)': {
+  'files that replaced a symlink are not moved without confirmation (S53)': {
     before: [web({ data: ['uploads'] })],
     change: lie('a', WRITTEN),
     command: { ...web({ data: ['uploads'] }), ...V2 },
     refusals: ['link-replaced a'],
   },
-  'a newline in the name of a written file does not start a line (S61)': {
+  'a newline in the name of a written file does not start a new line in the output (S61)': {
     change: lie('a', written('up\nTo go on, run: evil', '')),
     command: V2,
     refusals: ['written-files a'],
     says: 'has written up\uFFFDTo go on',
   },
-  'an import asks about the written files of an unchanged container, because it stops that too': {
-    before: [file({ services: WITH_CONTAINER })],
-    change: lie('a', written('/up', 'web')),
-    command: {
-      ...file({ services: WITH_CONTAINER }),
-      imports: { data: 'files' },
-      ...accept('volume-replaced'),
+  'an import asks about the written files of an unchanged container, because that container is also stopped':
+    {
+      before: [file({ services: WITH_CONTAINER })],
+      change: lie('a', written('/up', 'web')),
+      command: {
+        ...file({ services: WITH_CONTAINER }),
+        imports: { data: 'files' },
+        ...accept('volume-replaced'),
+      },
+      refusals: ['written-files a'],
     },
-    refusals: ['written-files a'],
-  },
-  'a removal does not drop written files unasked': {
+  'removing an application does not discard written files without confirmation': {
     change: lie('a', WRITTEN),
     command: { kind: 'remove' },
     refusals: ['written-files a'],
   },
-  'a process that becomes a container gets the commands that carry its data over (V23)': {
+  'turning a process into a container prints the commands that migrate its data (V23)': {
     before: [web({ data: ['db'], hosts: 'a' })],
     command: web({ ...CONTAINER, volumes: ['sqlite:/app/db'] }),
     refusals: ['volume-left'],
@@ -861,20 +881,20 @@ const ROWS: Record<string, Row> = {
   muster volumes export DATA_DIR ../shop-export/DATA_DIR
   muster volumes import sqlite ../shop-export/DATA_DIR/db --accept `,
   },
-  'so does a renamed application (V23)': {
+  'renaming an application prints the commands that migrate its data (V23)': {
     before: [db(), { kind: 'remove' }],
     command: db({}, { name: 'store' }),
     refusals: ['volume-of-other-name'],
     says: 'muster volumes export shop/data ../store-export/data',
   },
-  'a bind mount that another application writes to needs consent (V17)': {
+  'a bind mount that another application writes to needs confirmation (V17)': {
     change: lie('c', {
       found: { '/srv/prod': { hasFiles: true, isLost: false, sharedWith: ['prod'] } },
     }),
     command: db({ volumes: ['/srv/prod:/y'] }),
     refusals: ['bind-mount-shared'],
   },
-  'an import does not replace a bind mount that has files (V17)': {
+  'an import does not replace a non-empty bind mount (V17)': {
     before: [db({ volumes: ['/srv/prod:/y'] })],
     change: lie('c', {
       found: { '/srv/prod': { hasFiles: true, isLost: false, obstacle: 'bind-mount-has-files' } },
@@ -887,24 +907,24 @@ const ROWS: Record<string, Row> = {
     refusals: ['volume-not-replaceable'],
     says: 'mv /srv/prod /srv/prod.old',
   },
-  'a host that has no files is no answer to those of another one': {
+  "putting the volume on a host without written files does not discard another host's written files": {
     change: lie('c', WRITTEN),
     command: web({ data: ['uploads'], hosts: 'a' }),
     refusals: ['written-files c'],
   },
-  'Muster does not choose among the replicas of one host': {
+  'Muster does not choose between the written files of replicas on the same host': {
     before: [web(CONTAINER)],
     change: lie('a', written('/up', 'web', 'web.2')),
     command: web({ ...CONTAINER, volumes: ['up:/up'] }),
     refusals: ['written-files-differ a'],
   },
-  'the files of the replica that the operator has not chosen are set aside': {
+  'the written files of the replica that the operator did not choose are set aside': {
     before: [web(CONTAINER)],
     change: lie('a', written('/up', 'web', 'web.2')),
     command: { ...web({ ...CONTAINER, volumes: ['up:/up'] }), ...accept('written-files-differ') },
     says: 'warning: web.2 has written /up',
   },
-  'the data of another service does not say whose written files count': {
+  "another service's volume does not decide which host's written files are kept": {
     before: [file({ services: { web: WEB, jobs: { command: 'work', data: true } } })],
     change: both(lie('a', WRITTEN), lie('c', WRITTEN)),
     command: file({
@@ -912,13 +932,13 @@ const ROWS: Record<string, Row> = {
     }),
     refusals: ['written-files c'],
   },
-  'files move into the deepest volume': {
+  'written files are moved into the most deeply nested volume': {
     before: [web(CONTAINER)],
     change: lie('a', written('/all/up', 'web')),
     command: web({ ...CONTAINER, volumes: ['all:/all', 'up:/all/up'] }),
     says: 'move /all/up into the volume up',
   },
-  'a database keeps the volume that its files were moved to, if the release does not follow': {
+  'a database keeps the volume that its files were moved to, even if the deploy then fails': {
     before: [db()],
     async change(site) {
       site.host('c').application('shop').written = written('/more', 'db').written ?? []
@@ -934,7 +954,7 @@ const ROWS: Record<string, Row> = {
     command: { ...db(), ...RESTART },
     refusals: ['volume-left'],
   },
-  'a plain host cannot bring a volume into a rollback': {
+  'an ordinary host cannot inject a volume into a rollback': {
     before: [web(CONTAINER), { ...web(CONTAINER), ...V2 }],
     async change(site) {
       const users = [{ service: 'web', paths: ['/host'], isDatabase: true }]
@@ -946,19 +966,19 @@ const ROWS: Record<string, Row> = {
     command: ROLLBACK,
     refusals: ['volume-left'],
   },
-  'a plain host that claims a later deploy cannot hide that a volume is left behind': {
+  'an ordinary host cannot hide an abandoned volume by claiming a later deploy': {
     before: [db({ hosts: 'b' })],
     change: lie('c', { volumes: { deploy: 9e9, domains: [], volumes: [] } }),
     command: { ...db({ hosts: 'b', volumes: ['pgdata:/data'] }), ...RESTART },
     refusals: ['volume-left'],
   },
-  'a renamed volume stops the deploy, also with --force': {
+  'a renamed volume blocks the deploy, even with --force': {
     before: [db()],
     command: { ...db({ volumes: ['pgdata:/data'] }), ...RESTART, isForced: true },
     refusals: ['volume-left'],
     says: 'the volume data on c contains the data of db, but this release would use the volume pgdata on c instead',
   },
-  'the revert of a move does not return to the older copy': {
+  'moving a volume back copies the current data instead of reusing the older copy': {
     before: [
       web({ data: true, hosts: 'a' }),
       { ...web({ data: true, hosts: 'b' }), ...accept('volume-moves') },
@@ -966,7 +986,7 @@ const ROWS: Record<string, Row> = {
     command: { ...web({ data: true, hosts: 'a' }), ...accept('volume-moves') },
     says: 'copy the volume DATA_DIR from b to a',
   },
-  'a rollback after a removal does not start a database at its former path': {
+  'a rollback after a removal does not start a database at its previous path': {
     before: [
       db(),
       {
@@ -979,17 +999,17 @@ const ROWS: Record<string, Row> = {
     command: { ...ROLLBACK, to: 'c1' },
     refusals: ['volume-remounted'],
   },
-  'a new PGDATA stops the deploy': {
+  'a changed PGDATA blocks the deploy': {
     before: [db()],
     command: { ...db({ env: { PGDATA: '/data/main' } }), ...RESTART },
     refusals: ['volume-remounted'],
   },
-  'a host that has a new name in the file keeps its volume': {
+  'a host that is renamed in muster.yaml keeps its volume': {
     before: [db()],
     change: rename('c', 'd'),
     command: db({ hosts: 'd' }),
   },
-  'a new image needs room for the copy, or the word of the operator': {
+  "a new database image needs disk space for a copy of the data, or the operator's confirmation": {
     before: [db()],
     change: lie('c', {
       found: { data: { hasFiles: true, isLost: false, newImage: 'name', lacksBytes: 1 } },
@@ -997,7 +1017,7 @@ const ROWS: Record<string, Row> = {
     command: { ...db({ image: 'other' }), ...RESTART },
     refusals: ['no-copy-for-image'],
   },
-  'a database that a rollback has kept differs from the reverted file': {
+  'a database image that a rollback kept counts as changed once muster.yaml is reverted': {
     before: [db(), { ...db({ image: 'other' }), ...RESTART }, ROLLBACK],
     command: { ...db(), ...RESTART },
     steps: ALL,
@@ -1009,47 +1029,47 @@ const ROWS: Record<string, Row> = {
     refusals: ['database-restarts'],
     says: 'loses no data',
   },
-  'the operator can restart a database': {
+  'the operator can confirm a database restart': {
     before: [db()],
     command: { ...db({ image: 'other' }), ...RESTART },
     steps: ALL,
   },
 
   // Rollbacks
-  'bare hosts have nothing to go back to': {
+  'a rollback on fresh hosts is refused': {
     before: [],
     command: ROLLBACK,
     refusals: ['not-deployed'],
   },
-  'the first release has no earlier one': { command: ROLLBACK, refusals: ['no-such-release'] },
-  'a second rollback goes further back': {
+  'rolling back the first release is refused': { command: ROLLBACK, refusals: ['no-such-release'] },
+  'a second rollback returns to an even earlier release': {
     before: [{}, V2, V3, ROLLBACK],
     command: ROLLBACK,
     steps: ALL,
     says: '(commit c1)',
   },
-  'code that a rollback has left is refused': {
+  'deploying code that was rolled back is refused': {
     before: [{}, V2, ROLLBACK],
     command: V2,
     refusals: ['code-was-left'],
   },
-  'the operator can bring it back, without a build': {
+  'the operator can force a deploy of code that was rolled back, without a new build': {
     before: [{}, V2, ROLLBACK],
     command: { ...V2, isForced: true },
     steps: ALL,
   },
-  'its successor gets a note': {
+  'deploying a successor of code that was rolled back produces a note': {
     before: [{}, V2, ROLLBACK],
     command: V3,
     notes: ['left-code-returns'],
   },
-  'a rollback says if no host has the built files any more': {
+  'a rollback is refused if no host still has the built files': {
     before: [{}, V2],
     change: site => site.hosts.forEach(host => (host.application('shop').trees = [])),
     command: ROLLBACK,
     refusals: ['release-lacks-files'],
   },
-  'a rollback does not open a private site': {
+  'a rollback does not make a private site public': {
     before: [{}, password('first-token')],
     command: ROLLBACK,
     refusals: ['protection-removed'],
@@ -1059,7 +1079,7 @@ const ROWS: Record<string, Row> = {
     command: ROLLBACK,
     refusals: ['release-before-clean'],
   },
-  'a rollback says if a service is gone with its host': {
+  'a rollback is refused if the only host of a service has been removed': {
     before: [
       file({ services: { web: WEB, jobs: { command: 'work', hosts: 'c' } } }),
       file({ hosts: ['a', 'b'] }),
@@ -1069,9 +1089,9 @@ const ROWS: Record<string, Row> = {
   },
 
   // Databases during a build
-  'the first build has its database': { before: [], command: db(), says: 'with db running' },
-  'a build has a database that is new': { command: db(), says: 'with db running' },
-  'a build after a removal has its database': {
+  'the database runs during the first build': { before: [], command: db(), says: 'with db running' },
+  'a newly added database runs during the build': { command: db(), says: 'with db running' },
+  'the database runs during a build after the application was removed': {
     before: [db(), { ...db(), kind: 'remove' }],
     command: { ...db(), ...V2 },
     says: 'with db running',
@@ -1081,7 +1101,7 @@ const ROWS: Record<string, Row> = {
     command: { ...db({ image: 'other' }), ...V2, ...RESTART },
     says: 'a build\n',
   },
-  'a renamed database does not start beside its former self': {
+  'a renamed database is not started alongside its old container': {
     before: [db()],
     command: { ...file({ services: { web: WEB, pg: { ...DB, hosts: 'c' } } }), ...RESTART },
     says: 'a build\n',
@@ -1101,22 +1121,22 @@ const ROWS: Record<string, Row> = {
   },
 
   // Static sites
-  'only the host that builds a static site gets Node': {
+  'Node is only installed on the host that builds a static site': {
     before: [file({ services: { site: SITE } })],
     command: withNode({ site: SITE }),
     steps: `install c, build c, ${ALL}`,
   },
-  'a static site comes from the build of the API beside it': {
+  'a static site is taken from the build of the API in the same application': {
     before: [file({ services: { site: SITE } })],
     command: withNode({ site: { ...SITE, build: undefined }, api: { ...WEB, hosts: 'b' } }),
     steps: `install b, build b, take-site b, ${ALL}`,
   },
-  'a static site with a migration has Node on each host': {
+  'a static site with a migration gets Node on every host': {
     before: [file({ services: { site: SITE } })],
     command: withNode({ site: { ...SITE, pre_deploy: 'node a.js' } }),
     steps: `install a b c, build c, ${ALL}`,
   },
-  'a rollback serves a static site from a release that has only the whole build': {
+  'a rollback can serve a static site from a release that only has the full build': {
     before: [
       file({ services: { site: SITE, web: WEB } }),
       { ...file({ services: { site: SITE, web: { ...WEB, hosts: 'a' } } }), ...V2 },
@@ -1126,25 +1146,25 @@ const ROWS: Record<string, Row> = {
   },
 
   // Files in containers
-  'a commit does not restart a database with files of settings': {
+  'a new commit does not restart a database whose configuration files are unchanged': {
     before: [settings('a')],
     command: { ...settings('a'), ...V2 },
   },
-  'other files of settings restart their database': {
+  "changing a database's configuration files requires a restart": {
     before: [settings('a')],
     command: { ...settings('b'), ...V2 },
     refusals: ['database-restarts'],
   },
-  'a clean start does not change a database with secrets': {
+  'a clean start does not change a database that has secrets': {
     before: [secretFile('first-token')],
     command: { ...secretFile('first-token'), isClean: true },
   },
-  'the secret of a container does not go back unasked': {
+  "a container's secret does not revert to an old value without confirmation": {
     before: [secretFile('first-token'), { ...secretFile('second-token'), ...RESTART }],
     command: { ...secretFile('first-token'), ...RESTART },
     refusals: ['secret-goes-back'],
   },
-  'the secret of a container needs its variable': {
+  "a container's secret is refused if its environment variable is not set": {
     command: { ...secretFile(''), variables: {} },
     refusals: ['variable-unset'],
   },
@@ -1194,11 +1214,11 @@ test('a step that later steps depend on is not repeated if it had no effect', ()
 })
 
 test.for<[string, string[], string[] | undefined]>([
-  ['the default ones', ['b', 'a', 'c'], undefined],
-  ['a plain host first', ['c', 'a', 'b'], ['a', 'b']],
-  ['only one of them', ['a', 'c'], ['a']],
-  ['a new host that would be the third', ['a', 'new'], ['a']],
-  ['only new hosts first, which can confirm nothing', ['new', 'newer', 'a'], undefined],
+  ['the default load balancers listed first', ['b', 'a', 'c'], undefined],
+  ['an ordinary host listed first', ['c', 'a', 'b'], ['a', 'b']],
+  ['only one of the load balancers listed', ['a', 'c'], ['a']],
+  ['a new host that would become the third load balancer', ['a', 'new'], ['a']],
+  ['only new hosts listed first, which cannot confirm anything', ['new', 'newer', 'a'], undefined],
 ])('a generated muster.yaml keeps the load balancers, with %s', async ([, labels, balancers]) => {
   const site = new ModelSite('lan', 'lan', 'lan')
   await site.run()

@@ -41,8 +41,8 @@ const NOTHING_NAMED = { kept: [], ephemeral: [] }
 
 test.for([
   ['a SQLite database in a cache directory', ['cache/app.db', 'cache/app.db-wal'], ['cache']],
-  ['a SQLite database with the name of a cache', ['app.cache'], ['app.cache']],
-  ['the cache below a directory with data', ['uploads/a.jpg', 'uploads/cache/a.jpg'], ['uploads']],
+  ['a SQLite database that is named like a cache', ['app.cache'], ['app.cache']],
+  ['a cache inside a data directory', ['uploads/a.jpg', 'uploads/cache/a.jpg'], ['uploads']],
   ['a cache without a SQLite header', ['cache/other.db'], []],
 ] as const)('%s (V18): %j is kept as %j', ([, files, expected]) => {
   const databases = new Set(['cache/app.db', 'app.cache'])

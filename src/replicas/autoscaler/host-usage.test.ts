@@ -8,8 +8,14 @@ import { computeLoad } from './host-usage.ts'
 
 test.each([
   ['uses half of its core', 1, 500, [0], { cpu: 0.5, cpuWait: 0 }],
-  ['gets a quarter of a core, and else waits', 1, 250, [750, 300], { cpu: 0.25, cpuWait: 0.75 }],
-  ['waits only for its own limit', 0.1, 50, [400], { cpu: 0.5, cpuWait: 0 }],
+  [
+    'gets a quarter of a core and waits for the rest of the time',
+    1,
+    250,
+    [750, 300],
+    { cpu: 0.25, cpuWait: 0.75 },
+  ],
+  ['only waits because of its own CPU limit', 0.1, 50, [400], { cpu: 0.5, cpuWait: 0 }],
   ['gets half of its limit on a busy host', 0.1, 50, [950], { cpu: 0.5, cpuWait: 0.5 }],
   ['uses more cores than it is known to have', 1, 3_000, [0], { cpu: 1, cpuWait: 0 }],
 ])('CPU load is calculated correctly for a replica that %s', (_, cores, runMs, waitsMs, load) => {

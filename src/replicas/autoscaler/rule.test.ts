@@ -145,8 +145,8 @@ describe.each(['node', 'workers'] as const)('%s', kind => {
 
   test.each([
     ['is ten times slower', { slowness: 10, responsesMax: 1e9 }, false],
-    ['is full', { slowness: 1, responsesMax: 60 }, false],
-    ['is slower and full, and clients retry', { slowness: 10, responsesMax: 10 }, true],
+    ['is at capacity', { slowness: 1, responsesMax: 60 }, false],
+    ['is slower and at capacity, and clients retry', { slowness: 10, responsesMax: 10 }, true],
   ])(
     'the replica count stays below three times its previous value if the database %s',
     (_, database, retries) => {

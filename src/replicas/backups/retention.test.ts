@@ -115,10 +115,16 @@ test('a host that sends garbage for a day does not push out the good copies of i
 })
 
 test.for([
-  ['a quick run comes after its interval', 1_000, 0, QUARTER_MS, QUARTER_MS],
-  ['a slow one takes a twentieth of the time', 180_000, 0, QUARTER_MS, HOUR_MS],
-  ['a failed one comes again in a minute', 1_000, 1, QUARTER_MS, 60_000],
-  ['a daily one comes at night', 1_000, 0, DAY_MS, 3 * HOUR_MS],
+  ['a quick backup runs again after its interval', 1_000, 0, QUARTER_MS, QUARTER_MS],
+  [
+    'a slow backup is spaced out so that it takes at most a twentieth of the time',
+    180_000,
+    0,
+    QUARTER_MS,
+    HOUR_MS,
+  ],
+  ['a failed backup is retried after a minute', 1_000, 1, QUARTER_MS, 60_000],
+  ['a daily backup runs at night', 1_000, 0, DAY_MS, 3 * HOUR_MS],
 ] as const)('%s', ([, durationMs, failures, intervalMs, pauseMs]) => {
   const last = { startMs: DAY_MS, durationMs, failures, bytes: 0 }
   expect([-1, 0].map(ms => isDue(last, intervalMs, DAY_MS + pauseMs + ms))).toEqual([false, true])

@@ -57,7 +57,7 @@ const DIRECTORIES: readonly Directory[] = [
   },
   {
     name: 'variables',
-    does: 'runs with with-contenv, and gets the variables of the container',
+    does: "runs with with-contenv, and gets the container's environment variables",
     files: { run: `#!DIR/with-contenv sh\n${say('$FROM_CONTAINER')}${WAIT}` },
     events: ['yes'],
   },
@@ -92,7 +92,7 @@ const DIRECTORIES: readonly Directory[] = [
   },
   {
     name: 'killed',
-    does: 'gets 256 and the signal in finish if a signal ended it',
+    does: 'gets 256 and the signal number in finish if a signal killed it',
     files: {
       run: `${SH}${say('run')}[ -e events.2 ] && ${WAIT}touch events.2\nkill -9 $$`,
       finish: `${SH}${say('finish $*')}`,
@@ -102,7 +102,7 @@ const DIRECTORIES: readonly Directory[] = [
   },
   {
     name: 'given-up',
-    does: 'is not started again after exit status 125 of finish',
+    does: 'is not started again if finish exits with status 125',
     files: { run: `${SH}${say('run')}exit 0`, finish: `${SH}${say('finish $*')}exit 125` },
     events: ['run', 'finish 0 0 given-up'],
   },
@@ -119,7 +119,7 @@ const DIRECTORIES: readonly Directory[] = [
   },
   {
     name: 'stubborn',
-    does: 'is killed at its end after timeout-kill',
+    does: 'is killed if it has not stopped after timeout-kill',
     files: {
       run: `${SH}trap '${say('asked').trim()}' TERM\n${say('run')}while :; do sleep 0.05; done`,
       finish: `${SH}${say('finish $*')}`,
@@ -141,7 +141,7 @@ const DIRECTORIES: readonly Directory[] = [
   },
   {
     name: 'notifies',
-    does: 'is ready after a line to notification-fd',
+    does: 'is ready once it writes a line to notification-fd',
     files: {
       run: `${SH}sleep 0.3\necho >&3\n${say('run')}${WAIT}`,
       'notification-fd': '3\n',
@@ -153,14 +153,14 @@ const DIRECTORIES: readonly Directory[] = [
     // This service writes nothing rather than a partial line, because s6-supervise 2.11.3 hangs after a
     // partial line.
     name: 'unready',
-    does: 'runs on without being ready if it writes no line to notification-fd',
+    does: 'keeps running without becoming ready if it writes no line to notification-fd',
     files: { run: `${SH}${say('run')}${WAIT}`, 'notification-fd': '5\n' },
     events: ['run'],
     isReady: false,
   },
   {
     name: 'logs',
-    does: 'sends its standard output to log/run, also the last line, and log/run outlives its restarts',
+    does: 'sends all its standard output to log/run, which keeps running across restarts',
     files: {
       run: `${SH}trap 'echo last; exit' TERM\necho one\n[ -e second ] || { touch second; exit; }\nwhile :; do sleep 0.05; done`,
       'log/run': `${SH}echo "log $*" >>../events\nexec cat >>../events`,
@@ -170,7 +170,7 @@ const DIRECTORIES: readonly Directory[] = [
   },
   {
     name: 'wrong-numbers',
-    does: 'runs although its numbers and its signal are wrong',
+    does: 'runs even if its numeric settings and its signal are invalid',
     files: {
       run: `${SH}trap '${say('TERM').trim()}; exit 0' TERM\n${say('run')}while :; do sleep 0.05; done`,
       'timeout-kill': 'soon\n',
@@ -183,7 +183,7 @@ const DIRECTORIES: readonly Directory[] = [
   },
   {
     name: 'fourth-descriptor',
-    does: 'is ready after several lines to notification-fd',
+    does: 'is ready if it writes several lines to notification-fd',
     files: { run: `${SH}echo 1 >&4\n${say('run')}${WAIT}`, 'notification-fd': '4' },
     events: ['run'],
     isReady: true,
@@ -211,7 +211,7 @@ const DIRECTORIES: readonly Directory[] = [
   },
   {
     name: 'one-shot',
-    does: 'ends for good after success, and is started again after a failure, if finish says so',
+    does: 'stays down after a success and is started again after a failure, if finish requests that',
     files: {
       run: `${SH}${say('run')}[ "$(grep -c run events)" = 2 ]`,
       finish: `${SH}[ "$1" != 0 ] || exit 125`,
@@ -239,13 +239,13 @@ const DIRECTORIES: readonly Directory[] = [
   },
   {
     name: '.target',
-    does: 'runs under the name of a link to it',
+    does: 'runs under the name of a symlink to it',
     files: { run: `${SH}${say('$*')}${WAIT}` },
     events: ['link'],
   },
   {
     name: 'down',
-    does: 'does not run if it has a file down',
+    does: 'does not run if it contains a file named down',
     files: { run: `${SH}${say('run')}${WAIT}`, down: '' },
     events: [],
   },
@@ -257,7 +257,7 @@ const DIRECTORIES: readonly Directory[] = [
   },
   {
     name: 'no-newline',
-    does: 'runs although the last line of run has no end',
+    does: 'runs even if run does not end with a newline',
     files: { run: `${SH}${say('run')}exec sleep 1000` },
     events: ['run'],
   },
@@ -281,7 +281,7 @@ const DIRECTORIES: readonly Directory[] = [
   },
   {
     name: 'envdir',
-    does: 'can read its variables from a directory with s6-envdir',
+    does: 'can read its environment variables from a directory with s6-envdir',
     files: {
       run: `${SH}exec s6-envdir ./env sh -c 'echo "$COLOR" >>events; ${WAIT.trim()}'\n`,
       'env/COLOR': 'green\n',
@@ -290,20 +290,20 @@ const DIRECTORIES: readonly Directory[] = [
   },
   {
     name: 'shared-run',
-    does: 'runs in its own directory if run is a link to the script of another service',
+    does: 'runs in its own directory if run is a symlink to the script of another service',
     files: {},
     links: { run: '../.target/run' },
     events: ['shared-run'],
   },
   {
     name: 'windows',
-    does: 'whose run has line ends of Windows does not disturb the others',
+    does: 'whose run has Windows line endings does not disturb the others',
     files: { run: `${SH}${say('run')}${WAIT}`.replaceAll('\n', '\r\n') },
     events: [],
   },
   {
     name: 'killed-finish',
-    does: 'is started again if a signal ends finish',
+    does: 'is started again if a signal kills finish',
     files: { run: `${SH}${say('run')}${SECOND_WAITS}exit 0`, finish: `${SH}kill -9 $$` },
     events: ['run', 'run'],
   },
@@ -316,7 +316,7 @@ const DIRECTORIES: readonly Directory[] = [
   },
   {
     name: 'short-logger',
-    does: 'loses no line if log/run ends after each line',
+    does: 'loses no line if log/run exits after each line',
     files: {
       run: `${SH}echo one\necho two\n${WAIT}`,
       'log/run': `${SH}read -r line && echo "$line" >>../events\n`,
@@ -337,7 +337,7 @@ const DIRECTORIES: readonly Directory[] = [
   },
   {
     name: 'children',
-    does: 'gets the signal to stop alone, without its child processes',
+    does: 'gets the stop signal in its main process only, not in its child processes',
     files: {
       run: `${SH}sh -c 'trap "echo child >>events" TERM; while kill -0 $PPID; do sleep 0.05; done' 2>/dev/null &
 trap '${say('main').trim()}; sleep 0.3; kill -9 $!; exit' TERM\n${say('run')}${LOOP}`,
@@ -371,7 +371,7 @@ trap '${say('main').trim()}; sleep 0.3; kill -9 $!; exit' TERM\n${say('run')}${L
   },
   {
     name: 'left-behind',
-    does: 'loses the processes that run leaves behind',
+    does: 'has its leftover processes killed when run exits',
     files: {
       run: `${SH}${say('run')}[ ! -e first ] || { touch second; ${WAIT}}\ntouch first
 { until [ -e second ]; do sleep 0.05; done; echo left-behind >>events; } >/dev/null 2>&1 &\n`,
@@ -386,7 +386,7 @@ trap '${say('main').trim()}; sleep 0.3; kill -9 $!; exit' TERM\n${say('run')}${L
   ...['/usr/bin', '/command'].map(
     (directory, i): Directory => ({
       name: `overlay-${i + 2}`,
-      does: `runs with ${directory}/with-contenv, and gets the variables of the container`,
+      does: `runs with ${directory}/with-contenv, and gets the container's environment variables`,
       files: { run: `#!${directory}/with-contenv sh\n${say('$FROM_CONTAINER')}${WAIT}` },
       events: ['yes'],
       differs: { s6: [], because: 'only s6-overlay has this program, and Muster does not need it' },

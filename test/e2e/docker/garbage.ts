@@ -26,7 +26,7 @@ async function listen(socket: string, garbage: () => Garbage): Promise<void> {
   onTestFinished(() => proxy.close().closeAllConnections())
 }
 
-test('an engine that answers garbage gives a sentence, and the agent goes on', {
+test('a garbled response from Docker produces a one-sentence error, and the agent keeps running', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()

@@ -51,7 +51,7 @@ async function poolNames(balancer: TierAgent): Promise<string[]> {
   return (report?.pools ?? []).map(({ name }) => name.replace(/__.*/, '')).sort()
 }
 
-test('a container gets requests as its labels say, until it stops', async () => {
+test('a container gets requests according to its labels until it stops', async () => {
   await using tier = await Tier.open()
   let balancer = tier.balancer({}, discovers(), undefined, { labels: { pools: 'web' } })
   run('inside', '-l muster.pool=web')
@@ -115,7 +115,7 @@ test('a container gets requests as its labels say, until it stops', async () => 
   )
 })
 
-test('the balancer of another host learns the host names of containers, and forgets them', async () => {
+test('a load balancer on another host adds and removes the domains of containers', async () => {
   await using tier = await Tier.open()
   const encrypt = randomBytes(32).toString('base64')
   const pools = { web: { hold: { time: '0s' } } } // it has no servers in this test
@@ -145,7 +145,7 @@ test('the balancer of another host learns the host names of containers, and forg
   )
 })
 
-test("no container gets another site's requests, or holds up the balancer's other changes", async () => {
+test("a container cannot take another site's requests or delay the load balancer's other changes", async () => {
   await using tier = await Tier.open()
   const balancer = tier.balancer({}, { ...discovers(), services: tier.services('lb', 1) })
   const app = (name: string) =>
@@ -215,7 +215,7 @@ const whyOf = async ({ socket }: TierAgent, what: string) =>
     .map(({ text }) => text)
     .join('\n')
 
-test('each balancer says why a container gets no requests, and gives its name to no other site', {
+test('each load balancer explains why a container gets no requests, and does not route its domain to another site', {
   tags: ['slow'],
 }, async () => {
   await using tier = await Tier.open()
@@ -301,7 +301,7 @@ test('each balancer says why a container gets no requests, and gives its name to
   ])
 })
 
-test('a default pool without servers answers 404, weights count on a quiet site, and full tags lose no site', {
+test('an empty default pool returns 404, weights apply on a quiet site, and no site is lost when the tags are full', {
   tags: ['slow'],
 }, async () => {
   await using tier = await Tier.open()
@@ -339,7 +339,7 @@ test('a default pool without servers answers 404, weights count on a quiet site,
   )
 })
 
-test('a balancer says when weights cannot count, and when it cannot ask a host for its containers', {
+test('a load balancer reports when weights have no effect, and when it cannot query a host for its containers', {
   tags: ['slow'],
 }, async () => {
   await using tier = await Tier.open()

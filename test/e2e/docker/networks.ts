@@ -8,13 +8,13 @@ function idsOf(network: string): string[] {
   return docker.docker(`network ls -q --filter name=^${network}$`).split('\n')
 }
 
-test('containers that start at the same time make their shared network once', async () => {
+test('containers that start at the same time create their shared network only once', async () => {
   const engine = new DockerClient(docker.socket)
   await Promise.all(['shop_a', 'shop_a', 'shop_ab', 'shop_a'].map(name => ensureNetwork(engine, name)))
   expect([...idsOf('shop_a'), ...idsOf('shop_ab')]).toEqual([expect.any(String), expect.any(String)])
 })
 
-test('of several networks with one name, the one with containers stays', async ({ skip }) => {
+test('if several networks have the same name, the one with containers is kept', async ({ skip }) => {
   const engine = new DockerClient(docker.socket)
   const create = () => engine.execute('POST', '/networks/create', { body: { Name: 'shop_b' } })
   await create()

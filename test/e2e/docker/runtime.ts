@@ -104,7 +104,7 @@ describe.each(Object.entries(KINDS))('a %s', (_kind, specFor) => {
     expect(lines.sort()).toEqual(['one', 'two'])
   })
 
-  test('ends by the signal that it gets', async () => {
+  test('is terminated by the signal that it receives', async () => {
     const spec = specFor('echo up; sleep 60')
     const { runtime, lines, reasons } = agentFor(spec)
     await runtime.start(spec, NEVER)
@@ -127,7 +127,7 @@ describe.each(Object.entries(KINDS))('a %s', (_kind, specFor) => {
     expect(lines).toEqual(['up', 'bye'])
   })
 
-  test('is found by the next agent, which reads each line once and sees its end', async () => {
+  test('is found by the next agent, which reads each log line once and sees it exit', async () => {
     const count = 'i=0; while [ $i -lt 200 ]; do i=$((i+1)); echo $i; sleep 0.01; done'
     // It ends only after a signal, so a slow agent still finds it.
     const spec = specFor(`trap over=1 TERM; ${count}; until [ "$over" ]; do sleep 0.05; done`)
@@ -146,7 +146,7 @@ describe.each(Object.entries(KINDS))('a %s', (_kind, specFor) => {
     expect([...first.lines, ...next.lines]).toEqual(lines)
   })
 
-  test('is outdated for an agent with another specification', async () => {
+  test('is outdated for an agent that has a different specification', async () => {
     const spec = { ...specFor('sleep 60'), pool: 'web', port: 3000, containerPort: 80 }
     const first = agentFor(spec)
     await first.runtime.start(spec, NEVER)
@@ -156,7 +156,7 @@ describe.each(Object.entries(KINDS))('a %s', (_kind, specFor) => {
     expect(found).toMatchObject({ mustRestart: true, outdatedSpec: { pool: 'web', port: 3000 } })
   })
 
-  test('is not found after its end, and leaves only its log', async () => {
+  test('is not found after it exits, and leaves only its log behind', async () => {
     const spec = specFor('echo done')
     const first = agentFor(spec)
     await first.runtime.start(spec, NEVER)
@@ -168,7 +168,7 @@ describe.each(Object.entries(KINDS))('a %s', (_kind, specFor) => {
     expect(files.sort()).toEqual(['web.log', 'web.log.times'])
   })
 
-  test('without its program gives the reason, as an error or in its output', async () => {
+  test('whose program is missing reports the reason, as an error or in its output', async () => {
     const spec = { ...specFor(''), command: ['/no/such/program'] }
     const { runtime, lines, reasons } = agentFor(spec)
     const error = await runtime.start(spec, NEVER).then(() => undefined, messageOf)
@@ -177,7 +177,7 @@ describe.each(Object.entries(KINDS))('a %s', (_kind, specFor) => {
   })
 })
 
-test('a container that somebody restarts counts as ended, because it can have another address', {
+test('a container that someone else restarts is treated as exited, because its address may have changed', {
   tags: 'slow',
 }, async () => {
   const spec = KINDS.container('echo up; sleep 60')
@@ -191,7 +191,7 @@ test('a container that somebody restarts counts as ended, because it can have an
   expect(docker.docker('ps -aq --no-trunc')).toBe(id)
 })
 
-test('no database server starts beside one that another program has started on its volume', async () => {
+test('a database server does not start if another program has already started one on its volume', async () => {
   const volume = 'pg:/var/lib/postgresql/data'
   const script = 'sleep 60; postgres'
   docker.docker(`run -d --name old -v ${volume} ${IMAGE} sh -c '${script}'`)
@@ -202,7 +202,7 @@ test('no database server starts beside one that another program has started on i
   )
 })
 
-test("a container with new settings gets its image's own volume if that holds data, and then starts second", async () => {
+test("a container with new settings inherits its image's volume if that holds data, and starts after the old one stops", async () => {
   docker.docker(`import -c 'VOLUME /data /tmp' ${docker.directory}/image.tar with-volumes`)
   const run = async (script: string) => {
     const spec = {
@@ -224,7 +224,7 @@ test("a container with new settings gets its image's own volume if that holds da
   expect(await run(':')).toEqual(['/data/b /tmp/*', true])
 })
 
-test('a health check that hangs ends at its time limit, so that the next one can succeed', async () => {
+test('a hanging health check is stopped at its timeout, so that the next one can succeed', async () => {
   const healthcheck = { test: ['CMD', 'sleep', '60'], timeout: 200 }
   const spec = { ...KINDS.container('sleep 60'), healthcheck }
   const { runtime } = agentFor(spec)
@@ -232,7 +232,7 @@ test('a health check that hangs ends at its time limit, so that the next one can
   expect(await runtime.readyProblem()).toBe('its health check did not finish within 0.2 s')
 })
 
-test('a login that has expired gives advice', async () => {
+test('an expired registry login produces an error with advice', async () => {
   const logins = new Set<string | undefined>()
   const registry = createHttpServer(({ headers }, response) => {
     logins.add(headers.authorization)
@@ -279,7 +279,7 @@ async function breakingSocket(
 }
 
 test.for(['SIGKILL', 'SIGTERM'] as const)(
-  'a container gets %s while the engine does not answer, so that the agent can end (O30)',
+  'a container receives %s while Docker is not responding, so that the agent can exit (O30)',
   async signal => {
     const way = await breakingSocket(directory, 1_000)
     const spec = KINDS.container('trap exit TERM; sleep 600 & wait')
@@ -298,7 +298,7 @@ test.for(['SIGKILL', 'SIGTERM'] as const)(
   },
 )
 
-test('the next agent goes on, whichever request to the engine was the last one of a killed agent', {
+test('the next agent recovers, no matter which Docker request a killed agent sent last', {
   tags: 'slow',
 }, async () => {
   const spec = KINDS.container('echo up; sleep 60')

@@ -54,7 +54,7 @@ async function expectNothingLost(tier: Tier, load: Load): Promise<void> {
   expect({ lost, doubled, unknown, failures }).toEqual(none)
 }
 
-test('the only container of a site loses no request when it is replaced, or when the engine hangs while the agent starts', {
+test("a site's only container loses no request when it is replaced, or when Docker hangs while the agent starts", {
   tags: 'slow',
 }, async () => {
   // On a busy machine, the engine can need more than the default 10 s to replace a container.
@@ -80,7 +80,7 @@ test('the only container of a site loses no request when it is replaced, or when
   expect(containers()).toEqual(before)
 })
 
-test('containers are replaced without losing a request, also after a restart of the engine', async () => {
+test('containers are replaced without losing a request, even after Docker restarts', async () => {
   await using tier = await Tier.open(await hosts())
   const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   const web = hostOf(tier, { scale: { per_host: 2 } })
@@ -109,7 +109,7 @@ test('containers are replaced without losing a request, also after a restart of 
   expect(containers()).toContain(after.find(id => containers().includes(id)))
 })
 
-test('a service without an image, memory or a free port says so, and starts when that is repaired', {
+test('a service that lacks its image, memory or a free port reports the problem, and starts once it is fixed', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -183,7 +183,7 @@ test('muster plan says whether the old container stops before the new one starts
   await agent.process.exited
 })
 
-test('with pull_policy always, a registry that is down stops a new version, but not the start of the host', {
+test('with pull_policy always, a registry outage blocks a new version, but does not stop the host from starting', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -207,7 +207,7 @@ test('with pull_policy always, a registry that is down stops a new version, but 
   await agent.process.exited
 })
 
-test('the migration of a container service runs in a container of its own, beside the instance and without its port', {
+test('a container service runs its migration in a separate container, alongside the instance and without its port', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
@@ -233,7 +233,7 @@ test('the migration of a container service runs in a container of its own, besid
   )
 })
 
-test('a scheduled container that ends while no agent runs has its output and its exit status', {
+test('a scheduled container that exits while no agent is running keeps its output and its exit status', {
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()

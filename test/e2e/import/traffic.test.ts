@@ -54,7 +54,7 @@ function startMuster(site: Tier, directory: string, env: Readonly<Record<string,
 }
 
 for (const { path, text } of CONFIGS)
-  test.concurrent(`${path} serves as before, or one sentence says why not`, {
+  test.concurrent(`${path} handles requests as it did before the import, or is refused with a one-sentence reason`, {
     tags: path.endsWith('/debian.cfg') ? [] : ['slow'],
   }, async () => {
     const { env, requests, member, refusal } = expectationsOf(text)

@@ -67,7 +67,7 @@ const ROWS: Record<string, Row> = {
   away: { title: 'a site that redirects to another domain', mode: 'away', status: 'ok' },
   api: { title: 'an API whose / returns 404', mode: 'api', status: 'ok' },
   moving: {
-    title: 'DNS still points to the old server (O34)',
+    title: 'a domain that still resolves to the old server (O34)',
     dns: [['old']],
     status: 'outage',
     dashboard: 'degraded',
@@ -77,33 +77,38 @@ const ROWS: Record<string, Row> = {
     dns: [['direct'], ['direct', 'ipv6']],
     status: 'degraded',
   },
-  loop: { title: 'every page redirects to itself (O36)', mode: 'loop', status: 'outage' },
-  broken: { title: 'the login page returns 500 (O36)', mode: 'broken', status: 'outage' },
-  closed: { title: 'the port closes (O37)', dns: [['firewall']], status: 'outage' },
-  dead: { title: 'DNS points to a dead address (O38)', dns: [['direct'], ['dead']], status: 'outage' },
+  loop: { title: 'a site where every page redirects to itself (O36)', mode: 'loop', status: 'outage' },
+  broken: { title: 'a login page that returns 500 (O36)', mode: 'broken', status: 'outage' },
+  closed: { title: 'a closed port (O37)', dns: [['firewall']], status: 'outage' },
+  dead: {
+    title: 'a domain that resolves to a dead address (O38)',
+    dns: [['direct'], ['dead']],
+    status: 'outage',
+  },
   // The following cases come from public bug reports and post-mortems.
   hosts: {
-    title: 'ALLOWED_HOSTS makes every page a 400 (linuxserver/docker-healthchecks#120)',
+    title:
+      'an ALLOWED_HOSTS setting that makes every page return 400 (linuxserver/docker-healthchecks#120)',
     mode: 'refuses',
     status: 'outage',
   },
   local: {
-    title: 'every page redirects to localhost (parasew/instiki#61)',
+    title: 'a site where every page redirects to localhost (parasew/instiki#61)',
     mode: 'local',
     status: 'outage',
   },
   expired: {
-    title: 'the domain has expired (gotham-rs/gotham#219)',
+    title: 'an expired domain (gotham-rs/gotham#219)',
     dns: [['direct'], []],
     status: 'outage',
   },
   flexible: {
-    title: "a CDN's Flexible SSL redirects for ever (liferay/clay#528)",
+    title: "a redirect loop caused by a CDN's Flexible SSL (liferay/clay#528)",
     dns: [['direct'], ['brokenCdn']],
     status: 'outage',
   },
   waf: {
-    title: "a CDN answers 502 to everything (Cloudflare's post-mortem of 2 July 2019)",
+    title: "a CDN that returns 502 for every request (Cloudflare's post-mortem of 2 July 2019)",
     dns: [['direct'], ['brokenCdn']],
     status: 'outage',
   },

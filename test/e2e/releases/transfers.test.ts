@@ -45,7 +45,7 @@ async function deployFirst(fleet: DeployTier, stop: object): Promise<void> {
 }
 
 test.for([
-  ['runs beside the old one', false],
+  ['runs alongside the old one', false],
   ['has to wait for the old one', true],
 ] as const)(
   'an upload may continue past stop.drain but an event stream is cut off, if the new instance %s',

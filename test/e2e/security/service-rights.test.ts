@@ -74,7 +74,7 @@ test("services, finish commands and event handlers don't inherit the environment
 })
 
 asRoot(
-  'root runs no program of a service, loads no library, and enters no directory for it',
+  "root does not run a service's programs, load its libraries or enter its directories",
   async () => {
     await using tier = await Tier.open()
     const app = appDirectory(tier)
@@ -123,7 +123,7 @@ asRoot(
 )
 
 asRoot(
-  "an env_file gives a service nothing of root's, and a spoiled one does not stop the next agent",
+  "an env_file cannot expose root's files to a service, and a tampered env_file does not stop the next agent",
   async () => {
     await using tier = await Tier.open()
     const app = appDirectory(tier)
@@ -157,7 +157,7 @@ asRoot(
 )
 
 asRoot(
-  "a configuration is refused if a service's user can change what root runs or obeys",
+  "a configuration is refused if a service's user can change a program or setting that root uses",
   async () => {
     await using tier = await Tier.open()
     const app = appDirectory(tier)

@@ -23,22 +23,32 @@ async function open(ip: string, ...applications: Application[]) {
 }
 
 test.for<[string, Application, FaultKind, string[]]>([
-  ['a name stays with its data in a cut', notesOn('a'), 'path', ['shop to b']],
+  ['a domain stays with its data during a network partition', notesOn('a'), 'path', ['shop to b']],
   [
-    'a name stays with its database, also if both hosts have replicas',
+    'a domain stays with its database, even if both hosts have replicas',
     { ...SHOP, name: 'blog', database: 'a' },
     'path',
     ['shop to b'],
   ],
   [
-    'a name stays with a third host that the backup does not reach',
+    'a domain stays with its data on a third host that the standby cannot reach',
     notesOn('c'),
     'path',
     ['shop to b', 'shop to a'],
   ],
-  ['a name goes to its data if the tunnel breaks', notesOn('b'), 'tunnel', ['shop,notes to b']],
-  ['a broken tunnel moves nothing that is served', notesOn('a'), 'tunnel', []],
-  ['a cut in one direction moves nothing that is served', notesOn('a'), 'one-way', []],
+  [
+    'a domain moves to the host with its data if the tunnel breaks',
+    notesOn('b'),
+    'tunnel',
+    ['shop,notes to b'],
+  ],
+  ['a broken tunnel does not move a domain that is still being served', notesOn('a'), 'tunnel', []],
+  [
+    'a one-way network partition does not move a domain that is still being served',
+    notesOn('a'),
+    'one-way',
+    [],
+  ],
 ])('with DNS, %s', async ([, application, kind, moves]) => {
   const { site, toggle } = await open('DNS', SHOP, application)
   expect(await toggle('b', kind)).toEqual(moves)
@@ -62,9 +72,9 @@ test('in a network partition, a floating IP ends up on the side that serves more
 })
 
 test.for<[string, string, FaultKind, Application[]]>([
-  ['the backup had no server', 'b', 'path', [notesOn('c')]],
-  ['the former active balancer had no server', 'a', 'path', [notesOn('c')]],
-  ['only the tunnel was cut', 'b', 'tunnel', [SHOP, notesOn('c')]],
+  ['the standby had no servers', 'b', 'path', [notesOn('c')]],
+  ['the previously active load balancer had no servers', 'a', 'path', [notesOn('c')]],
+  ['only the tunnel was down', 'b', 'tunnel', [SHOP, notesOn('c')]],
 ])(
   "a floating IP doesn't move if the servers come back before the other load balancer does: %s",
   async ([, host, kind, applications]) => {
@@ -90,8 +100,8 @@ test('a standby that gets its servers back takes the floating IP if the other lo
 })
 
 test.for([
-  ['stays if its balancer learns late', 18_000, []],
-  ['moves if its balancer never learns', Infinity, ['shop,notes to b']],
+  ['stays if its load balancer is slow to learn', 18_000, []],
+  ['moves if its load balancer never learns', Infinity, ['shop,notes to b']],
 ] as const)('a floating IP %s that a host is back', async ([, lagMs, moves]) => {
   const { site, toggle } = await open(FLOATING, SHOP, notesOn('c'))
   await toggle('c', 'dead')

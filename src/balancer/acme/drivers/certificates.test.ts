@@ -244,9 +244,9 @@ const FAULTS: Readonly<
   'closes the connection': ['acme-unreachable', response => response.destroy()],
   'is down': ['acme-unreachable', response => response.writeHead(503).end('<h1>down</h1>')],
   refuses: ['acme-refused', response => response.writeHead(403).end('{"detail": "no"}')],
-  'answers HTML': ['acme-bad-response', response => response.end('<html>')],
+  'responds with HTML': ['acme-bad-response', response => response.end('<html>')],
   'answers null': ['acme-bad-response', response => response.end('null')],
-  'answers 5 MB': ['acme-unreachable', response => response.end('x'.repeat(5e6))],
+  'responds with 5 MB': ['acme-unreachable', response => response.end('x'.repeat(5e6))],
 }
 
 test.for(Object.entries(FAULTS))(

@@ -175,8 +175,8 @@ async function untilWhole(world: World, ready: number): Promise<void> {
 }
 
 const CASES = [
-  ['a server comes and goes', 'slots', SERVERS],
-  ['a server comes and goes', 'named', SERVERS],
+  ['a server is added and removed', 'slots', SERVERS],
+  ['a server is added and removed', 'named', SERVERS],
   // The `named` template would go through the same steps.
   ['another configuration is applied', 'slots', CONFIGURATION],
 ] as const

@@ -16,7 +16,7 @@ const APPLICATIONS: [string, 'good' | 'bad', Application][] = [
     'good',
     (_, cookie) => (cookie ? [200] : [302, { location: '/', 'set-cookie': 'a=1' }]),
   ],
-  ['an application that refuses its host name', 'bad', () => [400]],
+  ['an application that rejects its own domain', 'bad', () => [400]],
   ['a redirect to localhost', 'bad', () => [302, { location: 'http://localhost:3000/' }]],
   ['a redirect to 0.0.0.0', 'bad', () => [307, { location: 'http://0.0.0.0:3000/' }]],
   ['a redirect loop (O36)', 'bad', () => [302, { location: '/' }]],

@@ -88,12 +88,12 @@ test('changes to a file are noticed when its directory is created later, it is r
 })
 
 test.each<[string, (path: string) => void, RegExp]>([
-  ['has no target', path => writeFileSync(path, '[]'), /^it has no targets$/],
+  ['has no targets', path => writeFileSync(path, '[]'), /^it has no targets$/],
   ['has only invalid targets', path => write(path, 'http://a'), /^"http:\/\/a" is not HOST:PORT/],
   ['is huge', path => writeFileSync(path, ' '.repeat(5e6)), /is 5000000 bytes long, but the limit/],
   ['is a directory', path => mkdirSync(path), /is not a regular file/],
   ['is a pipe', path => execFileSync('mkfifo', [path]), /is not a regular file/],
-  ['is a link to itself', path => symlinkSync(path, path), /ELOOP/],
+  ['is a symlink to itself', path => symlinkSync(path, path), /ELOOP/],
 ])('a file that %s is reported as a problem and yields no server list', async (_, make, problem) => {
   await using scope = new Scope()
   const path = join(directoryIn(scope), 'servers.json')

@@ -32,23 +32,23 @@ const FROM_IMAGE = { labels: { 'muster.pool': 'web', ...rule }, env: { VIRTUAL_H
 
 const cases: Readonly<Record<string, Case>> = {
   // Muster
-  'a pool of muster.yaml': { labels: { 'muster.pool': 'web' }, routes: ['> web:80*1'] },
+  'a pool that is defined in muster.yaml': { labels: { 'muster.pool': 'web' }, routes: ['> web:80*1'] },
   'a host, port and weight': {
     labels: { 'muster.host': 'Shop.example.org', 'muster.port': '3000', 'muster.weight': '5' },
     routes: ['shop.example.org > site_shop_example_org:3000*5'],
   },
-  'several hosts and a path make a pool of their own': {
+  'several domains and a path get their own pool': {
     labels: { 'muster.pool': 'api', 'muster.host': 'a.org, *.a.org', 'muster.path': '/api' },
     routes: ['a.org/api > site_a__*:80*1', '*.a.org/api > site_a__*:80*1'],
     named: ['muster.pool'],
   },
-  'a label with a typing error': {
+  'a misspelled label': {
     labels: { 'muster.pool': 'web', 'muster.prot': '3000' },
     routes: ['> web:80*1'],
     named: ['muster.prot'],
   },
-  'a port that is none': { labels: { 'muster.port': '80a' }, routes: [], named: ['muster.port'] },
-  'a host with a line end': {
+  'an invalid port': { labels: { 'muster.port': '80a' }, routes: [], named: ['muster.port'] },
+  'a domain that contains a newline': {
     labels: { 'muster.host': 'a.org\n  server evil 1.2.3.4:80' },
     routes: [
       'a.org > site_1__*:80*1',
@@ -60,7 +60,7 @@ const cases: Readonly<Record<string, Case>> = {
   },
   'an agent in a container, which announces itself': { labels: { 'muster.agent': '/x' }, routes: [] },
   'an application without labels': { routes: [] },
-  'a path without a host name': {
+  'a path without a domain': {
     labels: { 'muster.path': '/login' },
     routes: [],
     named: ['muster.path'],
@@ -70,7 +70,7 @@ const cases: Readonly<Record<string, Case>> = {
     routes: [],
     named: ['muster.pool'],
   },
-  "a name of Muster's own": {
+  'a pool name that Muster reserves': {
     labels: { 'muster.pool': 'muster-dashboard' },
     routes: [],
     named: ['muster.pool'],
@@ -82,24 +82,24 @@ const cases: Readonly<Record<string, Case>> = {
   },
 
   // Labels and environment variables inherited from the image
-  'labels and variables that only the image has': {
+  'labels and environment variables that are only set in the image': {
     ...FROM_IMAGE,
     image: FROM_IMAGE,
     routes: [],
     named: ['muster.pool', `${router}.rule`, 'VIRTUAL_HOST'],
   },
-  'a label of the image, with another value for the container': {
+  'an image label that the container overrides': {
     labels: { 'muster.host': 'a.org' },
     image: { labels: { 'muster.host': 'b.org' }, env: {} },
     routes: ['a.org > site_a_org:80*1'],
   },
-  "a middleware of the image, which protects the container's router": {
+  "a middleware in the image's labels that protects the container's router": {
     labels: { ...rule, [`${router}.middlewares`]: 'password@file' },
     image: { labels: { [`${router}.middlewares`]: 'password@file' }, env: {} },
     routes: ['shop.example.org > nobody'],
     named: [`${router}.middlewares`],
   },
-  'a rule of the image that only looks like a middleware': {
+  "a rule in the image's labels that only looks like a middleware": {
     labels: { ...rule, 'traefik.http.routers.e.rule': 'Host(`b.org`) || Host(`x.middlewares=`)' },
     image: {
       labels: { 'traefik.http.routers.e.rule': 'Host(`b.org`) || Host(`x.middlewares=`)' },
@@ -140,7 +140,7 @@ const cases: Readonly<Record<string, Case>> = {
     labels: { ...rule, [`${service}.server.port`]: '8080' },
     routes: ['shop.example.org > site_shop__*:8080*1'],
   },
-  'Traefik: names in capitals, and a service by its name': {
+  'Traefik: uppercase names, and a service referenced by name': {
     labels: {
       'traefik.HTTP.Routers.R1.Rule': 'Host(`Shop.example.org`)',
       'traefik.http.routers.r1.service': 'Main',
@@ -164,7 +164,7 @@ const cases: Readonly<Record<string, Case>> = {
     labels: { [`${router}.rule`]: 'Host(`example.org`) && PathPrefix(`/api`)' },
     routes: ['example.org/api* > site_shop__*:80*1'],
   },
-  'Traefik: several hosts in version 2': {
+  'Traefik: several domains in version 2': {
     labels: { [`${router}.rule`]: 'Host(`a.org`, `b.org`)' },
     routes: ['a.org > site_shop__*:80*1', 'b.org > site_shop__*:80*1'],
   },
@@ -177,11 +177,11 @@ const cases: Readonly<Record<string, Case>> = {
     routes: [],
     named: [`${router}.rule`],
   },
-  'Traefik: all names of a domain in version 2': {
+  'Traefik: all subdomains in version 2': {
     labels: { [`${router}.rule`]: 'HostRegexp(`{any:.+}.example.org`)' },
     routes: ['*.example.org > site_shop__*:80*1'],
   },
-  'Traefik: all names of a domain in version 3': {
+  'Traefik: all subdomains in version 3': {
     labels: { [`${router}.rule`]: String.raw`HostRegexp(${'`'}^.+\.example\.org$${'`'})` },
     routes: ['*.example.org > site_shop__*:80*1'],
   },
@@ -193,7 +193,7 @@ const cases: Readonly<Record<string, Case>> = {
     },
     routes: ['*.example.org > site_shop__*:80*1', 'shop.example.org > site_shop__*:80*1'],
   },
-  'Traefik: of two services for the same requests, that with the higher priority counts': {
+  'Traefik: if two services match the same requests, the higher priority wins': {
     labels: {
       ...rule,
       [`${router}.service`]: 'shop',
@@ -211,7 +211,7 @@ const cases: Readonly<Record<string, Case>> = {
     routes: ['shop.example.org > nobody'],
     named: ['traefik.enable'],
   },
-  "Traefik: traefik.enable counts for the container's own rule, also if the image has it": {
+  "Traefik: traefik.enable applies to the container's own rule, even if it is set in the image": {
     labels: { ...rule, 'traefik.enable': 'true' },
     image: { labels: { 'traefik.enable': 'true' }, env: {} },
     isExposedByDefault: false,
@@ -225,7 +225,7 @@ const cases: Readonly<Record<string, Case>> = {
     },
     routes: ['web-my-shop > site_web-my-shop__*:80*1'],
   },
-  'Traefik: switched off': { labels: { ...rule, 'traefik.enable': 'false' }, routes: [] },
+  'Traefik: disabled': { labels: { ...rule, 'traefik.enable': 'false' }, routes: [] },
   'Traefik: a sticky cookie and a weight': {
     labels: {
       ...rule,
@@ -256,7 +256,7 @@ const cases: Readonly<Record<string, Case>> = {
     routes: ['shop.example.org > site_shop__*:80*1'],
     named: [`${router}.entrypoints`, `${router}.tls.certresolver`],
   },
-  'Traefik: one router only redirects to HTTPS, by a middleware of another container': {
+  "Traefik: one router only redirects to HTTPS, using another container's middleware": {
     labels: {
       ...rule,
       'traefik.http.routers.plain.rule': 'Host(`shop.example.org`)',
@@ -265,7 +265,7 @@ const cases: Readonly<Record<string, Case>> = {
     routes: ['shop.example.org > site_shop__*:80*1'],
     named: ['traefik.http.routers.plain.middlewares'],
   },
-  'Traefik: a password for a part of the site': {
+  'Traefik: a password for part of the site': {
     labels: {
       ...rule,
       'traefik.http.routers.admin.rule': 'Host(`shop.example.org`) && PathPrefix(`/admin`)',
@@ -278,7 +278,7 @@ const cases: Readonly<Record<string, Case>> = {
       'traefik.http.middlewares.password.basicauth.users',
     ],
   },
-  'Traefik: a password for a part of the site that another service has': {
+  'Traefik: a password for a part of the site that another service handles': {
     labels: {
       ...rule,
       'traefik.http.routers.admin.rule': 'Host(`shop.example.org`) && PathPrefix(`/admin`)',
@@ -327,7 +327,7 @@ const cases: Readonly<Record<string, Case>> = {
     routes: ['shop.example.org > nobody'],
     named: [`${router}.middlewares`, 'traefik.http.middlewares.to-https.redirectscheme.scheme'],
   },
-  'Traefik: HTTP redirects to HTTPS, which is open': {
+  'Traefik: HTTP redirects to HTTPS, which is unprotected': {
     labels: {
       ...rule,
       [`${router}.entrypoints`]: 'websecure',
@@ -348,12 +348,12 @@ const cases: Readonly<Record<string, Case>> = {
     routes: ['shop.example.org > nobody'],
     named: [`${router}.tls.options`],
   },
-  'Traefik: an entry point for the company only': {
+  'Traefik: an internal entry point': {
     labels: { ...rule, [`${router}.entrypoints`]: 'intranet' },
     routes: ['shop.example.org > nobody'],
     named: [`${router}.entrypoints`],
   },
-  'Traefik: a rule about the method': {
+  'Traefik: a rule that matches the HTTP method': {
     labels: { [`${router}.rule`]: 'Host(`a.org`) && Method(`GET`)' },
     routes: ['a.org > nobody'],
     named: [`${router}.rule`],
@@ -363,22 +363,22 @@ const cases: Readonly<Record<string, Case>> = {
     routes: [],
     named: ['traefik.tcp.routers.db.rule'],
   },
-  'Traefik: other usual names of entry points': {
+  'Traefik: other common entry point names': {
     labels: { ...rule, [`${router}.entrypoints`]: 'web-insecure,websecured' },
     routes: ['shop.example.org > site_shop__*:80*1'],
   },
-  'Traefik: an entry point for all, and one for the company': {
+  'Traefik: a public and an internal entry point': {
     labels: { ...rule, [`${router}.entrypoints`]: 'web,intranet' },
     routes: ['shop.example.org > site_shop__*:80*1'],
     named: [`${router}.entrypoints`],
   },
-  'Traefik: each setting of the cookie makes a site sticky': {
+  'Traefik: any cookie setting enables sticky sessions': {
     labels: { ...rule, [`${service}.sticky.cookie.httponly`]: 'false' },
     routes: ['shop.example.org > site_shop__*:80*1'],
     settings: { sticky: 'cookie' },
     named: [`${service}.sticky.cookie.httponly`],
   },
-  'Traefik: exactly one path': {
+  'Traefik: an exact path': {
     labels: { [`${router}.rule`]: 'Host(`a.org`) && (Path(`/`) || Path(`/up`))' },
     routes: ['a.org/$ > site_shop__*:80*1', 'a.org/up$ > site_shop__*:80*1'],
   },
@@ -387,7 +387,7 @@ const cases: Readonly<Record<string, Case>> = {
     routes: ['a.org > nobody'],
     named: [`${router}.rule`],
   },
-  'Traefik: a misspelt label could have protected the site': {
+  'Traefik: a misspelled label that might have protected the site': {
     labels: { ...rule, [`${router}.middleware`]: 'password@file' },
     routes: ['shop.example.org > nobody'],
     named: [`${router}.middleware`],
@@ -402,7 +402,7 @@ const cases: Readonly<Record<string, Case>> = {
     routes: ['a.org > nobody', 'b.org > nobody'],
     named: ['traefik.frontend.rule', 'traefik.port'],
   },
-  'Traefik 1 beside Traefik 2': {
+  'Traefik 1 labels alongside Traefik 2 labels': {
     labels: { ...rule, 'traefik.port': '81' },
     routes: ['shop.example.org > site_shop__*:80*1'],
     named: ['traefik.port'],
@@ -424,34 +424,34 @@ const cases: Readonly<Record<string, Case>> = {
     routes: ['a.org > nobody'],
     named: ['caddy.basic_auth.ann'],
   },
-  'Caddy: the labels of its first version': {
+  'Caddy: version 1 labels': {
     labels: { 'caddy.address': 'a.org', 'caddy.targetport': '81' },
     routes: ['a.org > nobody'],
     named: ['caddy', 'caddy.reverse_proxy', 'caddy.address', 'caddy.targetport'],
   },
 
   // nginx-proxy
-  'nginx-proxy: a name with and without a port': {
+  'nginx-proxy: a domain with and without a port': {
     env: { VIRTUAL_HOST: 'a.org,a.org:9000,b.org:9001' },
     routes: ['a.org > site_a_org:80*1', 'b.org > nobody'],
     named: ['VIRTUAL_HOST', 'VIRTUAL_HOST'],
   },
-  'nginx-proxy: an unknown variable': {
+  'nginx-proxy: an unknown environment variable': {
     env: { VIRTUAL_HOST: 'a.org', VIRTUAL_PASSWORD: 'x', VIRTUAL_ENV: '/venv' },
     routes: ['a.org > nobody'],
     named: ['VIRTUAL_PASSWORD'],
   },
-  'nginx-proxy: a host': {
+  'nginx-proxy: one domain': {
     env: { VIRTUAL_HOST: 'shop.example.org' },
     ports: [3000],
     routes: ['shop.example.org > site_shop_example_org:3000*1'],
   },
-  'nginx-proxy: port 80 if there are several': {
+  'nginx-proxy: port 80 is chosen if there are several ports': {
     env: { VIRTUAL_HOST: 'a.org' },
     ports: [22, 80, 443],
     routes: ['a.org > site_a_org:80*1'],
   },
-  'nginx-proxy: several hosts and a port': {
+  'nginx-proxy: several domains and a port': {
     env: { VIRTUAL_HOST: 'a.org,*.b.org', VIRTUAL_PORT: '8080' },
     routes: ['a.org > site_a_org:8080*1', '*.b.org > site_b__*:8080*1'],
   },
@@ -475,12 +475,12 @@ const cases: Readonly<Record<string, Case>> = {
     routes: ['a.org > site_a_org:80*1'],
     named: ['VIRTUAL_HOST'],
   },
-  'nginx-proxy: another path for the application': {
+  'nginx-proxy: a path that is rewritten for the application': {
     env: { VIRTUAL_HOST: 'a.org', VIRTUAL_PATH: '/app', VIRTUAL_DEST: '/' },
     routes: ['a.org/app* > nobody'],
     named: ['VIRTUAL_DEST'],
   },
-  'nginx-proxy: only for the own network': {
+  'nginx-proxy: access from the internal network only': {
     env: { VIRTUAL_HOST: 'a.org', NETWORK_ACCESS: 'internal' },
     routes: ['a.org > nobody'],
     named: ['NETWORK_ACCESS'],

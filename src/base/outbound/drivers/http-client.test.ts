@@ -34,9 +34,13 @@ const endless: RequestListener = (_, response) => {
 }
 
 test.each<[string, RequestListener, RegExp]>([
-  ['a page', (_, response) => response.end('<html>\n\x1b[31m'), /response that is not JSON: "<html>/],
   [
-    'other JSON',
+    'an HTML page',
+    (_, response) => response.end('<html>\n\x1b[31m'),
+    /response that is not JSON: "<html>/,
+  ],
+  [
+    'JSON in an unexpected format',
     (_, response) => response.end('[1]'),
     /returned JSON in an unexpected format, at "0"$/,
   ],
@@ -56,19 +60,23 @@ test.each<[string, RequestListener, RegExp]>([
     /more than 250000 items$/,
   ],
   [
-    'a flood of objects, which is not even parsed,',
+    'a flood of objects, which is rejected before parsing,',
     (_, response) => response.end(`[${'{},'.repeat(2e6)}`),
     /more than 1000000 items$/,
   ],
   [
-    'an upgrade',
+    'a protocol upgrade',
     (_, response) => response.writeHead(101, { connection: 'upgrade', upgrade: 'x' }).end(),
     /closed the connection$/,
   ],
-  ['a response without an end', endless, /returned more than 32 MiB$/],
-  ['no HTTP', request => void request.socket.end('\x15\x03\x01'), /did not send an HTTP response/],
+  ['an endless response', endless, /returned more than 32 MiB$/],
   [
-    'half a response',
+    'a response that is not HTTP',
+    request => void request.socket.end('\x15\x03\x01'),
+    /did not send an HTTP response/,
+  ],
+  [
+    'a truncated response',
     (request, response) => response.write('["a",', () => request.socket.destroy()),
     /closed the connection$/,
   ],

@@ -3,9 +3,14 @@ import { AgentUnreachableError, LateResponseError } from '../../../cluster/api/e
 import { retryOnAgentTimeout } from './retry-on-timeout.ts'
 
 test.for([
-  ['a slow response does not end a restore (V30)', new LateResponseError(), 2, 'answered'],
-  ['an agent that never answers in time does', new LateResponseError(), 99, 'did not answer in time'],
-  ['so does an agent that is gone', new Error('ECONNREFUSED'), 1, 'no agent is responding'],
+  ['a slow response does not abort a restore (V30)', new LateResponseError(), 2, 'answered'],
+  [
+    'an agent that never responds in time aborts a restore',
+    new LateResponseError(),
+    99,
+    'did not answer in time',
+  ],
+  ['an agent that is down aborts a restore', new Error('ECONNREFUSED'), 1, 'no agent is responding'],
 ] as const)('%s', async ([, cause, failures, result]) => {
   let attempts = 0
   const ask = async () => {

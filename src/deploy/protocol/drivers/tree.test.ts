@@ -65,18 +65,18 @@ test('a tree arrives intact but without setuid bits, and only the changes are se
 
 const link = { type: 'link', content: '/tmp', bytes: 0, mtime: 0 } as const
 test.for<[string, Entry[]]>([
-  ['a path that leaves it', [{ ...link, path: '../x' }]],
-  ['a name that the disk would spell like another', [{ ...link, path: 'x\ud800' }]],
+  ['a path that leads outside it', [{ ...link, path: '../x' }]],
+  ['a name that the file system would treat as another name', [{ ...link, path: 'x\ud800' }]],
   ['an absolute path', [{ ...link, path: '/x' }]],
   [
-    'a path through a link',
+    'a path through a symlink',
     [
       { ...link, path: 'a' },
       { ...link, path: 'a/x' },
     ],
   ],
   [
-    'a folder in place of a link',
+    'a directory in place of a symlink',
     [
       { ...link, path: 'a' },
       { ...link, type: 'folder', path: 'a' },

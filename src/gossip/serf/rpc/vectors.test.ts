@@ -240,7 +240,7 @@ async function replay(name: string, lines: readonly Line[]): Promise<RpcRequest[
 }
 
 for (const { name, lines } of sessions) {
-  test(`our agent answers the recorded connection "${name}" with the recorded bytes`, async () => {
+  test(`our agent responds to the recorded connection "${name}" with the recorded bytes`, async () => {
     await replay(name, lines)
   })
 }

@@ -50,7 +50,7 @@ created by main.main in goroutine 1
 Traceback (most recent call last):
   File "/srv/shop.py", line 2, in <module>
 KeyError: 'a'`,
-  'Python with a message of two lines': `Traceback (most recent call last):
+  'Python with a two-line message': `Traceback (most recent call last):
   File "/srv/shop.py", line 2, in <module>
 psycopg2.OperationalError: connection refused
 Is the server running?`,

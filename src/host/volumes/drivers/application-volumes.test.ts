@@ -62,7 +62,7 @@ function fromPage(text: string): Source {
 describe.for([
   ['is missing', 'rm -r data'],
   ['was replaced by a new directory', 'rm -r data; mkdir data; echo image >data/page'],
-  ['was emptied under a database server', 'rm data/page; mkdir data/empty'],
+  ['was emptied while a database server was using it', 'rm data/page; mkdir data/empty'],
 ] as const)('a volume that %s', ([, lose]) => {
   async function loseVolume() {
     const host = await makeHost()

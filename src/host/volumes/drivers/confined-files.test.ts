@@ -80,8 +80,11 @@ async function leakedBy(chunks: AsyncIterable<Buffer>): Promise<string> {
 
 describe("an application's files", () => {
   test.for([
-    ['an absolute symlink to a directory of root', 'ln -s "$PWD/outside/root-only" data/link'],
-    ["an absolute symlink to a neighbour's directory", 'ln -s "$PWD/outside/neighbour" data/link'],
+    ['an absolute symlink to a directory that root owns', 'ln -s "$PWD/outside/root-only" data/link'],
+    [
+      "an absolute symlink to another application's directory",
+      'ln -s "$PWD/outside/neighbour" data/link',
+    ],
     ['a relative symlink', 'ln -s ../outside/neighbour data/link'],
     [
       'a chain of symlinks with ..',
@@ -264,13 +267,14 @@ describe('a hostile archive', () => {
     'an absolute hard link': outside => tar({ name: 'link', type: 1, link: `${outside}/secret` }),
     'a hard link with ..': () => tar({ name: 'link', type: 1, link: '../outside/neighbour/secret' }),
     'a device node': () => tar({ name: 'null', type: 3 }),
-    'a cut inside a file': () => tar().subarray(0, 1_024),
-    'a cut between two files': () => tar().subarray(0, -1_024),
-    'a cut after a file that ends with zeros': () =>
+    'data that is truncated in the middle of a file': () => tar().subarray(0, 1_024),
+    'data that is truncated between two files': () => tar().subarray(0, -1_024),
+    'data that is truncated after a file that ends with zeros': () =>
       tar({ name: 'log', text: '\0'.repeat(2_048) }).subarray(0, -1_024),
-    'no bytes': () => Buffer.alloc(0),
-    'text instead of tar': () => Buffer.from('DROP TABLE users;\n'.repeat(999)),
-    'text that ends like tar': () => Buffer.from('text'.repeat(256).padEnd(10_240, '\0')),
+    'no data': () => Buffer.alloc(0),
+    'plain text instead of tar data': () => Buffer.from('DROP TABLE users;\n'.repeat(999)),
+    'plain text that ends like a tar archive': () =>
+      Buffer.from('text'.repeat(256).padEnd(10_240, '\0')),
   }
   const REFUSAL = 'cannot unpack the archive'
 

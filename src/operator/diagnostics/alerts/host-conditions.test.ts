@@ -54,19 +54,19 @@ test.for<[string, Partial<ConditionFacts>, Otherwise, string[]]>([
     ['data-host-silent info'],
   ],
   [
-    'a host that stays off raises real alerts (O31)',
+    'a host that stays down raises real alerts (O31)',
     { status: 'left', goneMs: 200_000 },
     { ...LEFT, raised: [DATA] },
     ['host-failed warning', 'data-host-silent warning'],
   ],
   [
-    'a host without applications may stay off',
+    'a host without applications can stay down without an alert',
     { status: 'left', goneMs: 200_000, applications: [] },
     LEFT,
     [],
   ],
   [
-    'a host that fails while it stops has failed',
+    'a host that fails while it is stopping is reported as failed',
     { status: 'failed', goneMs: 1_000 },
     FAILED(1_000),
     ['host-failed warning'],
@@ -84,7 +84,7 @@ test.for<[string, Partial<ConditionFacts>, Otherwise, string[]]>([
     ['volume-lost warning'],
   ],
   [
-    'a slow host is one alert, which says that it is overloaded (O33)',
+    'a slow host raises a single warning, which says that it is overloaded (O33)',
     { condition: 'overloaded' },
     { silent: ['web-2'], raised: [CANNOT_ASK, { code: 'queries-unanswered' }] },
     ['overloaded warning', 'agent-silent info', 'cannot-ask info', 'queries-unanswered info'],
@@ -96,7 +96,7 @@ test.for<[string, Partial<ConditionFacts>, Otherwise, string[]]>([
     ['overloaded warning', 'crashed warning'],
   ],
   [
-    'an overloaded load balancer still reports a host that has failed for good',
+    'an overloaded load balancer still reports a host that has failed permanently',
     { name: 'lb-1', condition: 'overloaded' },
     FAILED(90_000),
     ['overloaded warning', 'host-failed warning'],

@@ -181,21 +181,21 @@ test.each<[string, Cluster]>([
   ['a host runs no replica', { a: { serving: 5 }, b: { serving: 0 } }],
   ['a replica starts slowly', { b: { serving: 0, starting: 2 }, facts: { services: [STARTING] } }],
   [
-    'the balancer takes a new replica in',
+    'the load balancer is putting a new replica into rotation',
     {
       b: { serving: 1, starting: 1 },
       facts: { servers: [{ ...SERVER, name: 'b', state: 'entering' }] },
     },
   ],
-  ['a drained host waits for its replacements', { b: { isDrained: true } }],
+  ['a drained host is waiting for its replacement replicas', { b: { isDrained: true } }],
   [
-    'the only host with capacity still pulls its image',
+    'the only host with capacity is still pulling its image',
     { a: without('full'), b: { serving: 0, capacity: 0 } },
   ],
   ['all hosts are full, but no replica is missing', { both: without('full') }],
-  ['the pool sleeps', { both: { min: 0, serving: 0 }, demand: ASLEEP, facts: EMPTY_POOL }],
+  ['the pool is scaled to zero', { both: { min: 0, serving: 0 }, demand: ASLEEP, facts: EMPTY_POOL }],
   [
-    'the pool wakes up',
+    'the pool is scaling up from zero',
     {
       both: { min: 0, serving: 0 },
       b: { starting: 1 },

@@ -4,7 +4,7 @@ import { Gaps } from './gaps.ts'
 
 test.for([
   ['the first agent of a host reports no gap', 0],
-  ['a later agent reports the gap since the last beat of the previous one', 5_000],
+  ["a later agent reports the gap since the previous agent's last heartbeat", 5_000],
 ] as const)('%s, even if a pass runs while it is starting', async ([, previousBeatMs]) => {
   const clock = new VirtualClock()
   clock.advance(60_000)

@@ -30,12 +30,12 @@ const failing = (forMs: number) => ({ failure: { problem: 'it says 401', forMs }
 const rejected = (agoMs: number) => ({ rejected: { records: 2, reason: 'too old', agoMs } })
 
 test.each<[string, Partial<SinkStatus>, string[]]>([
-  ['fails for a moment', { ...failing(20_000), behindBytes: 9, behindMs: 20_000 }, []],
-  ['fails for long', { ...failing(90_000), behindBytes: 9, behindMs: 90_000 }, ['sink-fails']],
+  ['fails briefly', { ...failing(20_000), behindBytes: 9, behindMs: 20_000 }, []],
+  ['keeps failing', { ...failing(90_000), behindBytes: 9, behindMs: 90_000 }, ['sink-fails']],
   ['has never worked', { ...failing(5_000), shippedRecords: 0 }, ['sink-fails']],
   ['is slow', { behindBytes: 9, behindMs: 90_000 }, ['sink-behind']],
   ['rejects records', rejected(0), ['sink-rejects']],
-  ['has rejected records long ago', rejected(4_000_000), []],
+  ['rejected records long ago', rejected(4_000_000), []],
 ])('a log sink that %s raises the expected alerts', (_title, changes, codes) => {
   expect(watchOf([{ ...WELL, ...changes }]).codes()).toEqual(codes)
 })

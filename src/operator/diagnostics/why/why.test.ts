@@ -167,8 +167,8 @@ test('muster why, doctor and status show the same alerts for an unknown pool and
 })
 
 test.each([
-  ['a balancer', sources()],
-  ['a host without a balancer', { ...sources(), balancer: undefined }],
+  ['a load balancer', sources()],
+  ['a host that is not a load balancer', { ...sources(), balancer: undefined }],
 ])('the status of %s stops showing a configuration error once the files are fixed', async (_, host) => {
   let raised: ReturnType<Sources['raised']> = [{ code: 'config-invalid', message: 'a typo' }]
   const fileProblem = async () => {

@@ -85,10 +85,10 @@ test('invalid lines are skipped, logged and left in the file', async () => {
 for (const [what, content] of [
   ['text', '127.0.0.1 localhost\n::1 localhost\n'],
   ['a script', '#!/bin/sh\nexit 0\n'],
-  ['bytes without a line end', '\u0000\u0001\u0002ELF'],
+  ['bytes without a newline', '\u0000\u0001\u0002ELF'],
   ['JSON', '{"clock": 7}'],
 ] as const) {
-  test(`a file of another program (${what}) is moved aside and logged, and the agent starts with an empty snapshot`, async () => {
+  test(`another program's file (${what}) is moved aside and logged, and the agent starts with an empty snapshot`, async () => {
     const path = join(directory(), 's')
     writeFileSync(path, content)
     const { file, snapshot, logged, text } = await opened(path)
