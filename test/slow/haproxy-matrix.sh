@@ -1,18 +1,18 @@
 #!/bin/sh
 # sh test/slow/haproxy-matrix.sh [--template slots|named] [suite…]        (npm run test:slow -- haproxy-matrix)
 #
-# The balancer's tests and the demo's act table on the HAProxy of other Debian releases: 3.0 of Debian 13 (trixie) and 3.2
-# of unstable (sid) unless suites are named; `host` is the first in PATH, such as a 2.8. Each comes in a root of its own, made by
-# debootstrap and kept in node_modules/.cache/haproxy; to have the newest of sid, remove it there. Once it is made, nothing
-# in it is run but HAProxy, on the libraries there: files, addresses and processes are the host's. Needs to be root
-# while a root is missing. Exit code 0: every suite passed its tests, with lost = 0 and doubled = 0.
+# Runs the load balancer's tests and `muster demo --check` with the HAProxy of other Debian releases. By default, these
+# are Debian 13 (trixie, HAProxy 3.0) and unstable (sid, 3.2). The suite `host` uses the first HAProxy in PATH.
+# Each release is installed with debootstrap, which requires root, and is cached in node_modules/.cache/haproxy. Delete it
+# there to get a newer version. Only HAProxy and its libraries are used from it.
+# Exits with status 0 if all tests passed on every release, and no request was lost or executed twice.
 set -eu
 cd "$(dirname "$0")/../.."
 
 say() { printf '%s\n' "muster: $*" >&2; }
 
-# All of it in a process and mount namespace whose end is the end of everything in it, as in alone.sh; the network is the
-# host's, for debootstrap. Tests and demo get a network of their own from alone.sh.
+# Run in a PID and mount namespace, as alone.sh does, so that nothing is left behind. Keep the host's network, because
+# debootstrap needs it. The tests and the demo get a separate network from alone.sh.
 if [ "${MUSTER_MATRIX_INSIDE:-}" = '' ]; then
   MUSTER_MATRIX_INSIDE=$(id -u)
   export MUSTER_MATRIX_INSIDE

@@ -130,7 +130,8 @@ export class Configuring {
   }
 
   /**
-   * Checks that `setReleaseSet` would succeed, without changing anything.
+   * Checks that `setReleaseSet` would succeed, without changing the active configuration. It may write
+   * the placeholder certificate, which HAProxy needs in order to check a configuration.
    * @throws ConfigError, TagsTooLargeError, RefusedError
    */
   async checkReleaseSet(application: string, releaseSet: ReleaseSet): Promise<void> {

@@ -47,8 +47,8 @@ export interface BalancerForDrains {
 export type NamedServerStatus = ServerStatus & NamedServer
 
 /**
- * The shortest time that a pool's last server gets to finish its open requests. It applies even if the
- * pool does not hold new requests while it has no server.
+ * The shortest time that a pool's last server gets to finish its open requests. Normally it gets half
+ * of the pool's `hold.time`, but that setting can be 0.
  */
 const GRACE_PERIOD_MS_MIN = 1_000
 

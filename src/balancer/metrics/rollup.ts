@@ -94,7 +94,9 @@ const TallyJson = z
     return [pool, tally]
   })
 
-/** Returns a schema that parses the output of `serializeRollup`, and accepts at most `sizeMax` tallies. */
+/**
+ * Returns a schema that parses the output of `serializeRollup`, and accepts at most `sizeMax` tallies.
+ */
 export const rollupSchema = (sizeMax: number) =>
   z.tuple([count, count, z.boolean(), z.array(TallyJson).max(sizeMax)]).transform(
     ([atMs, measuredMs, isSampled, pools]): Rollup => ({

@@ -76,12 +76,15 @@ export class ServerTable {
   readonly #probesPlain: (pool: string) => boolean
   readonly #servers = new Map<string, Server>()
   /**
-   * The keys of the servers that were adopted from the previous agent, and that no member or list has
-   * claimed yet.
+   * The keys of the servers that were already in HAProxy when this agent started, and that no member or
+   * server list has announced since.
    */
   readonly #neverClaimedKeys = new Set<string>()
   #adoptedCount = 0
-  /** The clock time by which half of the adopted servers had been claimed, in milliseconds. */
+  /**
+   * When half of the servers that were in HAProxy at startup had been announced again, in milliseconds
+   * on the monotonic clock. Until then, this agent may be cut off from the rest of the cluster.
+   */
   #halfClaimedAtMs: number | undefined
 
   /** @param probesPlain Returns true if this agent probes new `plain` servers in the given pool. */

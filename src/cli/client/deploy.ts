@@ -345,7 +345,10 @@ function printFailure(
   process.exitCode = chooseExitCode((failure as Error).cause ?? failure)
 }
 
-/** The proposed file only has what the repository declares, but many applications describe their setup in a README. */
+/**
+ * The proposed file only has what the repository declares, but many applications describe their setup
+ * in a README.
+ */
 function printFirstDeployAdvice(terminal: Terminal): void {
   const { file, manual } = terminal.wording
   terminal.say(

@@ -239,7 +239,8 @@ async function askForPublicData(
     path => isWithin(root, path) && !path.startsWith('~') && !posix.basename(path).includes('.'),
   )
   if (directories.length === 0) return []
-  // A name such as "uploads" isn't enough to publish a directory by default, because it may hold private documents.
+  // A name such as "uploads" isn't enough to publish a directory by default, because it may hold
+  // private documents.
   const images = examples.filter(path => IMAGE.test(path))
   const likely = directories.filter(
     path => UPLOADS.test(path) && images.some(image => isWithin(path, image)),

@@ -242,7 +242,10 @@ The demo passed. It keeps running with ${CALM_PER_SECOND} GET requests/s until y
     this.#narrator.say('demo', sentence)
   }
 
-  /** Waits for the replicas as `#waitForReplicas` does, and then prints their status as `muster status` would. */
+  /**
+   * Waits for the replicas as `#waitForReplicas` does, and then prints their status as `muster status`
+   * would.
+   */
   async #sayStatus(failureMessage: string, condition: (replicas: Replicas) => boolean): Promise<void> {
     const { report } = await this.#waitForReplicas(failureMessage, condition)
     this.#narrator.say('status', `${report.sentence} ${describeReplicasByHost(report.hosts)}.`)

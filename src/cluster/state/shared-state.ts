@@ -125,8 +125,8 @@ export class SharedState {
 
   /**
    * Exchanges entries with the given nodes immediately, instead of waiting for gossip. Never throws.
-   * @returns The nodes that responded. Each of them has saved this node's entries to disk, and this
-   *   node has saved theirs.
+   * @returns The nodes that responded. Each of them now has this node's entries, and this node has
+   *   theirs. The entries are also on disk, unless saving them failed, which is only logged.
    */
   async syncWith(nodes: readonly string[]): Promise<string[]> {
     const { serf, log } = this.#deps

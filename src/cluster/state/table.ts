@@ -60,8 +60,9 @@ export class Table<T> {
   }
 
   /**
-   * Sets a value on this node immediately, and resolves once it is saved to this node's disk. The other
-   * nodes receive the value shortly afterwards. If this method throws, nothing was changed.
+   * Sets a value on this node immediately, and resolves after writing it to this node's disk. A failed
+   * write is only logged. The other nodes receive the value shortly afterwards. If this method throws,
+   * nothing was changed.
    * @throws RefusedError if the value is invalid or exceeds a limit.
    * @throws KeyNeededError if this node can't send the value to other members.
    */

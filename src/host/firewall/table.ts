@@ -38,9 +38,9 @@ const HAS_SOCKET = 'socket transparent 0'
 const MAY_BE_RESPONSE = 'udp sport < 32768 udp dport != 53'
 
 /**
- * The dynamic sets that the kernel fills. Each set exists for both IPv4 and IPv6, and its key starts
- * with an IP address. Because an application is able to fill these sets, a full set must never cause
- * more packets to be blocked, only fewer.
+ * The dynamic sets, to which the kernel adds entries as packets arrive. Each set exists for both IPv4
+ * and IPv6, and its key starts with an IP address. A malicious application could exhaust a set, so the
+ * rules must never block additional packets when a set is full.
  */
 const SETS = {
   /** The private addresses whose connections were blocked. */

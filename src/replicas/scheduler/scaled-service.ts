@@ -56,8 +56,8 @@ export class ScaledService {
   /** The memory usage of the largest replica at the last measurement. */
   #measuredBytes: number | undefined
   /**
-   * The highest memory usage of a replica that other hosts with serving replicas have announced. Only
-   * set while this host has no measured replica itself.
+   * The size of the largest replica on the other hosts, according to their records. It stands in for
+   * `#measuredBytes` until this host has measured a replica itself.
    */
   #peerReplicaBytes: number | undefined
   readonly #deps: ServiceDeps

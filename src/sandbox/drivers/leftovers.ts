@@ -22,7 +22,10 @@ export async function cleanUpDemo(run: string, directory: string, clock: Clock):
   rmSync(directory, { recursive: true, force: true, maxRetries: 3 })
 }
 
-/** Kills all processes whose `DEMO_MARKER_ENV` environment variable equals `run`, including orphaned ones. */
+/**
+ * Kills all processes whose `DEMO_MARKER_ENV` environment variable equals `run`, including orphaned
+ * ones.
+ */
 export async function killMarked(run: string, clock: Clock): Promise<void> {
   const untilMs = clock.nowMs() + SWEEP_MS_MAX
   for (;;) {

@@ -22,7 +22,9 @@ import {
 } from '../runtime/statistics.ts'
 import type { RuntimeSession } from './runtime-socket.ts'
 
-/** A client's address and a pool, which together form a key in the stick tables of `request-limits.ts`. */
+/**
+ * A client's address and a pool, which together form a key in the stick tables of `request-limits.ts`.
+ */
 export interface PoolClient {
   readonly address: string
   readonly pool: string

@@ -103,7 +103,9 @@ export function countRemainingRequests(
   return new Map(counts)
 }
 
-/** Returns the lines of `show servers state` that `countRemainingRequests` needs for these endpoints. */
+/**
+ * Returns the lines of `show servers state` that `countRemainingRequests` needs for these endpoints.
+ */
 export function filterStatesByEndpoints(
   states: string,
   endpoints: readonly string[],

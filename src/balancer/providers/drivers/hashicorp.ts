@@ -11,7 +11,9 @@ const CA_FILES_MAX = 1_000
 
 type Env = Readonly<Record<string, string | undefined>>
 
-/** Reads the TLS files for Consul or Nomad. A setting in `settings` overrides its environment variable. */
+/**
+ * Reads the TLS files for Consul or Nomad. A setting in `settings` overrides its environment variable.
+ */
 export async function readToolTls(
   tool: 'CONSUL' | 'NOMAD',
   settings: Parameters<typeof readTls>[0],

@@ -229,7 +229,9 @@ export function findDefaultPort({ ports, isOnHostNetwork }: ContainerFacts): num
   return isOnHostNetwork ? undefined : ports[0]
 }
 
-/** Returns the message for a missing port label, with the reason why `findDefaultPort` found no port. */
+/**
+ * Returns the message for a missing port label, with the reason why `findDefaultPort` found no port.
+ */
 export function explainMissingPort({ isOnHostNetwork }: ContainerFacts): string {
   const reason = isOnHostNetwork ? "the container uses the host's network" : 'the image exposes no port'
   return `is required, because ${reason}`

@@ -151,7 +151,9 @@ export class Replacement {
     return replaced
   }
 
-  /** Returns true if there is a pending commit or a staging directory for `completeOrUndo` to clean up. */
+  /**
+   * Returns true if there is a pending commit or a staging directory for `completeOrUndo` to clean up.
+   */
   async hasUnfinishedWork(): Promise<boolean> {
     return (
       this.#volumes.readRecords().commit !== undefined ||

@@ -172,7 +172,7 @@ export interface Facts extends AgentFacts {
   readonly unusedPools?: readonly string[]
   /** The applications on this host that have not completed a deploy yet. */
   readonly undeployed?: readonly string[]
-  /** The display name of each pool that was created from container labels. Use `titleOf` to read it. */
+  /** The display name of each pool that was created from container labels. Use `getPoolTitle` to read it. */
   readonly titles?: ReadonlyMap<string, string>
   /** Undefined if this node is not a load balancer. */
   readonly balancer?: BalancerFacts | undefined

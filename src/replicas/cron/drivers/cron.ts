@@ -74,7 +74,10 @@ interface LocalService {
    */
   run?: { readonly command: CommandRun; readonly sinceMs: number } | undefined
   starting?: Promise<unknown> | undefined
-  /** Caches the last result of `computeNextRunMs`, so that the schedule isn't parsed again on every pass. */
+  /**
+   * Caches the last result of `computeNextRunMs`, so that the schedule isn't parsed again on every
+   * pass.
+   */
   next?: { readonly afterMs: number; readonly ms: number | undefined } | undefined
 }
 
