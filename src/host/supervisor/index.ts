@@ -7,13 +7,17 @@
  * determines what should run, and `steps.ts` determines which service to start or stop next.
  * `service-core.ts` is the state machine of one service. `runtime.ts` is the interface to processes and
  * containers.
+ *
+ * In `drivers/`, `supervisor.ts` is the interface that other modules call. It relies on `instances.ts` to
+ * create and adopt instances, and on `reconciler.ts` to carry out the steps.
  */
 export type { ServiceLogPage, LogQuery } from '../logs/index.ts'
 export { pairs } from './container-schema.ts'
 export { guardHostMemory, watchMemoryLimits } from './drivers/memory-limits.ts'
 export { checkReadiness } from './drivers/readiness.ts'
 export type { CommandRun } from './drivers/command-run.ts'
-export { startSupervisor, type Supervisor } from './drivers/supervisor.ts'
+export { startSupervisor } from './drivers/start.ts'
+export type { Supervisor } from './drivers/supervisor.ts'
 export { KILL_REPORTED_MS, KilledStops } from './killed-stops.ts'
 export { computeGracefulStopSettings, type Urgency } from './grace-period.ts'
 export type { CheckLimit, ReadyAdvice, RunEnd, ServiceReason } from './reason.ts'

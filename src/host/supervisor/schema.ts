@@ -256,7 +256,7 @@ const publicPort = z
   })
   .refine(({ port }) => port <= 65_535, PUBLIC_PORT_RULE)
 
-export const service = settings({
+const serviceKeys = settings({
   command: commandLine
     .optional()
     .describe(
@@ -424,76 +424,25 @@ export const service = settings({
     .describe(
       'The number of replicas in the whole cluster, which are spread over the hosts where this service is configured (see [Autoscaling](../guides/autoscaling.md)). A number such as `3` runs exactly that many replicas. With `min` and `max`, the number follows the traffic. Without `scale`, each of these hosts runs one replica.',
     ),
-}).transform((given, context) => {
-  const report = (key: string[], message: string) => context.issues.push(conflict(key, message))
-  const { tcp, http, fd } = given.ready ?? {}
-  const {
-    environment,
-    image,
-    port,
-    ports = [],
-    public_ports = [],
-    user,
-    command = [],
-    healthcheck,
-  } = given
-  if (image === undefined) {
-    for (const key of Object.keys(containerKeys))
-      if (given[key as keyof typeof given] !== undefined) report([key], 'needs an "image"')
-    if (user !== undefined && !/^[A-Za-z_][^:]*$/.test(user)) report(['user'], 'is not a user name')
-    // Reject names that aren't valid shell identifiers, because a shell would drop those variables.
-    for (const name of Object.keys(given.env))
-      if (!/^[A-Za-z_]\w*$/.test(name))
-        report(['env', name], 'is not a valid environment variable name')
-  } else {
-    for (const key of ['command', 'entrypoint', 'pre_deploy'] as const)
-      if (!hasClosedQuotes(given[key] ?? []))
-        report([key], 'has an unclosed quote, or ends with a backslash')
-    if (port === 'auto')
-      report(
-        ['port'],
-        'with an "image", this must be the port inside the container. Muster always chooses a free host port',
-      )
-    for (const key of ['ignore_sigpipe', 'before'] as const)
-      if (given[key] !== undefined)
-        report([key], 'only applies to processes, and cannot be used with an "image"')
-    if (given.finish !== undefined || fd !== undefined)
-      report([], '"finish" and "ready.fd" only work with a "command" that runs directly on the host')
-    if (given.stop.to === 'all')
-      report(['stop', 'to'], "only a container's main process can receive the stop signal")
-  }
+})
+
+type GivenService = z.output<typeof serviceKeys>
+type ReportProblem = (key: string[], message: string) => void
+
+export const service = serviceKeys.transform((given, context) => {
+  const report: ReportProblem = (key, message) => context.issues.push(conflict(key, message))
+  if (given.image === undefined) reportProcessProblems(given, report)
+  else reportContainerProblems(given, report)
   reportScheduleProblems(given, report)
-  const hasFixedPort =
-    image === undefined ? port !== 'auto' : ports.some(mapping => mapping.outside !== undefined)
-  const { shared: scale, perHost } = splitScale(given.scale)
-  if (scale !== undefined)
-    for (const problem of listScaleProblems({ ...given, scale })) report(['scale'], problem)
-  if (scale !== undefined && mayExitWithoutRestart(given.restart))
-    report(['restart'], 'the replicas of a service with "scale" are always restarted')
-  if (perHost > 1 && hasFixedPort)
-    report(
-      ['scale', 'per_host'],
-      image === undefined ? 'needs `port: auto`' : 'multiple instances cannot share the same host port',
-    )
-  if (given.pool !== undefined && given.port === undefined)
-    report([], '"pool" needs a "port", so that load balancers can reach the service')
-  for (const { port, protocol } of image === undefined ? [] : public_ports)
-    if (!ports.some(mapping => mapping.outside === port && mapping.protocol === protocol))
-      report(['public_ports'], `"ports" does not publish host port ${port}/${protocol}`)
-  if (perHost > 1 && public_ports.length > 0 && !hasFixedPort)
-    report(['public_ports'], 'multiple instances cannot share the same host port')
-  if (given.register !== undefined && given.port === undefined)
-    report([], '"register" needs a "port", so that other systems can reach the service')
+  reportScaleProblems(given, report)
+  reportPortProblems(given, report)
   if ((given.stop.delay ?? 0) > given.stop.drain)
     report(
       ['stop', 'delay'],
       'is longer than stop.drain, which limits the total wait; raise stop.drain as well',
     )
-  if (tcp !== undefined && http !== undefined)
-    report(['ready'], '"tcp" and "http" cannot be used together')
-  const hasPort = typeof tcp === 'number' || (given.ready?.port ?? given.port) !== undefined
-  if (given.ready !== undefined && (fd ?? healthcheck) === undefined && !hasPort)
-    report(['ready'], 'needs a port. Set "ready.port" or the service\'s "port"')
+  reportReadyProblems(given, report)
+  const { environment, command = [] } = given
   const env = { ...environment, ...given.env }
   return { ...given, command, env, ready: given.ready ?? ready.parse({}) }
 })
@@ -504,6 +453,34 @@ export type ServiceSettings = z.output<typeof service>
  * parsed.
  */
 export type WrittenService = z.input<typeof service>
+
+function reportProcessProblems(given: GivenService, report: ReportProblem): void {
+  const { user } = given
+  for (const key of Object.keys(containerKeys))
+    if (given[key as keyof typeof given] !== undefined) report([key], 'needs an "image"')
+  if (user !== undefined && !/^[A-Za-z_][^:]*$/.test(user)) report(['user'], 'is not a user name')
+  // Reject names that aren't valid shell identifiers, because a shell would drop those variables.
+  for (const name of Object.keys(given.env))
+    if (!/^[A-Za-z_]\w*$/.test(name)) report(['env', name], 'is not a valid environment variable name')
+}
+
+function reportContainerProblems(given: GivenService, report: ReportProblem): void {
+  for (const key of ['command', 'entrypoint', 'pre_deploy'] as const)
+    if (!hasClosedQuotes(given[key] ?? []))
+      report([key], 'has an unclosed quote, or ends with a backslash')
+  if (given.port === 'auto')
+    report(
+      ['port'],
+      'with an "image", this must be the port inside the container. Muster always chooses a free host port',
+    )
+  for (const key of ['ignore_sigpipe', 'before'] as const)
+    if (given[key] !== undefined)
+      report([key], 'only applies to processes, and cannot be used with an "image"')
+  if (given.finish !== undefined || given.ready?.fd !== undefined)
+    report([], '"finish" and "ready.fd" only work with a "command" that runs directly on the host')
+  if (given.stop.to === 'all')
+    report(['stop', 'to'], "only a container's main process can receive the stop signal")
+}
 
 /** The settings that only apply to long-running services, and so can't be combined with `schedule`. */
 const LONG_RUNNING_ONLY_KEYS = [
@@ -523,7 +500,7 @@ function reportScheduleProblems(
     readonly schedule?: string | undefined
     readonly restart: Parameters<typeof mayExitWithoutRestart>[0]
   },
-  report: (key: string[], message: string) => void,
+  report: ReportProblem,
 ): void {
   const { schedule, restart } = given
   const refuse = (keys: readonly string[], message: string) => {
@@ -545,6 +522,21 @@ function reportScheduleProblems(
     )
 }
 
+function reportScaleProblems(given: GivenService, report: ReportProblem): void {
+  const { shared: scale, perHost } = splitScale(given.scale)
+  if (scale !== undefined)
+    for (const problem of listScaleProblems({ ...given, scale })) report(['scale'], problem)
+  if (scale !== undefined && mayExitWithoutRestart(given.restart))
+    report(['restart'], 'the replicas of a service with "scale" are always restarted')
+  if (perHost > 1 && usesFixedPort(given))
+    report(
+      ['scale', 'per_host'],
+      given.image === undefined
+        ? 'needs `port: auto`'
+        : 'multiple instances cannot share the same host port',
+    )
+}
+
 function listScaleProblems(given: {
   readonly scale: ServiceScale
   readonly pool?: string | undefined
@@ -562,6 +554,33 @@ function listScaleProblems(given: {
       `a service without a "pool" gets no traffic, so it cannot be autoscaled. Use a fixed number, such as "scale: ${scale.max}"`,
     )
   return problems
+}
+
+function reportPortProblems(given: GivenService, report: ReportProblem): void {
+  const { image, ports = [], public_ports = [] } = given
+  const { perHost } = splitScale(given.scale)
+  if (given.pool !== undefined && given.port === undefined)
+    report([], '"pool" needs a "port", so that load balancers can reach the service')
+  for (const { port, protocol } of image === undefined ? [] : public_ports)
+    if (!ports.some(mapping => mapping.outside === port && mapping.protocol === protocol))
+      report(['public_ports'], `"ports" does not publish host port ${port}/${protocol}`)
+  if (perHost > 1 && public_ports.length > 0 && !usesFixedPort(given))
+    report(['public_ports'], 'multiple instances cannot share the same host port')
+  if (given.register !== undefined && given.port === undefined)
+    report([], '"register" needs a "port", so that other systems can reach the service')
+}
+
+function reportReadyProblems(given: GivenService, report: ReportProblem): void {
+  const { tcp, http, fd } = given.ready ?? {}
+  if (tcp !== undefined && http !== undefined)
+    report(['ready'], '"tcp" and "http" cannot be used together')
+  const hasPort = typeof tcp === 'number' || (given.ready?.port ?? given.port) !== undefined
+  if (given.ready !== undefined && (fd ?? given.healthcheck) === undefined && !hasPort)
+    report(['ready'], 'needs a port. Set "ready.port" or the service\'s "port"')
+}
+
+function usesFixedPort({ image, port, ports = [] }: GivenService): boolean {
+  return image === undefined ? port !== 'auto' : ports.some(mapping => mapping.outside !== undefined)
 }
 
 export { serviceScale, splitScale }
