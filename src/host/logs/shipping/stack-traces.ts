@@ -142,7 +142,7 @@ function classifyNextLine(part: TracePart, text: string, pauseMs: number): Trace
   const isTogether = pauseMs <= MESSAGE_PAUSE_MS_MAX
   const isMessage = () =>
     isTogether && !LOG_RECORD.test(text) && ['none', 'heading'].includes(classifyFirstLine(text))
-  const trace = FRAME.test(text) ? 'frames' : JAVA_CAUSE.test(text) ? 'message' : undefined
+  const trace = classifyTraceLine(text)
   switch (part) {
     case 'none':
       return trace
@@ -150,11 +150,15 @@ function classifyNextLine(part: TracePart, text: string, pauseMs: number): Trace
       if (isTogether && PYTHON.test(text)) return 'python'
       return isTogether && QUALIFIED_ERROR.test(text) ? 'message' : trace
     case 'source':
-      return trace ?? (ERROR.test(text) ? 'message' : isMessage() ? part : undefined)
+      if (trace !== undefined) return trace
+      if (ERROR.test(text)) return 'message'
+      return isMessage() ? part : undefined
     case 'message':
       return trace ?? (isMessage() ? part : undefined)
     case 'frames':
-      return trace ?? (AFTER_FRAME.test(text) ? part : text === '' ? 'end' : undefined)
+      if (trace !== undefined) return trace
+      if (AFTER_FRAME.test(text)) return part
+      return text === '' ? 'end' : undefined
     case 'end':
       return NODE_VERSION.test(text) ? part : undefined
     case 'python':
@@ -163,8 +167,15 @@ function classifyNextLine(part: TracePart, text: string, pauseMs: number): Trace
       if (PYTHON_CHAIN.test(text)) return 'python-chain'
       return text === '' || isMessage() ? part : undefined
     case 'python-chain':
-      return text === '' ? part : PYTHON.test(text) ? 'python' : undefined
+      if (text === '') return part
+      return PYTHON.test(text) ? 'python' : undefined
     case 'go':
       return text === '' || INDENTED.test(text) || GO_LINE.test(text) ? part : undefined
   }
+}
+
+/** Recognizes a stack frame or a Java cause. Returns undefined for any other line. */
+function classifyTraceLine(text: string): TracePart | undefined {
+  if (FRAME.test(text)) return 'frames'
+  return JAVA_CAUSE.test(text) ? 'message' : undefined
 }

@@ -103,9 +103,7 @@ export class AllLogs implements LogSource<LogRecord> {
     this.#busyCount = Math.max(1, busyCount)
     this.#readPositions = positions
     this.#history = history
-    for (const { dataset, lostBytes } of lines)
-      if (lostBytes !== undefined) this.#reportedLostBytes += lostBytes
-      else if (dataset === 'gap') this.#gapsWithoutSize++
+    this.#countGaps(lines)
     return { lines, next: formatPositions(positions), more: busyCount > 0 }
   }
 
@@ -148,6 +146,13 @@ export class AllLogs implements LogSource<LogRecord> {
       lostBytes: this.#reportedLostBytes + sumOf(logs, 'lostBytes'),
       ...(this.#gapsWithoutSize > 0 && { gapsWithoutSize: this.#gapsWithoutSize }),
     }
+  }
+
+  /** Adds the gaps that these records report to the totals of lost data. */
+  #countGaps(lines: readonly LogRecord[]): void {
+    for (const { dataset, lostBytes } of lines)
+      if (lostBytes !== undefined) this.#reportedLostBytes += lostBytes
+      else if (dataset === 'gap') this.#gapsWithoutSize++
   }
 
   #isFullyRead(log: string, file: ReturnType<LogFiles['stat']>, positions: Positions): boolean {
