@@ -175,24 +175,9 @@ export class ServerTable {
         changed.push(server)
         if (isDown && !this.outlierDetection.isBusy(server.key)) server.downs++
       }
-      server.observed = now
-      server.downSinceMs = isDown ? (server.downSinceMs ?? nowMs) : undefined
-      // A new server can be down until its first health check, which doesn't count as an outage.
-      const isOutage =
-        before?.isUp === true || server.lastDownMs !== undefined || server.liveness === 'failed'
-      if (isDown && server.isProven && isOutage) server.lastDownMs = nowMs
-      if (now === undefined) continue
-      if (now.admin !== 'maint') server.checksFail = !now.isUp
-      server.uncheckedAddress = now.isChecked ? undefined : { ip: now.ip, port: now.port }
-      if (isServing(server) && server.wanted.state !== 'ready') server.isProven = true
+      recordObservation(server, now, isDown, nowMs)
     }
-    for (const [pool, servers] of groupBy(failed, server => server.wanted.pool)) {
-      // If half of a pool goes down at once, the likely cause is the network, not the servers.
-      const isNetworkFault =
-        servers.length > 1 && servers.length * 2 >= (inRotationCounts.get(pool) ?? 0)
-      if (!isNetworkFault)
-        for (const { key } of servers) this.outlierDetection.recordFailure(key, nowMs)
-    }
+    this.#recordFailures(failed, inRotationCounts, nowMs)
     return changed
   }
 
@@ -313,6 +298,21 @@ export class ServerTable {
   readmit(pool: string, endpoint: string): void {
     const server = this.get(pool, endpoint)
     if (server?.decision.isDead === true) server.isReadmitted = true
+  }
+
+  /** Reports the servers that have gone down to the outlier detection. */
+  #recordFailures(
+    failed: readonly Server[],
+    inRotationCounts: ReadonlyMap<string, number>,
+    nowMs: number,
+  ): void {
+    for (const [pool, servers] of groupBy(failed, server => server.wanted.pool)) {
+      // If half of a pool goes down at once, the likely cause is the network, not the servers.
+      const isNetworkFault =
+        servers.length > 1 && servers.length * 2 >= (inRotationCounts.get(pool) ?? 0)
+      if (!isNetworkFault)
+        for (const { key } of servers) this.outlierDetection.recordFailure(key, nowMs)
+    }
   }
 
   #updateAnnounced(key: string, wanted: WantedServer, nowMs: number): void {
@@ -464,4 +464,24 @@ function poolMemberKey({ wanted }: Server): string {
 
 function addToCount(counts: Map<string, number>, key: string, change: number): void {
   counts.set(key, (counts.get(key) ?? 0) + change)
+}
+
+/** Stores what HAProxy reports about a server, and updates the server's history of outages. */
+function recordObservation(
+  server: Server,
+  now: ObservedServer | undefined,
+  isDown: boolean,
+  nowMs: number,
+): void {
+  const before = server.observed
+  server.observed = now
+  server.downSinceMs = isDown ? (server.downSinceMs ?? nowMs) : undefined
+  // A new server can be down until its first health check, which doesn't count as an outage.
+  const isOutage =
+    before?.isUp === true || server.lastDownMs !== undefined || server.liveness === 'failed'
+  if (isDown && server.isProven && isOutage) server.lastDownMs = nowMs
+  if (now === undefined) return
+  if (now.admin !== 'maint') server.checksFail = !now.isUp
+  server.uncheckedAddress = now.isChecked ? undefined : { ip: now.ip, port: now.port }
+  if (isServing(server) && server.wanted.state !== 'ready') server.isProven = true
 }
