@@ -678,9 +678,31 @@ function completeFrontend(
   poolNames: string[],
   report: ReportProblem,
 ) {
-  const { bind, tls, routes, redirect_to_https: redirects } = parsed
+  const { routes, redirect_to_https: redirects } = parsed
   const pools = listFrontendPools(parsed)
   const frontendMode = parsed.mode ?? modes.get(pools[0] ?? '') ?? 'http'
+  checkBindAndTls(parsed, report)
+  if (parsed.pool !== null) checkNameExists('pool', ['pool'], parsed.pool, poolNames, report)
+  checkRoutes(routes, poolNames, report)
+  for (const name of new Set(pools)) {
+    const poolMode = modes.get(name) ?? 'http'
+    if (poolMode !== frontendMode)
+      report(['mode'], `is ${frontendMode}, but pool "${name}" has mode ${poolMode}`)
+  }
+  if (frontendMode === 'tcp') {
+    if (parsed.pool === null) report(['pool'], 'is required in TCP mode')
+    if (routes.length > 0) report(['routes'], 'requests cannot be routed by host or path in TCP mode')
+    if (redirects) report(['redirect_to_https'], 'requests cannot be redirected in TCP mode')
+  }
+  const finalRoutes = routes.map(route => ({
+    ...route,
+    path: route.path === ROOT_PATH ? null : route.path,
+  }))
+  return { ...parsed, mode: frontendMode, routes: finalRoutes }
+}
+
+function checkBindAndTls(parsed: ParsedFrontend, report: ReportProblem): void {
+  const { bind, tls, redirect_to_https: redirects } = parsed
   if (bind.length + (tls?.bind.length ?? 0) === 0)
     report(['bind'], 'is required unless "tls" has an address; for example, use ":80"')
   const certificates = (tls?.hosts.length ?? 0) + (tls?.certificates.length ?? 0)
@@ -701,7 +723,13 @@ function completeFrontend(
       ['redirect_to_https'],
       'has nothing to redirect, because this frontend has no "bind" address for plain HTTP',
     )
-  if (parsed.pool !== null) checkNameExists('pool', ['pool'], parsed.pool, poolNames, report)
+}
+
+function checkRoutes(
+  routes: ParsedFrontend['routes'],
+  poolNames: readonly string[],
+  report: ReportProblem,
+): void {
   for (const [index, route] of routes.entries()) {
     const isAnyHost = route.host.length === 0
     if (isAnyHost && route.path === null) report(['routes', index], 'needs a host, a path or both')
@@ -712,21 +740,6 @@ function completeFrontend(
       )
     checkNameExists('pool', ['routes', index, 'pool'], route.pool, poolNames, report)
   }
-  for (const name of new Set(pools)) {
-    const poolMode = modes.get(name) ?? 'http'
-    if (poolMode !== frontendMode)
-      report(['mode'], `is ${frontendMode}, but pool "${name}" has mode ${poolMode}`)
-  }
-  if (frontendMode === 'tcp') {
-    if (parsed.pool === null) report(['pool'], 'is required in TCP mode')
-    if (routes.length > 0) report(['routes'], 'requests cannot be routed by host or path in TCP mode')
-    if (redirects) report(['redirect_to_https'], 'requests cannot be redirected in TCP mode')
-  }
-  const finalRoutes = routes.map(route => ({
-    ...route,
-    path: route.path === ROOT_PATH ? null : route.path,
-  }))
-  return { ...parsed, mode: frontendMode, routes: finalRoutes }
 }
 
 const HOUR_MS = 3_600_000
@@ -751,20 +764,7 @@ function completePool(
     report(['sticky'], '"header" and "cookie" cannot be used together')
   if (tls?.verify === 'none' && tls.ca !== undefined)
     report(['server_tls', 'ca'], 'has no effect with "verify: none"')
-  const { scale, max_connections } = parsed
-  if (scale !== null && scale.min < scale.max && (scale.concurrency ?? max_connections) === null)
-    report(
-      ['scale'],
-      'needs "concurrency", because Muster cannot measure the load on replicas that it does not run. Set it to the number of requests that one replica can handle at a time: workers × threads, or about 3 for an application with an event loop',
-    )
-  const orchestrators = listOrchestrators(parsed.from)
-  if (scale !== null && scale.command === undefined && orchestrators.length !== 1)
-    report(
-      ['scale'],
-      orchestrators.length === 0
-        ? '"command" is missing. You can only omit it if the pool\'s servers come from swarm, nomad or kubernetes, or from consul with nomad_job'
-        : `needs "command", because the pool has several orchestrators: ${orchestrators.join(', ')}`,
-    )
+  checkPoolScale(parsed, report)
   // The default timeout is long in TCP mode, because connections to databases or mail servers are often
   // idle for a long time.
   const serverMs = parsed.timeouts.server ?? (isTcp ? HOUR_MS : 30_000)
@@ -814,4 +814,21 @@ function checkHealthCheck(
     report(['check', 'expect'], 'only applies to a health check with "http"')
   if (interval === 0) report(['check', 'interval'], 'must be longer than 0')
   if (timeout === 0) report(['check', 'timeout'], 'must be longer than 0')
+}
+
+function checkPoolScale(parsed: z.output<typeof pool>, report: ReportProblem): void {
+  const { scale, max_connections } = parsed
+  if (scale !== null && scale.min < scale.max && (scale.concurrency ?? max_connections) === null)
+    report(
+      ['scale'],
+      'needs "concurrency", because Muster cannot measure the load on replicas that it does not run. Set it to the number of requests that one replica can handle at a time: workers × threads, or about 3 for an application with an event loop',
+    )
+  const orchestrators = listOrchestrators(parsed.from)
+  if (scale !== null && scale.command === undefined && orchestrators.length !== 1)
+    report(
+      ['scale'],
+      orchestrators.length === 0
+        ? '"command" is missing. You can only omit it if the pool\'s servers come from swarm, nomad or kubernetes, or from consul with nomad_job'
+        : `needs "command", because the pool has several orchestrators: ${orchestrators.join(', ')}`,
+    )
 }

@@ -273,18 +273,24 @@ function checkBlock(block: Node | undefined, scopes: readonly Names[], path: str
 
 function checkStatement(node: Node, scopes: readonly Names[], path: string): void {
   if (node.type === 'ContentStatement' || node.type === 'CommentStatement') return
+  if (node.type === 'MustacheStatement') checkMustacheStatement(node, scopes, path)
+  else if (node.type === 'BlockStatement') checkBlockStatement(node, scopes, path)
+  else throw errorAt(node, path, 'partials and decorators are not available')
+}
+
+function checkMustacheStatement(node: Node, scopes: readonly Names[], path: string): void {
+  const name = node.path?.original ?? ''
+  const [param] = node.params ?? []
+  // Only helpers take parameters, and all available helpers are block helpers, so parameters are an
+  // error here.
+  if (param !== undefined || (node.hash?.pairs.length ?? 0) > 0)
+    throw errorAt(node, path, `there is no helper ${name}`)
+  if (node.path !== undefined) resolveNames(node.path, scopes, path)
+}
+
+function checkBlockStatement(node: Node, scopes: readonly Names[], path: string): void {
   const name = node.path?.original ?? ''
   const [param, ...others] = node.params ?? []
-  if (node.type === 'MustacheStatement') {
-    // Only helpers take parameters, and all available helpers are block helpers, so parameters are an
-    // error here.
-    if (param !== undefined || (node.hash?.pairs.length ?? 0) > 0)
-      throw errorAt(node, path, `there is no helper ${name}`)
-    if (node.path !== undefined) resolveNames(node.path, scopes, path)
-    return
-  }
-  if (node.type !== 'BlockStatement')
-    throw errorAt(node, path, 'partials and decorators are not available')
   if ((node.program?.blockParams ?? []).length > 0)
     throw errorAt(node, path, 'block parameters (as |…|) are not available')
   const isHelper = BLOCK_HELPERS.has(name) // otherwise it refers to the data, as in {{#pools}}
