@@ -92,6 +92,48 @@ export function admitClaims<T extends BalancerSettings>(
   facts: AdmissionFacts,
 ): Admission<T> {
   const names = new DomainPolicy(configured, facts)
+  const { served, unserved, pools, admitted, refusals } = decideClaims(configured, facts, names)
+  const hosts = [...new Set(served.map(({ host }) => host))]
+  // A refused route on a domain that is being served is exempt from the limit on routes. Without its
+  // 503, a path that should be protected would be served by the domain's other routes.
+  const protectsPath = ({ host }: Route) => hosts.some(name => coversHost(name, host))
+  const claimed = new Set([...hosts, ...unserved.map(({ host }) => host)])
+  // If a served route already covers the remaining paths of a domain, for example through a wildcard,
+  // don't add a catch-all 503 route that would hide it.
+  const hasWildcard = (host: string) =>
+    claimed.has(host) &&
+    served.some(route => (!route.path || route.host !== host) && coversHost(route.host, host))
+  const fallbackHosts = [...claimed, ...facts.formerHosts, ...(configured.labels.hosts ?? [])].filter(
+    host => host !== '*' && !hasWildcard(host) && names.findRefusal(host, facts.self) === undefined,
+  )
+  const sorted = [...served, ...unserved].sort(compareBySpecificity)
+  const routes = [
+    ...served,
+    ...served.flatMap(route => buildExceptionRoutes(route, sorted)),
+    ...unserved.filter(protectsPath),
+    ...unserved.filter(route => !protectsPath(route)).slice(0, ROUTES_MAX),
+    ...fallbackHosts.slice(0, 4 * ROUTES_MAX).map(host => ({ host, path: null, pool: NO_SITE_POOL })),
+  ]
+  const labelPools = [...pools].map(([name, { settings }]) => [name, settings] as const)
+  const unusedPools =
+    fallbackHosts.length + served.length === 0 ? [] : findUnusedDefaultPools(configured, facts)
+  const settings = withRoutes(
+    withNotFound(configured, unusedPools),
+    [...names.buildClosedDomainRoutes(routes), ...routes],
+    labelPools,
+  )
+  const titles = new Map(served.toReversed().map(route => [route.pool ?? '', formatRouteTitle(route)]))
+  const blocked = new Set(unserved.map(toRouteKey))
+  for (const route of served) blocked.delete(toRouteKey(route))
+  return { settings, admitted: [...admitted], hosts, titles, blocked, unusedPools, refusals }
+}
+
+/**
+ * Admits or refuses each route of each claim.
+ * @returns among other things, the routes that get a pool (`served`) and the refused routes that
+ *   respond with 503 (`unserved`)
+ */
+function decideClaims(configured: BalancerSettings, facts: AdmissionFacts, names: DomainPolicy) {
   const owners = new RouteOwners()
   const served: Route[] = []
   const refusedRoutes: { readonly route: Route; readonly replicas: readonly RouteClaim[] }[] = []
@@ -140,7 +182,6 @@ export function admitClaims<T extends BalancerSettings>(
         }
       }
     }
-  const hosts = [...new Set(served.map(({ host }) => host))]
   // Refused routes respond with 503. Drop a refused route for a path if another host has been given
   // that domain in the meantime, so that it can't block part of that host's site.
   const unserved = refusedRoutes
@@ -149,38 +190,7 @@ export function admitClaims<T extends BalancerSettings>(
         !route.path || owners.findConflictingClaim(route, replicas) === undefined,
     )
     .map(({ route }): Route => ({ ...route, pool: NO_SITE_POOL }))
-  // A refused route on a domain that is being served is exempt from the limit on routes. Without its
-  // 503, a path that should be protected would be served by the domain's other routes.
-  const protectsPath = ({ host }: Route) => hosts.some(name => coversHost(name, host))
-  const claimed = new Set([...hosts, ...unserved.map(({ host }) => host)])
-  // If a served route already covers the remaining paths of a domain, for example through a wildcard,
-  // don't add a catch-all 503 route that would hide it.
-  const hasWildcard = (host: string) =>
-    claimed.has(host) &&
-    served.some(route => (!route.path || route.host !== host) && coversHost(route.host, host))
-  const fallbackHosts = [...claimed, ...facts.formerHosts, ...(configured.labels.hosts ?? [])].filter(
-    host => host !== '*' && !hasWildcard(host) && names.findRefusal(host, facts.self) === undefined,
-  )
-  const sorted = [...served, ...unserved].sort(compareBySpecificity)
-  const routes = [
-    ...served,
-    ...served.flatMap(route => buildExceptionRoutes(route, sorted)),
-    ...unserved.filter(protectsPath),
-    ...unserved.filter(route => !protectsPath(route)).slice(0, ROUTES_MAX),
-    ...fallbackHosts.slice(0, 4 * ROUTES_MAX).map(host => ({ host, path: null, pool: NO_SITE_POOL })),
-  ]
-  const labelPools = [...pools].map(([name, { settings }]) => [name, settings] as const)
-  const unusedPools =
-    fallbackHosts.length + served.length === 0 ? [] : findUnusedDefaultPools(configured, facts)
-  const settings = withRoutes(
-    withNotFound(configured, unusedPools),
-    [...names.buildClosedDomainRoutes(routes), ...routes],
-    labelPools,
-  )
-  const titles = new Map(served.toReversed().map(route => [route.pool ?? '', formatRouteTitle(route)]))
-  const blocked = new Set(unserved.map(toRouteKey))
-  for (const route of served) blocked.delete(toRouteKey(route))
-  return { settings, admitted: [...admitted], hosts, titles, blocked, unusedPools, refusals }
+  return { served, unserved, pools, admitted, refusals }
 }
 
 /**

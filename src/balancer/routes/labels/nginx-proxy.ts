@@ -53,31 +53,15 @@ const REFUSED: Readonly<Record<string, string>> = {
  * `VIRTUAL_PROTO`.
  */
 export function parseNginxProxyVariables(container: ContainerFacts): ParsedLabels {
-  const { env, labels, ports, isOnHostNetwork } = container
+  const { env, ports, isOnHostNetwork } = container
   const { VIRTUAL_PORT: portText, VIRTUAL_PROTO: protocol = 'http', VIRTUAL_PATH: prefix = '/' } = env
   const problems: LabelProblem[] = []
   const report = (label: string, problem: string) =>
     void problems.push({ label, problem, isRefusal: true })
-  const rest = [
-    ...Object.keys(labels).filter(name => NGINX_PROXY_NAME.test(name)),
-    ...Object.keys(env).filter(
-      name => env[name] && (NGINX_PROXY_NAME.test(name) || FURTHER_VARIABLES.test(name)),
-    ),
-  ].filter(name => !HANDLED_VARIABLES.test(name))
-  const hosts = new Set<string>()
-  for (const host of splitList(env['VIRTUAL_HOST'] ?? ''))
-    if (host.startsWith('~') || host.endsWith('.*'))
-      report(
-        'VIRTUAL_HOST',
-        `must contain domains such as www.example.org or *.example.org, not ${host}`,
-      )
-    else hosts.add(host)
-  for (const [, host = ''] of (env['VIRTUAL_HOST_MULTIPORTS'] ?? '').matchAll(
-    /([\w-]+(?:\.[\w-]+)+)"?\s*:/g,
-  ))
-    hosts.add(host.toLowerCase())
+  const rest = listUnhandledNames(container)
+  const hosts = parseHosts(env, report)
   const path = prefix === '/' || prefix.startsWith('~') ? undefined : `${prefix}*`
-  const routes = [...hosts].map(host => ({ host, path }))
+  const routes = hosts.map(host => ({ host, path }))
   const refuse = (label: string, problem: string): ParsedLabels => {
     report(label, problem)
     return reportUnknownLabels(
@@ -102,4 +86,34 @@ export function parseNginxProxyVariables(container: ContainerFacts): ParsedLabel
   const sites = routes.map(route => ({ ...route, pool: derivePoolName([route]) }))
   const servers = sites.map(({ pool }) => ({ pool, port, settings }))
   return reportUnknownLabels({ servers, routes: sites, problems }, rest, HARMLESS)
+}
+
+/** Lists the container's nginx-proxy labels and environment variables that Muster doesn't handle. */
+function listUnhandledNames({ env, labels }: ContainerFacts): string[] {
+  return [
+    ...Object.keys(labels).filter(name => NGINX_PROXY_NAME.test(name)),
+    ...Object.keys(env).filter(
+      name => env[name] && (NGINX_PROXY_NAME.test(name) || FURTHER_VARIABLES.test(name)),
+    ),
+  ].filter(name => !HANDLED_VARIABLES.test(name))
+}
+
+/** Returns the domains that the container asks for, and reports unsupported patterns. */
+function parseHosts(
+  env: ContainerFacts['env'],
+  report: (label: string, problem: string) => void,
+): string[] {
+  const hosts = new Set<string>()
+  for (const host of splitList(env['VIRTUAL_HOST'] ?? ''))
+    if (host.startsWith('~') || host.endsWith('.*'))
+      report(
+        'VIRTUAL_HOST',
+        `must contain domains such as www.example.org or *.example.org, not ${host}`,
+      )
+    else hosts.add(host)
+  for (const [, host = ''] of (env['VIRTUAL_HOST_MULTIPORTS'] ?? '').matchAll(
+    /([\w-]+(?:\.[\w-]+)+)"?\s*:/g,
+  ))
+    hosts.add(host.toLowerCase())
+  return [...hosts]
 }
