@@ -56,32 +56,23 @@ export function toServers(entries: readonly Entry[], context: EntryContext) {
  * @returns the server, or a message that says why the entry is invalid
  */
 function toServer(entry: Entry, context: EntryContext): WantedServer | string {
-  const { pool, list, addressOf } = context
+  const { pool, list } = context
   const { port = context.port, weight = 1, state } = entry
   const host = entry.host.toLowerCase()
   const isName = isIP(host) === 0
   if (isName && !HOST_NAME.test(host)) return `has ${quoteLine(host) ?? 'nothing'} as its address`
   if (!Number.isInteger(port) || port < 1 || port > 65535) return `has an invalid port (${port})`
   if (!Number.isSafeInteger(weight) || weight < 0) return `has an invalid weight (${weight})`
-  const found = isName ? addressOf(host) : { ip: host, failure: undefined }
-  if (found.ip === undefined)
-    return `has no address for ${host} (${found.failure ?? 'no response yet'})`
-  const ip = isIP(found.ip) === 4 ? found.ip : canonicalIp(found.ip)
-  if (ip === '0.0.0.0' || ip === '::') return `has ${ip}, which is not the address of a specific host`
-  if (ip === undefined || /^fe[89ab].:|^169\.254\./.test(ip)) return 'has a link-local address'
-  if (isMetadataAddress(ip)) return `has ${ip}, the address of a cloud metadata service`
+  const resolved = resolveHost(host, context)
+  if (typeof resolved === 'string') return resolved
+  const { ip } = resolved
   const shortHost = isName && SERVER_NAME.test(`${host}:${port}`) ? host : ip
-  // Keep the end of a long name, because the last characters are what tells replicas apart.
-  const sanitizedName = entry.name
-    ?.replaceAll(/[^\w.:-]/g, '_')
-    .slice(-58)
-    .replace(/^[^A-Za-z0-9]+/, '')
   const isDraining = state === 'draining' || weight === 0
   const why =
     state === 'draining' ? (entry.why ?? 'says that it is stopping') : 'gives it a weight of 0'
   return {
     pool,
-    name: sanitizedName || `${shortHost}:${port}`,
+    name: sanitizeName(entry.name) || `${shortHost}:${port}`,
     host: shortHost,
     ip,
     port,
@@ -91,6 +82,29 @@ function toServer(entry: Entry, context: EntryContext): WantedServer | string {
     ...(entry.isBackup === true && { isBackup: true }),
     liveness: state === 'lost' && !isDraining ? 'failed' : 'alive',
   }
+}
+
+/**
+ * Resolves an entry's host to an IP address that a server may have.
+ * @returns the address, or a message that says why there is no usable address
+ */
+function resolveHost(host: string, { addressOf }: EntryContext): { readonly ip: string } | string {
+  const found = isIP(host) === 0 ? addressOf(host) : { ip: host, failure: undefined }
+  if (found.ip === undefined)
+    return `has no address for ${host} (${found.failure ?? 'no response yet'})`
+  const ip = isIP(found.ip) === 4 ? found.ip : canonicalIp(found.ip)
+  if (ip === '0.0.0.0' || ip === '::') return `has ${ip}, which is not the address of a specific host`
+  if (ip === undefined || /^fe[89ab].:|^169\.254\./.test(ip)) return 'has a link-local address'
+  if (isMetadataAddress(ip)) return `has ${ip}, the address of a cloud metadata service`
+  return { ip }
+}
+
+function sanitizeName(name: string | undefined): string | undefined {
+  // Keep the end of a long name, because the last characters are what tells replicas apart.
+  return name
+    ?.replaceAll(/[^\w.:-]/g, '_')
+    .slice(-58)
+    .replace(/^[^A-Za-z0-9]+/, '')
 }
 
 function rankByState({ state, liveness }: WantedServer): number {
