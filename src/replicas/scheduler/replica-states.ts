@@ -117,9 +117,7 @@ export class ReplicaStates {
     }
     const ready = this.#ready.get(instance.id) ?? this.#trackReadyInstance(instance.id, status)
     ready.downSinceMs = isDown(status) ? (ready.downSinceMs ?? clock.nowMs()) : undefined
-    const unusedSinceMs = ready.isInRotation ? ready.downSinceMs : ready.sinceMs
-    const limitMs = UNREACHABLE_MS + PER_NEW_REPLICA.patienceMs * this.#otherNewCount
-    if (unusedSinceMs !== undefined && clock.nowMs() - unusedSinceMs >= limitMs) {
+    if (this.#isUnusedForTooLong(ready)) {
       this.isUnreachable = true
       return 'failed'
     }
@@ -129,6 +127,13 @@ export class ReplicaStates {
     if (keepsFailing && hasCrashed && clock.wallMs() - since < spec.restart.stable) return 'failed'
     if (ready.isInRotation) return 'serving'
     return hasServed ? 'restarting' : 'starting'
+  }
+
+  /** Returns true if a ready instance has been down, or has not entered rotation, for too long. */
+  #isUnusedForTooLong(ready: ReadyInstance): boolean {
+    const unusedSinceMs = ready.isInRotation ? ready.downSinceMs : ready.sinceMs
+    const limitMs = UNREACHABLE_MS + PER_NEW_REPLICA.patienceMs * this.#otherNewCount
+    return unusedSinceMs !== undefined && this.#deps.clock.nowMs() - unusedSinceMs >= limitMs
   }
 
   #trackReadyInstance(id: string, status: ServiceStatus): ReadyInstance {
