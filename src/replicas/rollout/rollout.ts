@@ -28,48 +28,19 @@ interface RolloutDeps {
   readonly isTried: boolean
 }
 
+type BuildReport = (why: Rollout, more?: Partial<RolloutReport>) => RolloutReport
+
 /** Returns the progress of replacing a service's old instances on this host. Changes nothing. */
 export async function buildRolloutReport(name: string, deps: RolloutDeps): Promise<RolloutReport> {
   const successor = deps.instances.find(({ difference }) => difference === undefined)
-  const report = (why: Rollout, more: Partial<RolloutReport> = {}): RolloutReport => {
+  const report: BuildReport = (why, more = {}) => {
     const state = why.code === 'rollout-done' ? 'done' : 'running'
     return { service: name, state, sentence: toSentence(why), why, output: [], ...more }
   }
-  if (successor === undefined) {
-    const { alert, instances } = deps
-    if (alert?.code === 'budget-waits') return report(alert)
-    const isStopping = instances.some(({ state }) => state === 'stopping')
-    const problem = instances.find(old => old.successorProblem !== undefined)?.successorProblem
-    if (problem !== undefined) return report({ code: 'rollout-no-image', problem }, { state: 'failed' })
-    const { open = 0, remainingMs = 0, isLast, areTransfers } = deps.course?.waitsFor ?? {}
-    // Round up to 10 seconds, because the command prints a new line whenever the message changes.
-    const atMostMs = Math.ceil(remainingMs / 10_000) * 10_000
-    if (isStopping && areTransfers) return report({ code: 'rollout-transfers', open, atMostMs })
-    if (isStopping && open > 0 && atMostMs > 0)
-      return report({ code: isLast ? 'rollout-long-requests' : 'rollout-draining', open, atMostMs })
-    return report({ code: isStopping ? 'rollout-stopping' : 'rollout-waits' })
-  }
-  const { state, reason, failure, spec, since, lastLines } = successor
-  if (failure !== undefined) {
-    const why = failure.reason
-    return { service: name, state: 'failed', sentence: toSentence(why), why, output: failure.lines }
-  }
-  if (state === 'exited' && reason !== undefined)
-    return {
-      service: name,
-      state: spec.port === undefined ? 'done' : 'failed', // A server must keep running, but a worker may exit.
-      sentence: `is no longer running: ${toSentence(reason)}`,
-      why: reason,
-      output: lastLines,
-    }
-  if (reason?.code === 'probe-failed' && reason.isLasting === true)
-    return {
-      service: name,
-      state: 'failed',
-      sentence: toSentence(reason),
-      why: reason,
-      output: lastLines,
-    }
+  if (successor === undefined) return reportOldInstances(deps, report)
+  const finalReport = reportFailureOrExit(name, successor)
+  if (finalReport !== undefined) return finalReport
+  const { state, reason, spec, since } = successor
   // A service without a port counts as ready as soon as it runs, but it must also survive its startup.
   // Nothing signals when startup is over, so a trial lasts until the restart policy considers the run
   // stable (`restart.stable`).
@@ -94,6 +65,50 @@ export async function buildRolloutReport(name: string, deps: RolloutDeps): Promi
   return report(deps.alert?.code === 'budget-waits' ? deps.alert : { code: 'rollout-waits' })
 }
 
+/** Reports what the old instances are waiting for, while there is no new instance yet. */
+function reportOldInstances(
+  { alert, instances, course }: RolloutDeps,
+  report: BuildReport,
+): RolloutReport {
+  if (alert?.code === 'budget-waits') return report(alert)
+  const isStopping = instances.some(({ state }) => state === 'stopping')
+  const problem = instances.find(old => old.successorProblem !== undefined)?.successorProblem
+  if (problem !== undefined) return report({ code: 'rollout-no-image', problem }, { state: 'failed' })
+  const { open = 0, remainingMs = 0, isLast, areTransfers } = course?.waitsFor ?? {}
+  // Round up to 10 seconds, because the command prints a new line whenever the message changes.
+  const atMostMs = Math.ceil(remainingMs / 10_000) * 10_000
+  if (isStopping && areTransfers) return report({ code: 'rollout-transfers', open, atMostMs })
+  if (isStopping && open > 0 && atMostMs > 0)
+    return report({ code: isLast ? 'rollout-long-requests' : 'rollout-draining', open, atMostMs })
+  return report({ code: isStopping ? 'rollout-stopping' : 'rollout-waits' })
+}
+
+/** Returns the final report if the new instance has failed or exited, and undefined otherwise. */
+function reportFailureOrExit(name: string, successor: ServiceStatus): RolloutReport | undefined {
+  const { state, reason, failure, spec, lastLines } = successor
+  if (failure !== undefined) {
+    const why = failure.reason
+    return { service: name, state: 'failed', sentence: toSentence(why), why, output: failure.lines }
+  }
+  if (state === 'exited' && reason !== undefined)
+    return {
+      service: name,
+      state: spec.port === undefined ? 'done' : 'failed', // A server must keep running, but a worker may exit.
+      sentence: `is no longer running: ${toSentence(reason)}`,
+      why: reason,
+      output: lastLines,
+    }
+  if (reason?.code === 'probe-failed' && reason.isLasting === true)
+    return {
+      service: name,
+      state: 'failed',
+      sentence: toSentence(reason),
+      why: reason,
+      output: lastLines,
+    }
+  return undefined
+}
+
 /**
  * Asks the load balancers whether the new instance is in rotation, and returns the resulting rollout
  * report.
@@ -101,7 +116,7 @@ export async function buildRolloutReport(name: string, deps: RolloutDeps): Promi
 async function reportRotation(
   { endpoint, instance, spec, checkLimit: also }: ServiceStatus,
   { serf, peers, course }: RolloutDeps,
-  report: (why: Rollout, more?: Partial<RolloutReport>) => RolloutReport,
+  report: BuildReport,
 ): Promise<RolloutReport> {
   const balancers = listAliveBalancers(serf)
   if (endpoint === undefined || balancers.length === 0) return report({ code: 'rollout-done', also })
