@@ -405,33 +405,15 @@ function isLostConnection(failure: unknown): boolean {
  */
 async function reportOutcome(
   outcome: Outcome,
-  { id, commit, former, access }: Goal,
+  goal: Goal,
   deployment: Deployment,
   options: DeployOptions,
   terminal: Terminal,
 ) {
-  const { application, fileOption } = terminal.wording
-  const runs = `${application} runs ${releaseText({ release: id, commit })}`
-  const hasRun = former !== undefined && !former.release.startsWith(EMPTY_RELEASE)
-  const before = `${application} ${hasRun ? `runs ${releaseText(former)}` : 'is not running'}`
-  const keepsDatabases =
-    deployment.swapped.length > 0 &&
-    deployment.begun.some(step => step.kind === 'swap' && step.input.offer.databases)
-  const sentences: Record<Outcome, string> = {
-    unchanged: options.remove
-      ? `${application} was already removed`
-      : `${deployment.begun.some(({ kind }) => kind === 'backups') ? 'only the backups have changed' : deployment.begun.some(({ kind }) => kind === 'public-ips') ? 'the release has not changed' : 'nothing to do'}: ${before}`,
-    complete: options.remove
-      ? `${application} was removed. Its data remains on the hosts. To find or delete its volumes: muster volumes${fileOption}`
-      : runs,
-    incomplete: `${runs}, but not on all hosts. To see the release on each host: muster status${fileOption}`,
-    failed: hasRun
-      ? `${before}, ${deployment.swapped.length > 0 ? 'on that data' : 'as before'}${keepsDatabases ? '. Its databases keep their new images and settings, because they may already have accepted writes' : ''}`
-      : before,
-    unknown: `the result of this deploy is unknown. Within a minute, the hosts will automatically settle on the same release. To see which one: muster status${fileOption}`,
-  }
+  const { id, commit, access } = goal
+  const sentence = describeOutcome(outcome, goal, deployment, options, terminal)
   printSwaps(deployment, terminal)
-  terminal.say(sentences[outcome])
+  terminal.say(sentence)
   const isActive = outcome !== 'failed' && outcome !== 'unknown'
   // The previous removal may have been interrupted.
   if (options.remove && outcome === 'unchanged') await deployment.prune()
@@ -439,10 +421,50 @@ async function reportOutcome(
   if (kept?.volumes.length) terminal.say(volumesText(kept))
   const { addresses = [], works = true } =
     isActive && access ? await deployment.visit(access, outcome === 'unchanged') : {}
+  const hasRun = findPreviousRelease(goal) !== undefined
   if (works && hasRun && outcome === 'complete') await deployment.awaitTransfers()
   if (!works || !isActive || outcome === 'incomplete') process.exitCode = EXIT.failed
   const release = releaseNameOf(id)
   return { isActive, data: { outcome, release, commit, addresses, steps: deployment.begun, ...kept } }
+}
+
+function describeOutcome(
+  outcome: Outcome,
+  goal: Goal,
+  { begun, swapped }: Deployment,
+  { remove }: DeployOptions,
+  { wording: { application, fileOption } }: Terminal,
+): string {
+  const previous = findPreviousRelease(goal)
+  const runs = `${application} runs ${releaseText({ release: goal.id, commit: goal.commit })}`
+  const before = `${application} ${previous ? `runs ${releaseText(previous)}` : 'is not running'}`
+  const keepsDatabases =
+    swapped.length > 0 && begun.some(step => step.kind === 'swap' && step.input.offer.databases)
+  const sentences: Record<Outcome, string> = {
+    unchanged: remove
+      ? `${application} was already removed`
+      : `${describeUnchangedRelease(begun)}: ${before}`,
+    complete: remove
+      ? `${application} was removed. Its data remains on the hosts. To find or delete its volumes: muster volumes${fileOption}`
+      : runs,
+    incomplete: `${runs}, but not on all hosts. To see the release on each host: muster status${fileOption}`,
+    failed: previous
+      ? `${before}, ${swapped.length > 0 ? 'on that data' : 'as before'}${keepsDatabases ? '. Its databases keep their new images and settings, because they may already have accepted writes' : ''}`
+      : before,
+    unknown: `the result of this deploy is unknown. Within a minute, the hosts will automatically settle on the same release. To see which one: muster status${fileOption}`,
+  }
+  return sentences[outcome]
+}
+
+function describeUnchangedRelease(steps: readonly Step[]): string {
+  if (steps.some(({ kind }) => kind === 'backups')) return 'only the backups have changed'
+  if (steps.some(({ kind }) => kind === 'public-ips')) return 'the release has not changed'
+  return 'nothing to do'
+}
+
+/** Returns the release that ran before this deploy, or undefined if the application wasn't running. */
+function findPreviousRelease({ former }: Goal): Goal['former'] {
+  return former?.release.startsWith(EMPTY_RELEASE) ? undefined : former
 }
 
 /**

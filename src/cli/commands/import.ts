@@ -119,19 +119,9 @@ export async function runImport(paths: readonly string[], options: ImportOptions
       differences.push(...(await checkWithHaproxy(config, haproxyFiles.sample, original, explain)))
   }
   reportDifferences(differences, options)
-  const shown = Object.entries(files).map(([path, text]) => [
-    path,
-    path === yamlPath ? yamlWithoutSecrets(text, imported) : hideSecrets(text),
-  ])
-  if (resolveOutputFormat(options) === 'json') printJson(Object.fromEntries(shown))
-  else if (options.dryRun === true) for (const [path, text] of shown) print(`# ${path}\n${text}`)
+  printNewFiles(files, yamlPath, imported, options)
   if (options.dryRun === true) return
-  await makeDirectory(directory)
-  for (const [path, text] of Object.entries(files)) {
-    if (existsSync(path)) copyFileSync(path, `${path}.old`)
-    await writeFileAtomic(path, text)
-  }
-  printMessage(`Wrote ${Object.keys(files).join(' and ')}\n`)
+  await writeNewFiles(files, directory)
   const isUnit = directory === '/etc/muster' && existsSync('/run/systemd/system')
   const commands = imported.flatMap(({ stopCommands = [] }) => stopCommands)
   if (isUnit && haproxyFiles)
@@ -140,11 +130,7 @@ export async function runImport(paths: readonly string[], options: ImportOptions
   const restart =
     original === undefined ? 'muster apply' : 'systemctl enable muster; systemctl restart muster'
   commands.push(isNew ? start : restart)
-  const hasServices = imported.some(({ services }) => services !== undefined)
-  if (hasServices && config.balancer === undefined) {
-    const isAlone = config.cluster.join.length === 0
-    printMessage(isAlone ? joinHint(paths) : TEMPLATE_HINT)
-  }
+  printClusterHint(paths, imported, config)
   printMessage(await describeNextSteps(imported, config, commands))
 }
 
@@ -187,6 +173,31 @@ function reportDifferences(
   if (differences.length > 0) printMessage(printableLines(differencesText(differences)))
   const obstacle = findImportBlocker(differences, acceptDifferences === true)
   if (obstacle !== undefined) throw new ImportError(obstacle)
+}
+
+/** Prints the new files without their secrets, if this is a dry run or the output format is JSON. */
+function printNewFiles(
+  files: Files,
+  yamlPath: string,
+  imported: readonly Imported[],
+  options: ImportOptions,
+): void {
+  const shown = Object.entries(files).map(([path, text]) => [
+    path,
+    path === yamlPath ? yamlWithoutSecrets(text, imported) : hideSecrets(text),
+  ])
+  if (resolveOutputFormat(options) === 'json') printJson(Object.fromEntries(shown))
+  else if (options.dryRun === true) for (const [path, text] of shown) print(`# ${path}\n${text}`)
+}
+
+/** Writes the new files, and keeps each file that they replace as `FILE.old`. */
+async function writeNewFiles(files: Files, directory: string): Promise<void> {
+  await makeDirectory(directory)
+  for (const [path, text] of Object.entries(files)) {
+    if (existsSync(path)) copyFileSync(path, `${path}.old`)
+    await writeFileAtomic(path, text)
+  }
+  printMessage(`Wrote ${Object.keys(files).join(' and ')}\n`)
 }
 
 /**
@@ -304,6 +315,18 @@ async function checkWithHaproxy(
   } finally {
     rmSync(directory, { recursive: true })
   }
+}
+
+/** Explains how a load balancer can find the imported services, unless this host is a load balancer. */
+function printClusterHint(
+  paths: readonly string[],
+  imported: readonly Imported[],
+  { cluster, balancer }: AgentConfig,
+): void {
+  const hasServices = imported.some(({ services }) => services !== undefined)
+  if (!hasServices || balancer !== undefined) return
+  const isAlone = cluster.join.length === 0
+  printMessage(isAlone ? joinHint(paths) : TEMPLATE_HINT)
 }
 
 const TEMPLATE_HINT = `If a load balancer already lists this host in its template, first remove that line and run muster apply on the load balancer.

@@ -86,10 +86,7 @@ export async function runLogs(name: string | undefined, options: LogsOptions): P
   const { since, allHosts = false, follow = false } = options
   const grep = checkSearchText(options.grep)
   const sinceMs = since === undefined ? undefined : parseTime('--since', since, nowMs)
-  // Don't limit piped output by default, so that `muster logs | grep` searches all lines.
-  const limitsByDefault = since === undefined && (follow || process.stdout.isTTY)
-  const defaultCount = limitsByDefault ? LINES_DEFAULT : undefined
-  const count = toInteger('number', options.number, 0, LINES_MAX) ?? defaultCount
+  const count = chooseLineCount(options)
   const signal = interruptSignal()
   const socket = resolveSocketPath(options)
   const replica = await findReplica(socket, name)
@@ -124,6 +121,14 @@ export async function runLogs(name: string | undefined, options: LogsOptions): P
 function checkSearchText(text: string | undefined): string | undefined {
   if (text === undefined || (text !== '' && text.length <= SEARCH_LENGTH_MAX)) return text
   throw new UsageError(`the text for --grep must contain 1 to ${SEARCH_LENGTH_MAX} characters`)
+}
+
+/** Returns how many of the existing lines to print, or undefined to print all of them. */
+function chooseLineCount({ number, since, follow = false }: LogsOptions): number | undefined {
+  // Don't limit piped output by default, so that `muster logs | grep` searches all lines.
+  const limitsByDefault = since === undefined && (follow || process.stdout.isTTY)
+  const defaultCount = limitsByDefault ? LINES_DEFAULT : undefined
+  return toInteger('number', number, 0, LINES_MAX) ?? defaultCount
 }
 
 async function explainEmptyResult(
