@@ -43,9 +43,10 @@ export async function checkSiteFromOutside(
   const addresses = listSiteUrls(access, host)
   const isHttps = addresses.some(address => address.startsWith('https:'))
   const lacksCertificate = isHttps && (await awaitCertificates(access, work)) === false
-  const advice = lacksCertificate
+  const cause = lacksCertificate
     ? 'The output above explains why the certificate is missing'
     : `Its domain must resolve to ${host}, and ports ${httpPort} and ${httpsPort} must be open there`
+  const advice = `${cause}. To check again: muster ${isMissingHost ? 'status' : 'deploy'}`
   const untilMs = performance.now() + (awaitsDns && !lacksCertificate ? FAILOVER_WAIT_MS : 0)
   const mustWork = isRepeat || access.areDomainsNew
   let works = true
@@ -54,23 +55,12 @@ export async function checkSiteFromOutside(
     if (failed === undefined) continue
     // Only print a note, because a live site is normally migrated to Muster by deploying first and
     // changing DNS afterwards.
-    if (
-      failed.outcome === 'elsewhere' ||
-      (failed.outcome === 'unclear' && failed.status !== undefined)
-    ) {
-      work.output.say(
-        failed.outcome === 'elsewhere'
-          ? `note: users of ${address} don't reach these hosts yet, because another server answers at ${failed.ip}. When you are ready, point the domain's DNS records (or your CDN's origin) to ${host}`
-          : `note: could not verify that ${address} reaches these hosts: ${failed.result}`,
-      )
+    const note = describeUnverifiedUrl(address, failed, host)
+    if (note !== undefined) {
+      work.output.say(`note: ${note}`)
       continue
     }
-    const problem =
-      failed.status === undefined
-        ? failed.outcome === 'bad' && !lacksCertificate
-          ? `${failed.result}. A server accepted the connection, so the application may be hanging. To see why: muster logs`
-          : `${failed.result}. ${advice}. To check again: muster ${isMissingHost ? 'status' : 'deploy'}`
-        : `it answers ${failed.status === LOOP_STATUS ? `with ${failed.result}` : failed.result}. To see why: muster logs`
+    const problem = describeFailedProbe(failed, lacksCertificate, advice)
     work.output.say(`but ${address} does not work from your machine: ${problem}${fileOption}`)
     if (mustWork) works = false
   }
@@ -153,4 +143,36 @@ async function probeUrl(
     if (failed?.isOurs || performance.now() >= untilMs || signal.aborted) return failed
     output.progress(`waiting for the failover hook to move ${address}`)
   }
+}
+
+/**
+ * Describes a probe that another server answered, or may have answered.
+ * @returns Undefined if the probe shows that the URL doesn't work.
+ */
+function describeUnverifiedUrl(
+  address: string,
+  { outcome, status, ip, result }: SiteProbe,
+  host: string,
+): string | undefined {
+  if (outcome === 'elsewhere')
+    return `users of ${address} don't reach these hosts yet, because another server answers at ${ip}. When you are ready, point the domain's DNS records (or your CDN's origin) to ${host}`
+  if (outcome === 'unclear' && status !== undefined)
+    return `could not verify that ${address} reaches these hosts: ${result}`
+  return undefined
+}
+
+/**
+ * Describes why a URL doesn't work, and what to do next.
+ * @param advice What to tell the operator if the request didn't reach the application.
+ */
+function describeFailedProbe(
+  { outcome, status, result }: SiteProbe,
+  lacksCertificate: boolean,
+  advice: string,
+): string {
+  if (status !== undefined)
+    return `it answers ${status === LOOP_STATUS ? `with ${result}` : result}. To see why: muster logs`
+  if (outcome === 'bad' && !lacksCertificate)
+    return `${result}. A server accepted the connection, so the application may be hanging. To see why: muster logs`
+  return `${result}. ${advice}`
 }

@@ -57,28 +57,7 @@ export function* planBuilds(site: Site, intent: DeployIntent): Findings<Target> 
     application: withCurrentAddresses(site, ports),
     unaddressed: withAddresses(application, ports, () => ''),
   }
-  const buildHosts = listBuildHosts(application, intent.skipped)
-  const trees: Origin['trees'] = {}
-  const steps: Step[] = []
-  for (const [part, needs] of groupBy(
-    listNeededParts(site, withStandbys(addressed.application)),
-    need => need.part,
-  )) {
-    for (const need of needs) {
-      const { tree, step } = planTree(addressed, intent, need, salt)
-      if (step?.kind === 'build' && !buildHosts.includes(step.host))
-        yield { code: 'no-build-host', hosts: labelsOf(need.hosts), kind: need.kind }
-      trees[toTreeKey(need)] = tree
-      if (step) steps.push(step)
-    }
-    const unbuilt = needs.filter(need => trees[toTreeKey(need)]?.endsWith(UNBUILT))
-    if (unbuilt.length > 1)
-      yield {
-        code: 'several-builds',
-        part,
-        kinds: unbuilt.map(({ kind, hosts }) => ({ kind, hosts: labelsOf(hosts) })),
-      }
-  }
+  const { trees, steps } = yield* planTrees(site, addressed, intent, salt)
   const releaseWithSameCode = history.releases.find(
     past => past.isTrusted && past.origin.code === source.digest,
   )
@@ -100,7 +79,62 @@ export function* planBuilds(site: Site, intent: DeployIntent): Findings<Target> 
     yield { code: 'after-loading' }
     return { ...buildTarget(site, name, {}, origin, volumes, others), onlyLoads: true }
   }
-  for (const host of application.downloads ? site.members : [])
+  yield* planBuildSteps(site, steps, origin, volumes)
+  const digests = [
+    ...origin.services.map(({ digest }) => digest),
+    ...Object.values(source.secretDigests),
+    ...Object.entries(origin.downloads ?? {}),
+  ]
+  const name = saltedHash(salt, [origin.code, origin.packages, origin.sections, digests])
+  return buildTarget(site, releaseNameOf(name), source, origin, volumes)
+}
+
+/**
+ * Chooses a tree for each part and kind of host, and returns the steps that create the missing trees.
+ * @param addressed the site, with the databases' addresses filled in
+ */
+function* planTrees(
+  site: Site,
+  addressed: AddressedSite,
+  intent: DeployIntent,
+  salt: string,
+): Findings<{ trees: Origin['trees']; steps: Step[] }> {
+  const buildHosts = listBuildHosts(site.application, intent.skipped)
+  const trees: Origin['trees'] = {}
+  const steps: Step[] = []
+  for (const [part, needs] of groupBy(
+    listNeededParts(site, withStandbys(addressed.application)),
+    need => need.part,
+  )) {
+    for (const need of needs) {
+      const { tree, step } = planTree(addressed, intent, need, salt)
+      if (step?.kind === 'build' && !buildHosts.includes(step.host))
+        yield { code: 'no-build-host', hosts: labelsOf(need.hosts), kind: need.kind }
+      trees[toTreeKey(need)] = tree
+      if (step) steps.push(step)
+    }
+    const unbuilt = needs.filter(need => trees[toTreeKey(need)]?.endsWith(UNBUILT))
+    if (unbuilt.length > 1)
+      yield {
+        code: 'several-builds',
+        part,
+        kinds: unbuilt.map(({ kind, hosts }) => ({ kind, hosts: labelsOf(hosts) })),
+      }
+  }
+  return { trees, steps }
+}
+
+/**
+ * Yields the steps from `planTrees` in order, together with the tools and databases that the builds
+ * need.
+ */
+function* planBuildSteps(
+  site: Site,
+  steps: readonly Step[],
+  origin: Origin,
+  volumes: Volume[],
+): Findings {
+  for (const host of site.application.downloads ? site.members : [])
     if (
       !host.system.packages.includes(MISE) &&
       steps.some(step => step.kind === 'build' && step.host === host.label)
@@ -116,13 +150,6 @@ export function* planBuilds(site: Site, intent: DeployIntent): Findings<Target> 
       }
     } else if (step.kind !== 'take-site') yield step
   yield* steps.filter(({ kind }) => kind === 'take-site')
-  const digests = [
-    ...origin.services.map(({ digest }) => digest),
-    ...Object.values(source.secretDigests),
-    ...Object.entries(origin.downloads ?? {}),
-  ]
-  const name = saltedHash(salt, [origin.code, origin.packages, origin.sections, digests])
-  return buildTarget(site, releaseNameOf(name), source, origin, volumes)
 }
 
 /**

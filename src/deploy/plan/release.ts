@@ -57,16 +57,7 @@ export function* planRelease(site: Site, target: Target): Findings<Goal> {
       },
     }
   }
-  // Databases are only listed when the whole application is removed. A rollback doesn't touch them,
-  // and a deploy asks separately before it stops one.
-  const databases =
-    intent.kind === 'remove'
-      ? []
-      : members.flatMap(({ agent }) => agent.running?.databases ?? []).map(toShortName)
-  const services = [...removed].filter(
-    name =>
-      !databases.includes(name) && !target.origin?.services.some(service => service.name === name),
-  )
+  const services = listRemovedServices(site, target, removed)
   if (services.length > 0 && !target.onlyLoads) yield { code: 'services-removed', services }
   if (intent.kind === 'deploy') yield* planBackups(site, target.volumes)
   if (input !== undefined) {
@@ -75,11 +66,7 @@ export function* planRelease(site: Site, target: Target): Findings<Goal> {
       yield { kind: 'switch', hosts, input: { ...input, skipsPreDeploy: intent.kind === 'restore' } }
     if (intent.kind !== 'remove') yield { code: 'release-works' }
   }
-  // Save each rejected copy of a diverged volume as a snapshot. That isn't needed if a transfer
-  // replaces the copy, because the swap already saves it.
-  for (const { name: volume, host, generation, hasDiverged, isCurrent } of site.volumes)
-    if (hasDiverged && !isCurrent && !findTransfer(site, { name: volume, host, users: [] }))
-      yield { kind: 'keep-copy', host, volume, generation }
+  yield* planKeptCopies(site)
   const access = buildSiteAccess(site, target, awaitsDns)
   return { id: target.id, commit: target.commit, former: findActiveDeploy(members), access }
 }
@@ -103,6 +90,36 @@ function computeRunningRelease(
   const { release } = partOf(host)
   const { running } = host.agent
   return keepsDatabases && origin && running ? withDatabases(release, running) : release
+}
+
+/**
+ * Returns the services to report as removed from the application.
+ * @param removed the services that the release removes from at least one host
+ */
+function listRemovedServices(
+  { intent, members }: Pick<Site, 'intent' | 'members'>,
+  { origin }: Target,
+  removed: ReadonlySet<string>,
+): string[] {
+  // Databases are only listed when the whole application is removed. A rollback doesn't touch them,
+  // and a deploy asks separately before it stops one.
+  const databases =
+    intent.kind === 'remove'
+      ? []
+      : members.flatMap(({ agent }) => agent.running?.databases ?? []).map(toShortName)
+  return [...removed].filter(
+    name => !databases.includes(name) && !origin?.services.some(service => service.name === name),
+  )
+}
+
+/**
+ * Saves each rejected copy of a diverged volume as a snapshot. That isn't needed if a transfer replaces
+ * the copy, because the swap already saves it.
+ */
+function* planKeptCopies(site: Pick<Site, 'volumes' | 'transfers'>): Findings {
+  for (const { name: volume, host, generation, hasDiverged, isCurrent } of site.volumes)
+    if (hasDiverged && !isCurrent && !findTransfer(site, { name: volume, host, users: [] }))
+      yield { kind: 'keep-copy', host, volume, generation }
 }
 
 /**

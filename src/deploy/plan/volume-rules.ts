@@ -186,6 +186,9 @@ function* checkExistingVolumes(
   }
   for (const volume of volumes.filter(({ isCurrent }) => isCurrent)) {
     const use = next.find(each => isSameVolume(each, volume)) ?? { ...volume, users: [] }
+    const dropped = listDroppedPaths(volume, use)
+    const agent = members.find(({ label }) => label === volume.host)?.agent
+    const { isLost, hasFiles } = agent?.found[volume.name] ?? {}
     for (const { service, paths, pgData } of volume.users) {
       const isGone = ![
         ...services.map(({ name }) => name),
@@ -212,28 +215,14 @@ function* checkExistingVolumes(
       const nextUsers = isGone || isTraded ? listNewUsers(use) : sameServiceUsers
       const isAbandoned =
         nextUsers.length === 0 && (!isGone || use.users.length === 0 || instead.length > 0)
-      const linked = use.users.flatMap(user => user.paths)
-      const dropped =
-        volume.name === DATA_DIR && use.users.length > 0
-          ? [...new Set(volume.users.flatMap(user => user.paths))].filter(
-              path => !linked.some(kept => isWithin(kept, path)),
-            )
-          : []
       const isFound = nextUsers.some(
         nextUser => nextUser.pgData === pgData && paths.every(path => nextUser.paths.includes(path)),
       )
       const [nextUser] = nextUsers
-      const { found, written = [] } = members.find(({ label }) => label === volume.host)?.agent ?? {}
-      const { isLost, hasFiles } = found?.[volume.name] ?? {}
       // True if the volume was mounted at the wrong path, and this deploy moves the files from the
       // correct path into it.
       const isCorrected =
-        hasFiles === false &&
-        written.some(
-          each =>
-            serviceOfReplica(each.replica) === service &&
-            each.paths.some(path => nextUser?.paths.some(target => coversWrittenPath(target, path))),
-        )
+        hasFiles === false && coversWrittenFiles(nextUser?.paths ?? [], service, agent)
       if (isAbandoned && isLost)
         yield {
           ...buildVolumeConsent(site, 'volume-lost', volume),
@@ -260,6 +249,30 @@ function* checkExistingVolumes(
       if (use.users.length === 0 || dropped.length > 0) break
     }
   }
+}
+
+/**
+ * Returns the paths in the data directory that the next release no longer links, although it still uses
+ * the volume.
+ */
+function listDroppedPaths(volume: KnownVolume, use: VolumeUse): string[] {
+  if (volume.name !== DATA_DIR || use.users.length === 0) return []
+  const linked = use.users.flatMap(user => user.paths)
+  const previous = new Set(volume.users.flatMap(user => user.paths))
+  return [...previous].filter(path => !linked.some(kept => isWithin(kept, path)))
+}
+
+/** Returns true if one of the mount paths covers files that the service wrote outside its volumes. */
+function coversWrittenFiles(
+  targets: readonly string[],
+  service: string,
+  agent: Member['agent'] | undefined,
+): boolean {
+  return (agent?.written ?? []).some(
+    ({ replica, paths }) =>
+      serviceOfReplica(replica) === service &&
+      paths.some(path => targets.some(target => coversWrittenPath(target, path))),
+  )
 }
 
 /**
