@@ -130,17 +130,15 @@ function LiveParts({ server, pool }: ServerInPool) {
   )
   const service = host && findServerService(host, { server, pool })
   const supervised = service?.isDiscovered ? undefined : service
+  const whyUnsupervised = host && !supervised ? 'Muster did not start this server' : undefined
   const whyNoLog =
     server.member === undefined
       ? 'This server is listed directly in the HAProxy template, so Muster cannot drain or restart it'
-      : (server.unreachable ??
-        error ??
-        (host && !supervised ? 'Muster did not start this server' : undefined))
+      : (server.unreachable ?? error ?? whyUnsupervised)
+  const canDrain = server.member !== undefined && (server.address !== undefined || !server.container)
   return (
     <>
-      {server.member !== undefined && (server.address !== undefined || !server.container) && (
-        <Drain server={server} pool={pool} />
-      )}
+      {canDrain && <Drain server={server} pool={pool} />}
       {node && supervised && (
         <Action
           label="Restart"

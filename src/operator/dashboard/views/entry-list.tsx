@@ -116,21 +116,26 @@ function Row({ entry }: { entry: Entry }) {
           </td>
         </tr>
       )}
-      {newer && !isOpen && (
-        <tr class="remark">
-          <td colSpan={7}>
-            <p>
-              <b class={newer.outcome === 'failed' ? 'look' : ''}>
-                {newer.buildLines ? 'Build' : 'Deploy'}{' '}
-                {newer.outcome === 'unknown' ? 'with an unknown result' : newer.outcome}:
-              </b>{' '}
-              {formatDeployTitle(newer)}{' '}
-              <small class="whole">{formatDeployOrigin(newer, shownMs.value)}</small>
-            </p>
-          </td>
-        </tr>
-      )}
+      {newer && !isOpen && <NewerDeployRow deploy={newer} />}
     </tbody>
+  )
+}
+
+/** Shows a deploy that is newer than the active release, such as one that is running or has failed. */
+function NewerDeployRow({ deploy }: { deploy: ReportDeploy }) {
+  return (
+    <tr class="remark">
+      <td colSpan={7}>
+        <p>
+          <b class={deploy.outcome === 'failed' ? 'look' : ''}>
+            {deploy.buildLines ? 'Build' : 'Deploy'}{' '}
+            {deploy.outcome === 'unknown' ? 'with an unknown result' : deploy.outcome}:
+          </b>{' '}
+          {formatDeployTitle(deploy)}{' '}
+          <small class="whole">{formatDeployOrigin(deploy, shownMs.value)}</small>
+        </p>
+      </td>
+    </tr>
   )
 }
 

@@ -111,36 +111,8 @@ export class Changes {
   }
 
   #toChange(record: EventLogRecord): Omit<Change, 'atMs'> | undefined {
-    const { what, why, who, how } = formatRecordColumns(record as unknown as HistoryRecord)
-    if (record.kind === 'command' && record.actor === NOTIFY)
-      return record.outcome === 'done'
-        ? undefined
-        : { what: 'notify could not send its message', why: how, who: '', isFault: true }
-    if (record.kind === 'command' && record.isRoutine) return undefined
-    // Skip running and complete deploys. A running deploy is listed as a job, and a complete deploy has
-    // a separate record for its release.
-    if (record.kind === 'command' && record.deploy !== undefined) {
-      const { outcome, reason = '' } = record.deploy
-      if (outcome === 'running' || outcome === 'complete') return undefined
-      return {
-        what: `${what} ${outcome === 'failed' ? outcome : 'was cut off'}`,
-        why: reason,
-        who,
-        isFault: true,
-      }
-    }
-    if (record.kind === 'command' && record.settings !== undefined)
-      return { ...settingsText(record), who, isFault: false }
-    if (record.kind === 'command') {
-      const outcome = how === 'done' || how === '-' ? '' : how
-      return {
-        what,
-        why: [why, outcome].filter(Boolean).join('; '),
-        who,
-        isFault: false,
-        isBegun: record.outcome === 'begun',
-      }
-    }
+    if (record.kind === 'command') return toCommandChange(record)
+    const { what, why } = formatRecordColumns(record as unknown as HistoryRecord)
     if (record.kind === 'scale' && record.after !== undefined)
       return { what, why, who: '', isFault: false }
     // List only moves of a virtual IP. If two load balancers or none are active, an alert already
@@ -158,6 +130,36 @@ export class Changes {
     return record.kind === 'alert' && !this.#isResolvedByRollback(record)
       ? toAlertChange(record)
       : undefined
+  }
+}
+
+function toCommandChange(record: RecordOf<'command'>): Omit<Change, 'atMs'> | undefined {
+  const { what, why, who, how } = formatRecordColumns(record as unknown as HistoryRecord)
+  if (record.actor === NOTIFY)
+    return record.outcome === 'done'
+      ? undefined
+      : { what: 'notify could not send its message', why: how, who: '', isFault: true }
+  if (record.isRoutine) return undefined
+  // Skip running and complete deploys. A running deploy is listed as a job, and a complete deploy has
+  // a separate record for its release.
+  if (record.deploy !== undefined) {
+    const { outcome, reason = '' } = record.deploy
+    if (outcome === 'running' || outcome === 'complete') return undefined
+    return {
+      what: `${what} ${outcome === 'failed' ? outcome : 'was cut off'}`,
+      why: reason,
+      who,
+      isFault: true,
+    }
+  }
+  if (record.settings !== undefined) return { ...settingsText(record), who, isFault: false }
+  const outcome = how === 'done' || how === '-' ? '' : how
+  return {
+    what,
+    why: [why, outcome].filter(Boolean).join('; '),
+    who,
+    isFault: false,
+    isBegun: record.outcome === 'begun',
   }
 }
 

@@ -169,16 +169,9 @@ export class Notifier {
     for (const other of notified)
       if (other.atMs > (this.notified?.atMs ?? 0) && other.atMs <= Math.ceil(now.wallMs))
         this.#storeLastMessage(other)
-    // Don't count the time during which this agent was stalled, because it couldn't see whether an
-    // alert was gone.
-    const gapMs = nowMs - (this.#updatedAtMs ?? nowMs)
-    this.#updatedAtMs = nowMs
-    if (gapMs > ALERT_PAUSE_MS_MAX)
-      for (const [id, atMs] of this.#seenAtMs) this.#seenAtMs.set(id, atMs + gapMs)
     const sent = this.#notified?.alerts ?? []
     const faults = alerts.filter(isFault)
-    for (const id of [...faults.map(alert => alert.id), ...unknown])
-      if (this.#seenAtMs.has(id)) this.#seenAtMs.set(id, nowMs)
+    this.#updateSeenTimes([...faults.map(alert => alert.id), ...unknown], nowMs)
     // Start the timer of an inhibited alert together with that of its cause, rather than after the
     // cause ends, because the cause may end before it is reported.
     const unreported = this.#findUnreportedFaults(faults, now)
@@ -277,6 +270,17 @@ export class Notifier {
           known => known === undefined || bySeverity(alert, known) < 0,
         ),
     )
+  }
+
+  /** Records which of the reported alerts are still firing, or were never seen to end. */
+  #updateSeenTimes(ids: readonly string[], nowMs: number): void {
+    // Don't count the time during which this agent was stalled, because it couldn't see whether an
+    // alert was gone.
+    const gapMs = nowMs - (this.#updatedAtMs ?? nowMs)
+    this.#updatedAtMs = nowMs
+    if (gapMs > ALERT_PAUSE_MS_MAX)
+      for (const [id, atMs] of this.#seenAtMs) this.#seenAtMs.set(id, atMs + gapMs)
+    for (const id of ids) if (this.#seenAtMs.has(id)) this.#seenAtMs.set(id, nowMs)
   }
 
   /**

@@ -180,10 +180,7 @@ function buildReportServer(pool: string, about: Case, canAskOthers: boolean): Re
   const shown = fault ?? alerts.find(({ code }) => code === 'drained' || code === 'container-out')
   const isCutOff = member?.status === 'failed' && isPartition(about.facts)
   const state = toReportState(about)
-  const sessions = server?.traffic?.sessions ?? 0
-  const left = sessions > 0 ? `, ${formatCount(sessions, 'request')} left` : ''
-  const off = state === 'drained' && isMemberGone(about) ? ', off' : ''
-  const stateNote = state === 'ready' ? '' : isStarting(about) ? STARTING : `${state}${off || left}`
+  const needsLook = fault !== undefined && !isStarting(about)
   const usual = state === 'ready' ? undefined : stateText(about)
   return {
     id: buildServerId(pool, about),
@@ -192,8 +189,8 @@ function buildReportServer(pool: string, about: Case, canAskOthers: boolean): Re
     container: labeled?.container,
     address: server?.address,
     state,
-    needsLook: fault !== undefined && !isStarting(about),
-    note: fault === undefined || isStarting(about) ? stateNote : fault.code.replaceAll('-', ' '),
+    needsLook,
+    note: needsLook ? fault.code.replaceAll('-', ' ') : buildStateNote(state, about),
     sentence: isCutOff ? unreachableAgentText(about) : shown ? alertText(shown) : usual,
     errorLine: fault?.errorLine,
     isSlow: about.detection?.detector === 'slow server' || undefined,
@@ -202,6 +199,14 @@ function buildReportServer(pool: string, about: Case, canAskOthers: boolean): Re
     isCutOff: isCutOff || undefined,
     unreachable: whyUnreachable(about, canAskOthers),
   }
+}
+
+function buildStateNote(state: ReportServer['state'], about: Case): string {
+  if (state === 'ready') return ''
+  if (isStarting(about)) return STARTING
+  if (state === 'drained' && isMemberGone(about)) return `${state}, off`
+  const sessions = about.server?.traffic?.sessions ?? 0
+  return sessions > 0 ? `${state}, ${formatCount(sessions, 'request')} left` : state
 }
 
 function unreachableAgentText({ name, facts, server }: Case): string {
