@@ -269,21 +269,15 @@ async function convertSettings(
       keysOf('networks.', { ...network, aliases: null }),
     ),
   ]
-  for (const key of [
-    ...unread,
-    ...(collectStrings(links).some(link => link.includes(':')) ? ['links'] : []),
-  ].filter(each => !HANDLED_KEYS.test(each)))
-    if (HARMLESS_KEYS.test(key)) draft.notes.add(`The ${key} setting of ${name} is left out.`)
-    else
-      await draft.warn(
-        `The ${key} setting of ${name} is left out, because Muster has no equivalent. The service may not work without it.`,
-      )
+  if (collectStrings(links).some(link => link.includes(':'))) unread.push('links')
+  await reportUnreadKeys(unread, reading)
   if (listServiceAliases(name, keys).length > 0)
     draft.notes.add(
       `The other services must use the name ${name}, because they can't reach it as ${joinNames([...new Set(listServiceAliases(name, keys))])}.`,
     )
   const secrets = buildSecretsPattern(draft)
-  if (collectStrings([args, labels]).join().search(secrets) !== -1)
+  const hasSecret = (words: unknown) => collectStrings(words).join().search(secrets) !== -1
+  if (hasSecret([args, labels]))
     await draft.warn(
       `Secrets are not passed to the build or labels of ${name}, because anyone with the image could read them.`,
     )
@@ -297,22 +291,9 @@ async function convertSettings(
     )
   // Secrets can only be passed through `env`, so a command that contains one must run in a shell that
   // expands the variable.
-  const lineOf = (words: readonly string[]) =>
-    words
-      .map(
-        word =>
-          word
-            .split(secrets)
-            .map((piece, index) =>
-              index % 2 === 0 ? piece && shellQuote(unescapeDollars(piece)) : `"$${piece}"`,
-            )
-            .join('') || "''",
-      )
-      .join(' ')
-  const hasSecret = (words: unknown) => collectStrings(words).join().search(secrets) !== -1
   const commandOf = (words: string[] | null | undefined) =>
     words && hasSecret(words)
-      ? ['sh', '-c', `exec ${lineOf(words)} "$@"`, 'sh']
+      ? ['sh', '-c', `exec ${toShellLine(words, secrets)} "$@"`, 'sh']
       : words?.map(unescapeDollars)
   for (const [, variable = ''] of collectStrings([command, entrypoint, test]).join().matchAll(secrets))
     env[variable] = `\${${variable}}`
@@ -349,7 +330,9 @@ async function convertSettings(
         ? undefined
         : {
             test:
-              test[0] === 'CMD' && hasSecret(test) ? lineOf(test.slice(1)) : test.map(unescapeDollars),
+              test[0] === 'CMD' && hasSecret(test)
+                ? toShellLine(test.slice(1), secrets)
+                : test.map(unescapeDollars),
             interval,
             timeout,
             retries,
@@ -363,6 +346,25 @@ async function convertSettings(
     stop: (stop_grace_period ?? stop_signal) && { timeout: stop_grace_period, signal: stop_signal },
     scale: replicas > 1 ? { per_host: replicas } : undefined,
   }
+}
+
+async function reportUnreadKeys(
+  unread: readonly string[],
+  { name, draft }: ServiceConversion,
+): Promise<void> {
+  for (const key of unread.filter(each => !HANDLED_KEYS.test(each)))
+    if (HARMLESS_KEYS.test(key)) draft.notes.add(`The ${key} setting of ${name} is left out.`)
+    else
+      await draft.warn(
+        `The ${key} setting of ${name} is left out, because Muster has no equivalent. The service may not work without it.`,
+      )
+}
+
+/** Quotes a command for the shell, so that only its references to secrets are expanded. */
+function toShellLine(words: readonly string[], secrets: RegExp): string {
+  const quotePiece = (piece: string, index: number) =>
+    index % 2 === 0 ? piece && shellQuote(unescapeDollars(piece)) : `"$${piece}"`
+  return words.map(word => word.split(secrets).map(quotePiece).join('') || "''").join(' ')
 }
 
 /** Converts a service's mounts, secrets and configs to the `volumes` and `secrets` settings. */
@@ -431,11 +433,7 @@ async function convertMount(
   const isInRepository = isInside && draft.client.isTracked(source)
   const isFile =
     posix.extname(target) !== '' && !target.endsWith('.d') && project.list(source).length === 0
-  const problem = source.endsWith('.sock')
-    ? 'it could give the service root access to the host'
-    : /\.(db|sqlite3?)$/.test(target)
-      ? 'a volume cannot be a single file. Move the file into a directory, and mount that directory'
-      : isFile && !isInRepository && 'the file is not tracked by git'
+  const problem = findMountProblem(source, target, isFile && !isInRepository)
   if (problem) return draft.warn(`${name} does not get ${source}: ${problem}.`).then(() => [])
   const hasFiles =
     isInRepository &&
@@ -443,12 +441,8 @@ async function convertMount(
       project.list(source).some(file => !/^(\.|readme)/i.test(file)))
   const isSettings = hasFiles && (isReadOnly || isFile || /^\/(etc|docker-entrypoint)/.test(target))
   const isData = /(^|[/_.-])(data|db|uploads?|media|storage|logs?|lib)([/_-]|$)/.test(target)
-  const likely =
-    keys.build && mountsSourceCode(mount, project)
-      ? 'none'
-      : isSettings || (hasFiles && !isData)
-        ? 'code'
-        : 'volume'
+  const likely = isSettings || (hasFiles && !isData) ? 'code' : 'volume'
+  const isInImage = keys.build && mountsSourceCode(mount, project)
   const choices = {
     volume: 'A volume for data, which starts empty and is backed up',
     ...(isInRepository && { code: 'The files from the repository, read-only' }),
@@ -459,18 +453,30 @@ async function convertMount(
     {
       text: `${name} mounts ${source} from your machine, but the service will run on a server. What should ${target} contain on the server?`,
       choices,
-      default: likely,
+      default: isInImage ? 'none' : likely,
     },
     !isInside || (hasFiles ? !isSettings : isReadOnly === true),
   )
-  if (answer === 'code' || answer === 'host')
-    return [`${source}:${target}${answer === 'code' ? ':ro' : mode}`]
-  draft.notes.add(
-    answer === 'none'
-      ? `${name} does not mount ${source}.`
-      : `${source} becomes a volume, which starts empty on the host.`,
-  )
-  return answer === 'none' ? [] : [`${draft.chooseVolumeName(source)}:${target}${mode}`]
+  if (answer === 'code') return [`${source}:${target}:ro`]
+  if (answer === 'host') return [`${source}:${target}${mode}`]
+  if (answer === 'none') {
+    draft.notes.add(`${name} does not mount ${source}.`)
+    return []
+  }
+  draft.notes.add(`${source} becomes a volume, which starts empty on the host.`)
+  return [`${draft.chooseVolumeName(source)}:${target}${mode}`]
+}
+
+/** Returns the reason why a bind mount has to be left out, or undefined if it can be converted. */
+function findMountProblem(
+  source: string,
+  target: string,
+  isUntrackedFile: boolean,
+): string | undefined {
+  if (source.endsWith('.sock')) return 'it could give the service root access to the host'
+  if (/\.(db|sqlite3?)$/.test(target))
+    return 'a volume cannot be a single file. Move the file into a directory, and mount that directory'
+  return isUntrackedFile ? 'the file is not tracked by git' : undefined
 }
 
 /**

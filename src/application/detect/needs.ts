@@ -13,7 +13,7 @@ import {
   hasDatabaseAddress,
   detectDatabaseKind,
 } from './databases.ts'
-import type { Draft } from './draft.ts'
+import type { Draft, Question } from './draft.ts'
 import type { DatabaseKind, Needs, Part } from './plan.ts'
 import type { Project } from './project.ts'
 import {
@@ -77,22 +77,10 @@ export async function resolveNeeds(
   for (const [name, value] of Object.entries(plan.databaseVariables?.(database) ?? {}))
     if (!variables[name]?.isPrivate) variables[name] = { value }
   const lacksAddress = hasServer && !hasDatabaseAddress(variables)
-  const usualNames = 'DB_PASSWORD' in variables ? 'DB_HOST DB_PORT DB_USER DB_NAME' : 'DATABASE_URL'
   const lacksExample =
     Object.keys(declared).length === 0 && libraries.some(name => ENV_READING_LIBRARIES.test(name))
-  const reason = lacksAddress
-    ? `Muster doesn't know which environment variables ${service} uses for the database's address. Enter their names. Muster fills in the values for common names, such as DATABASE_URL or DB_HOST DB_USER DB_PASSWORD DB_NAME. You can add other environment variables too.`
-    : `${lacksExample ? `The repository has no .env.example, so Muster doesn't know whether ${service} needs environment variables, such as a secret key. ` : ''}Which environment variables should Muster add to ${service}? Press Enter for none.`
   const answer = await draft.ask(
-    {
-      text: `${reason} Enter each as NAME=VALUE, or just NAME for a secret, and separate them with spaces.`,
-      default: lacksAddress ? usualNames : '',
-      isAboutVariables: true,
-      check: text =>
-        /^(\s*[A-Za-z_]\w*(=([^\s"'\\]|"[^"\\]*"|'[^']*')*)?(\s|$))*$/.test(text.trimEnd())
-          ? undefined
-          : 'Enter a list such as: DB_HOST JWT_KEY TITLE="My shop"',
-    },
+    buildVariablesQuestion(service, variables, { lacksAddress, lacksExample }),
     lacksAddress || lacksExample,
   )
   const typed: Record<string, string> = {}
@@ -157,6 +145,27 @@ export function readDeclaredVariables(
   }
 }
 
+/** Builds the question that asks for the environment variables that the repository doesn't declare. */
+function buildVariablesQuestion(
+  service: string,
+  variables: Variables,
+  { lacksAddress, lacksExample }: { lacksAddress: boolean; lacksExample: boolean },
+): Question {
+  const usualNames = 'DB_PASSWORD' in variables ? 'DB_HOST DB_PORT DB_USER DB_NAME' : 'DATABASE_URL'
+  const reason = lacksAddress
+    ? `Muster doesn't know which environment variables ${service} uses for the database's address. Enter their names. Muster fills in the values for common names, such as DATABASE_URL or DB_HOST DB_USER DB_PASSWORD DB_NAME. You can add other environment variables too.`
+    : `${lacksExample ? `The repository has no .env.example, so Muster doesn't know whether ${service} needs environment variables, such as a secret key. ` : ''}Which environment variables should Muster add to ${service}? Press Enter for none.`
+  return {
+    text: `${reason} Enter each as NAME=VALUE, or just NAME for a secret, and separate them with spaces.`,
+    default: lacksAddress ? usualNames : '',
+    isAboutVariables: true,
+    check: text =>
+      /^(\s*[A-Za-z_]\w*(=([^\s"'\\]|"[^"\\]*"|'[^']*')*)?(\s|$))*$/.test(text.trimEnd())
+        ? undefined
+        : 'Enter a list such as: DB_HOST JWT_KEY TITLE="My shop"',
+  }
+}
+
 /**
  * Finds the environment variables that hold data locations, and returns their production values and the
  * paths to preserve. A relative path is left unchanged, because the code may join it with other paths.
@@ -175,23 +184,13 @@ function findDataLocations(
     const isFile =
       database === 'file' &&
       (isUrl || /(DB|DATABASE|SQLITE)_(FILE(NAME)?|PATH)$/.test(name) || /\.(db|sqlite3?)$/.test(value))
-    if (
-      /TEST/.test(name) ||
-      !(
-        isFile ||
-        (value.startsWith('/') && /DIR|PATH/.test(name) && /\/data\/?$/.test(value)) ||
-        /(DATA|UPLOADS?|MEDIA|STORAGE|FILES|ATTACHMENTS)_(DIR(ECTORY)?|PATH|FOLDER|ROOT)$/.test(name)
-      )
-    )
-      continue
-    const usual = libraries.includes('prisma')
-      ? 'file:'
-      : libraries.includes('aiosqlite')
-        ? 'sqlite+aiosqlite:///'
-        : 'sqlite:///'
+    const isDirectory =
+      (value.startsWith('/') && /DIR|PATH/.test(name) && /\/data\/?$/.test(value)) ||
+      /(DATA|UPLOADS?|MEDIA|STORAGE|FILES|ATTACHMENTS)_(DIR(ECTORY)?|PATH|FOLDER|ROOT)$/.test(name)
+    if (/TEST/.test(name) || !(isFile || isDirectory)) continue
     const example =
       isUrl && detectDatabaseKind(value) !== 'file'
-        ? `${usual}app.db`
+        ? `${chooseSqliteScheme(libraries)}app.db`
         : value || (isFile ? '/app.db' : '/files')
     const [, scheme = '', path = '', options = ''] =
       /^(sqlite[\w+]*:\/{0,3}|file:|jdbc:(?:sqlite|h2:\w+):)?([^?;]*)(.*)/s.exec(example) ?? []
@@ -202,11 +201,19 @@ function findDataLocations(
     if (isInside || (imageEnv && value !== '' && path.startsWith('/'))) {
       env[name] = escapeDollarSigns(value)
       paths.push(isFile && DATA_NAME.test(posix.dirname(path)) ? posix.dirname(path) : path)
-    } else
-      env[name] =
-        `${scheme}\${DATA_DIR}${isFile || !/DATA|data\/?$/.test(name + value) ? escapeDollarSigns(`/${isFile ? posix.basename(path) : name.toLowerCase()}${options}`) : ''}`
+    } else {
+      const isWholeDirectory = !isFile && /DATA|data\/?$/.test(name + value)
+      const entry = isFile ? posix.basename(path) : name.toLowerCase()
+      const suffix = isWholeDirectory ? '' : escapeDollarSigns(`/${entry}${options}`)
+      env[name] = `${scheme}\${DATA_DIR}${suffix}`
+    }
   }
   return { env, paths }
+}
+
+function chooseSqliteScheme(libraries: readonly string[]): string {
+  if (libraries.includes('prisma')) return 'file:'
+  return libraries.includes('aiosqlite') ? 'sqlite+aiosqlite:///' : 'sqlite:///'
 }
 
 /**

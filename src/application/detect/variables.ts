@@ -152,11 +152,9 @@ export async function buildProductionEnv(
     const { value, isPrivate, isGenerated, isRequired } = variable
     const productionValue = toProductionValue(name, value, draft.site)
     const secret = isSecret(name, value)
-    if (
-      isPrivate &&
-      value !== '' &&
-      (secret || (productionValue === value && /^(?!.*(\$\{|localhost|127\.0\.0\.1)).{12}/.test(value)))
-    ) {
+    const suitsProduction =
+      productionValue === value && /^(?!.*(\$\{|localhost|127\.0\.0\.1)).{12}/.test(value)
+    if (isPrivate && value !== '' && (secret || suitsProduction)) {
       env[name] = draft.secret(name, value)
       draft.notes.add(`The value of ${name} was copied from a file on your machine.`)
     } else if (isGenerated || (secret && INTERNAL_SECRET.test(name)) || draft.hasSecret(name))
@@ -189,13 +187,7 @@ export async function buildProductionEnv(
     draft.notes.add(
       `These environment variables get random values, which you can read and change in .env.muster: ${random.join(', ')}.`,
     )
-  for (const [name, envValue] of Object.entries(env))
-    if (!(name in decided))
-      env[name] = envValue.replace(
-        /\$\$\{(\w+)(?::?-([^}]*))?\}/g,
-        (whole, other: string, fallback?: string) =>
-          (other === name ? undefined : env[other]) ?? fallback ?? whole,
-      )
+  expandReferences(env, decided)
   return env
 }
 
@@ -220,6 +212,22 @@ export async function askValue(name: string, example: string, draft: Draft): Pro
     }),
     draft,
   )
+}
+
+/**
+ * Replaces each reference to another environment variable in `env`, except in the `decided` entries.
+ */
+function expandReferences(
+  env: Record<string, string>,
+  decided: Readonly<Record<string, string>>,
+): void {
+  for (const [name, envValue] of Object.entries(env))
+    if (!(name in decided))
+      env[name] = envValue.replace(
+        /\$\$\{(\w+)(?::?-([^}]*))?\}/g,
+        (whole, other: string, fallback?: string) =>
+          (other === name ? undefined : env[other]) ?? fallback ?? whole,
+      )
 }
 
 /**

@@ -361,22 +361,10 @@ function buildServiceSettings(
     ...(service.data && { stop: { ...given.stop, first: true } }),
   }
   const pool = findPoolName(service)
-  const domains = (service.domains ?? []).map(splitDomain)
-  const checkDomain = domains.find(({ host }) => !host.startsWith('*'))?.host
-  const { ready = {} } = written
-  const hasOwnCheck = (ready.tcp ?? ready.fd ?? written.healthcheck) !== undefined
-  // A service that only serves some paths of a domain has no page at `/` for the default readiness
-  // check to request.
-  const hasPage =
-    ready.http !== undefined || domains.length === 0 || domains.some(({ path }) => path === '')
   const common =
     pool === undefined
       ? written
-      : {
-          ...written,
-          pool: toFullName(application.name, pool),
-          ready: hasOwnCheck || !hasPage ? ready : { http: '/', host: checkDomain, ...ready },
-        }
+      : { ...written, pool: toFullName(application.name, pool), ready: chooseReadinessCheck(service) }
   const resolved = (settings: WrittenService, base: string) =>
     (
       resolvePaths({ services: { settings } }, [FileSchema], base) as {
@@ -424,6 +412,21 @@ function buildServiceSettings(
     { ...common, image, ...lists },
     `${paths.tree(treeOf(chooseSettingsPart(service)))}/files`,
   )
+}
+
+/**
+ * Returns the `ready` setting of a service in a pool. By default, the check requests the page at `/`.
+ */
+function chooseReadinessCheck(service: ApplicationService): WrittenService['ready'] {
+  const domains = (service.domains ?? []).map(splitDomain)
+  const checkDomain = domains.find(({ host }) => !host.startsWith('*'))?.host
+  const { ready = {}, healthcheck } = service.settings
+  const hasOwnCheck = (ready.tcp ?? ready.fd ?? healthcheck) !== undefined
+  // A service that only serves some paths of a domain has no page at `/` for the default readiness
+  // check to request.
+  const hasPage =
+    ready.http !== undefined || domains.length === 0 || domains.some(({ path }) => path === '')
+  return hasOwnCheck || !hasPage ? ready : { http: '/', host: checkDomain, ...ready }
 }
 
 /**

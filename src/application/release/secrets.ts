@@ -241,8 +241,8 @@ function checkService(
   service: ApplicationService,
   report: (key: string, message: string) => void,
 ): void {
-  const { build, assets, hosts, data, publicData, executableData, settings } = service
-  const { image, command, user, port, scale } = settings
+  const { build, assets, hosts, data, settings } = service
+  const { image, command, user, port } = settings
   const server = (['static', 'php'] as const).find(key => service[key] !== undefined)
   if (
     server !== undefined &&
@@ -253,28 +253,7 @@ function checkService(
       'makes Muster start a web server for this service. Remove "command", "image" or the Dockerfile, and use only one of "static" and "php"',
     )
   if (server !== undefined && findPoolName(service) === undefined) report(server, 'needs "domains"')
-  if (data !== undefined && scale !== undefined)
-    report('scale', 'a service with "data" can only have one replica; remove this line')
-  if (
-    data !== undefined &&
-    isContainer(service) &&
-    (data !== true || listWritableVolumes(settings).length === 0)
-  )
-    report('data', 'a container keeps its data in "volumes", such as [data:/app/data]')
-  if (listDataPaths(service).some(path => /^([.~]\/?$|\/)/.test(path)))
-    report('data', 'must list files or directories inside the code directory, not the whole directory')
-  if (publicData !== undefined && server === undefined) report('public_data', 'needs "static" or "php"')
-  if (executableData !== undefined && server !== 'php') report('executable_data', 'needs "php"')
-  for (const [key, paths = []] of Object.entries({
-    public_data: publicData,
-    executable_data: executableData,
-  }))
-    for (const path of paths)
-      if (typeof data !== 'object' || !data.some(directory => isWithin(directory, path)))
-        report(
-          key,
-          `${path} is not listed in this service's "data", and is not inside a path listed there`,
-        )
+  checkDataSettings(service, server, report)
   if (image !== undefined && build !== undefined)
     report('build', '"build" and "image" cannot be used together')
   if (!isContainer(service) && (command ?? server) === undefined)
@@ -297,6 +276,36 @@ function checkService(
     report('domains', 'a service with a "schedule" cannot receive requests')
   if ((isDatabase(service) || data !== undefined) && hosts.length !== 1)
     report('hosts', 'a service that stores data runs on one host; list exactly one host in "hosts"')
+}
+
+function checkDataSettings(
+  service: ApplicationService,
+  server: 'static' | 'php' | undefined,
+  report: (key: string, message: string) => void,
+): void {
+  const { data, publicData, executableData, settings } = service
+  if (data !== undefined && settings.scale !== undefined)
+    report('scale', 'a service with "data" can only have one replica; remove this line')
+  if (
+    data !== undefined &&
+    isContainer(service) &&
+    (data !== true || listWritableVolumes(settings).length === 0)
+  )
+    report('data', 'a container keeps its data in "volumes", such as [data:/app/data]')
+  if (listDataPaths(service).some(path => /^([.~]\/?$|\/)/.test(path)))
+    report('data', 'must list files or directories inside the code directory, not the whole directory')
+  if (publicData !== undefined && server === undefined) report('public_data', 'needs "static" or "php"')
+  if (executableData !== undefined && server !== 'php') report('executable_data', 'needs "php"')
+  for (const [key, paths = []] of Object.entries({
+    public_data: publicData,
+    executable_data: executableData,
+  }))
+    for (const path of paths)
+      if (typeof data !== 'object' || !data.some(directory => isWithin(directory, path)))
+        report(
+          key,
+          `${path} is not listed in this service's "data", and is not inside a path listed there`,
+        )
 }
 
 function checkBackup(
