@@ -35,7 +35,7 @@ afterEach(async () => {
 function surroundings(maps: ReadonlyMap<string, string>) {
   let nowMs = 0
   const asked: string[] = []
-  const attachments = async (references: readonly Reference[]) => {
+  const readLoadedAttachments = async (references: readonly Reference[]) => {
     const comparable = references.filter(({ kind }) => kind !== 'other').map(({ path }) => path)
     asked.push(...comparable)
     const shown = comparable.flatMap(path => {
@@ -53,7 +53,7 @@ function surroundings(maps: ReadonlyMap<string, string>) {
     return planAttachmentChanges(seen.attachments ?? new Map(), seen.wantedAttachments)
   }
   const made = new AttachedFiles(
-    { attachments } as unknown as HaproxyControl,
+    { readLoadedAttachments } as unknown as HaproxyControl,
     { nowMs: () => nowMs } as Clock,
     () => undefined,
   )
