@@ -56,7 +56,7 @@ export async function manyPoolsTable(bench: Bench): Promise<void> {
       times.push(await untilActive(balancer, count, 1))
       await pause(BETWEEN_MS)
     }
-    await balancer.process.end('SIGTERM')
+    await balancer.process.killAndWait('SIGTERM')
     return times
   }
   const alone = await timesWith(1, ['web'])

@@ -35,7 +35,7 @@ export async function proverTable(bench: Bench): Promise<void> {
       if (!isOnTime) break
     }
   } finally {
-    await site.end('SIGKILL')
+    await site.killAndWait('SIGKILL')
   }
 }
 

@@ -33,7 +33,7 @@ export async function rulesTable(bench: Bench): Promise<void> {
   const balancer = tier.balancer({}, {}, undefined, { stats: false, pools: { web: { from } } })
   await pidsOf(balancer)
   const lines = readFileSync(join(balancer.directory, 's/haproxy.cfg'), 'utf8').split('\n')
-  await balancer.process.end('SIGTERM')
+  await balancer.process.killAndWait('SIGTERM')
   /** @returns a function that measures the microseconds for one request */
   const start = async (host: number, leftOut: RegExp) => {
     const moved = (text: string) => text.replaceAll(`${tier.ip(1)}:`, `${tier.ip(host)}:`)

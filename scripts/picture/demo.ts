@@ -24,5 +24,5 @@ try {
   execFileSync(programPath('pngquant'), ['--force', '--nofs', '--output', OUTPUT, '-'], { input })
   console.log(OUTPUT)
 } finally {
-  await demo.end('SIGINT')
+  await demo.killAndWait('SIGINT')
 }

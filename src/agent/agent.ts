@@ -119,7 +119,7 @@ export class Agent {
   stop({ leave }: { readonly leave: boolean }): Promise<void> {
     if (this.#isStopRequested) this.#forceStop.abort()
     this.#isStopRequested = true
-    this.#shutdown ??= this.#shutDown(() => this.#stopInTime({ leave }))
+    this.#shutdown ??= this.#shutDown(() => this.#stopWithinTimeout({ leave }))
     return this.#shutdown
   }
 
@@ -168,7 +168,7 @@ export class Agent {
    * and the services then have a third of it to exit. Anything that is still running at 90% of the
    * limit is killed.
    */
-  async #stopInTime(options: { readonly leave: boolean }): Promise<void> {
+  async #stopWithinTimeout(options: { readonly leave: boolean }): Promise<void> {
     const { clock, supervisor, stopTimeoutMs: maxMs } = this.#parts
     if (maxMs === undefined) return await this.#stopAll(options)
     const endDrains = () =>

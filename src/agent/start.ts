@@ -18,16 +18,16 @@ import { startDiagnostics } from './components/diagnostics.ts'
 import { prepareFirewall, startFirewallUpdates } from './components/firewall.ts'
 import { compactHeapInLargeCluster } from './drivers/compact-heap.ts'
 import {
-  announceConditions,
+  announceHostConditions,
   announceServices,
   createTags,
-  handleEvents,
+  startEventHandlers,
   joinCluster,
   listenForRpc,
   startGossip,
 } from './components/gossip.ts'
 import {
-  claimHost,
+  claimAgentDirectories,
   listenForApiAndDashboard,
   startEventLog,
   superviseServices,
@@ -55,10 +55,10 @@ import {
   manageDrains,
   manageServices,
   replaceOutdatedServices,
-  watchLimits,
+  watchResourceLimits,
 } from './components/services.ts'
-import { prepareShipping } from './components/shipping.ts'
-import { feedTraefik } from './components/traefik.ts'
+import { prepareLogShipping } from './components/shipping.ts'
+import { startTraefikProvider } from './components/traefik.ts'
 
 /**
  * Starts the agent's components, one per line. The order matters, because each component may use the
@@ -77,15 +77,15 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   const host = { ...deps, config, scope, signal, components }
 
   // Components that only involve this host and start before gossip.
-  await claimHost(host)
-  const shipping = await prepareShipping(host)
+  await claimAgentDirectories(host)
+  const shipping = await prepareLogShipping(host)
   const eventLogWriter = await startEventLog(host)
   const dashboard = await listenForApiAndDashboard(host, eventLogWriter)
   await runBalancerPreflight(host)
   const firewall = await prepareFirewall(host)
   const supervisor = await superviseServices(host, eventLogWriter, shipping, firewall)
   const tags = createTags(host, supervisor)
-  const conditions = announceConditions(host, supervisor, tags)
+  const conditions = announceHostConditions(host, supervisor, tags)
   const containers = await discoverLabeledContainers(host, tags)
 
   // Gossip, and the components that make this host a member of the cluster.
@@ -99,13 +99,13 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   const stickTables = await shareStickTables(node, balancing)
   const applications = openApplications(node)
   const addresses = await startVirtualIps(node, balancing, stickTables, applications)
-  await feedTraefik(node, balancing)
+  await startTraefikProvider(node, balancing)
   announceServices(node)
   announceContainers(node, containers)
   reportLostHosts(node, balancing)
   announceAllowedServers(node, balancing)
   const scheduler = await scheduleReplicas(node, overrides, applications)
-  const handlers = handleEvents(node)
+  const handlers = startEventHandlers(node)
 
   // Components that let operators change and inspect the running node.
   const services = manageServices(node, { balancing, containers, scheduler, overrides, applications })
@@ -118,7 +118,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   })
   startFirewallUpdates(node, firewall, configuring)
   registerServices(node, { services, configuring })
-  watchLimits(node)
+  watchResourceLimits(node)
   const drains = manageDrains(node, balancing, addresses)
   addVirtualIpCommands(node, addresses)
   const backups = startBackups(node, applications)

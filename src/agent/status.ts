@@ -44,7 +44,9 @@ export async function buildAgentStatus(deps: StatusDeps): Promise<AgentStatus> {
     ...(await buildBalancerReport(balancing, supervisor, missing)),
     certificates,
   }
-  const scaled = supervisor.wanted('configuration').filter(({ scale }) => scale !== undefined)
+  const scaled = supervisor
+    .configuredServices('configuration')
+    .filter(({ scale }) => scale !== undefined)
   const templates = scaled.length === 0 ? undefined : scaled.map(({ name, pool }) => ({ name, pool }))
   const addresses = sources.addresses()
   const sinks = sources.sinks()
@@ -137,7 +139,7 @@ async function buildBalancerReport(
     lacksAccessLog,
     pools: pools.map(pool => ({
       name: pool.name,
-      title: balancing.titles().get(pool.name),
+      title: balancing.poolTitles().get(pool.name),
       isUnused: balancing.unusedPools().includes(pool.name) || undefined,
       retries: pool.retries,
       waiting: pool.waiting,

@@ -14,7 +14,7 @@ import {
 } from '../cluster/api/index.ts'
 import { startApi } from '../cluster/api/server.ts'
 import { generateKey, printable, printableLines, silentLog, UsageError } from '../base/tools/index.ts'
-import { checkCommand, normalizeLongOptions } from './options/arguments.ts'
+import { assertCommandExists, normalizeLongOptions } from './options/arguments.ts'
 import { runDrain } from './commands/drain.ts'
 import { chooseExitCode } from './output/exit.ts'
 import { runImport, prepareHaproxyTakeover } from './commands/import.ts'
@@ -44,16 +44,16 @@ test('an unknown command is refused, even with --help, and a similar command is 
     ['help', 'drain'],
     ['help', '--help'],
   ])
-    expect(() => checkCommand(args, commands)).not.toThrow()
+    expect(() => assertCommandExists(args, commands)).not.toThrow()
   for (const args of [
     ['hold', '--help'],
     ['help', 'hold'],
     ['hold', 'drain'],
   ])
-    expect(() => checkCommand(args, commands)).toThrow(
+    expect(() => assertCommandExists(args, commands)).toThrow(
       'unknown command "hold"; muster help --all lists all commands',
     )
-  expect(() => checkCommand(['dran'], commands)).toThrow('did you mean "drain"?')
+  expect(() => assertCommandExists(['dran'], commands)).toThrow('did you mean "drain"?')
 })
 
 test('text from other members cannot move the cursor, start a new line or change the text direction', () => {

@@ -1,6 +1,6 @@
 import { CommanderError } from 'commander'
 import { normalizeLongOptions } from './options/arguments.ts'
-import { EXIT, fail } from './output/exit.ts'
+import { EXIT, reportCommandFailure } from './output/exit.ts'
 import { runMuster } from './program.ts'
 
 try {
@@ -10,7 +10,7 @@ try {
     const hasNoArguments = process.argv.length <= 2 // in which case Commander has printed the help
     process.exitCode = error.exitCode === 0 || hasNoArguments ? EXIT.ok : EXIT.usage
   } else {
-    fail(error)
+    reportCommandFailure(error)
     if (process.exitCode === EXIT.unreachable)
       await (await import('./client/wait-for-agent.ts')).printStartAdvice(error)
   }

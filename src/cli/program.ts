@@ -5,7 +5,7 @@
 import { existsSync } from 'node:fs'
 import { Command, type Option, type OptionValues } from 'commander'
 import { VERSION } from '../base/tools/index.ts'
-import { checkCommand, findCommandName } from './options/arguments.ts'
+import { assertCommandExists, findCommandName } from './options/arguments.ts'
 import { type CommandSpec, fileOption, option } from './options/command-spec.ts'
 import { exitOnOutputError, parseFormat } from './output/output.ts'
 
@@ -263,7 +263,7 @@ export const COMMON_COMMANDS: readonly string[] = [
 export async function runMuster(args: readonly string[]): Promise<void> {
   const muster = await buildProgram(name => name === findCommandName(args))
   const names = muster.commands.map(command => command.name())
-  checkCommand(args, names)
+  assertCommandExists(args, names)
   if (findCommandName(args) === undefined && args.includes('--all')) return muster.outputHelp()
   shortenHelp(muster)
   await muster.parseAsync(args, { from: 'user' })

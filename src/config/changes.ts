@@ -2,7 +2,7 @@ import type { PlanReport } from '../cluster/api/index.ts'
 import { hideSecretsInChange } from '../base/tools/index.ts'
 import type { AgentConfig } from './load.ts'
 import { FileSchema } from './schema.ts'
-import { withWrittenDurations } from './schema-walk.ts'
+import { withDurationsAsText } from './schema-walk.ts'
 import { isRecord } from './settings.ts'
 
 const CHANGES_MAX = 256
@@ -12,8 +12,8 @@ const CHANGES_MAX = 256
  * values are masked.
  */
 export function listSettingChanges(oldSettings: object, next: AgentConfig): PlanReport['settings'] {
-  const oldValues = flattenSettings(withWrittenDurations(oldSettings, FileSchema))
-  const newValues = flattenSettings(withWrittenDurations(next.origin.settings, FileSchema))
+  const oldValues = flattenSettings(withDurationsAsText(oldSettings, FileSchema))
+  const newValues = flattenSettings(withDurationsAsText(next.origin.settings, FileSchema))
   const paths = [...new Set([...newValues.keys(), ...oldValues.keys()])]
   return paths
     .map(path => ({ path, from: oldValues.get(path), to: newValues.get(path) }))

@@ -64,7 +64,9 @@ function describeIssue(issue: Issue, path: Path, source: SettingsSource): Omit<C
     return messageWith('is empty; add settings, or delete the key')
   const isSecret = isSecretSetting(path.join('.')) || mayContainSecret(JSON.stringify(value))
   const isQuoted = issue.message.includes('"')
-  return messageWith(isSecret || isQuoted ? issue.message : `${issue.message}, not ${shortJson(value)}`)
+  return messageWith(
+    isSecret || isQuoted ? issue.message : `${issue.message}, not ${toTruncatedJson(value)}`,
+  )
 }
 
 /**
@@ -118,7 +120,7 @@ function formatPath(path: Path): string {
   return path.length === 0 ? 'the file' : path.join('.')
 }
 
-function shortJson(value: unknown): string {
+function toTruncatedJson(value: unknown): string {
   const text = JSON.stringify(value) ?? typeof value
   return text.length > 60 ? `${text.slice(0, 57)}…` : text
 }

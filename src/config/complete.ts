@@ -62,7 +62,7 @@ export function completeSettings(
   // checks.
   const ipFor = ({ image }: { readonly image?: unknown }) =>
     isWildcard(ip) && image === undefined ? '127.0.0.1' : ip
-  for (const handler of settings.event_handlers) checkHandler(handler, report)
+  for (const handler of settings.event_handlers) checkEventHandler(handler, report)
   return {
     ...settings,
     node: {
@@ -268,7 +268,7 @@ function checkDashboardHost(
     )
 }
 
-function checkHandler(handler: string, report: ProblemReporter): void {
+function checkEventHandler(handler: string, report: ProblemReporter): void {
   try {
     parseHandler(handler)
   } catch (error) {

@@ -8,7 +8,7 @@ export { checkAgainstSchema } from './check.ts'
 export type { CompleteBalancerSettings } from './complete.ts'
 export type { HostAccess } from './drivers/host-access.ts'
 export type { ReleaseSets } from './release-sets.ts'
-export { loadLastGood, saveLastGood } from './last-good.ts'
+export { loadLastGoodConfig, saveLastGoodConfig } from './last-good.ts'
 export {
   DEFAULT_FILE,
   type AgentConfig,

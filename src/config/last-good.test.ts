@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { fakeWorld } from '../../test/support/fake-world.ts'
-import { loadLastGood } from './last-good.ts'
+import { loadLastGoodConfig } from './last-good.ts'
 
 const KEY = Buffer.alloc(32, 7).toString('base64')
 
@@ -16,7 +16,7 @@ test('the last good configuration is loaded with the current secrets, and a new 
     files: [{ kind: 'dir', path: '/etc/muster' }],
     env: { MUSTER_CLUSTER_ENCRYPT_FILE: '/run/key' },
   } as const
-  const config = loadLastGood(input, world)
+  const config = loadLastGoodConfig(input, world)
   expect(config?.node.name).toBe('good')
   expect(config?.cluster.encrypt).toBeDefined()
   expect(config?.texts).toMatchObject(copies)

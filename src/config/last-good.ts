@@ -6,10 +6,10 @@ import { type AgentConfig, type ConfigInput, loadConfig } from './load.ts'
 const FILE = 'last-good-files.json'
 
 /**
- * Saves a copy of the active configuration's files, so that `loadLastGood` can fall back to them. Never
+ * Saves a copy of the active configuration's files, so that `loadLastGoodConfig` can fall back to them. Never
  * throws.
  */
-export async function saveLastGood({ state_dir, texts }: AgentConfig, log: Log): Promise<void> {
+export async function saveLastGoodConfig({ state_dir, texts }: AgentConfig, log: Log): Promise<void> {
   try {
     await writeFileAtomic(join(state_dir, FILE), JSON.stringify(texts))
   } catch (failure) {
@@ -18,12 +18,12 @@ export async function saveLastGood({ state_dir, texts }: AgentConfig, log: Log):
 }
 
 /**
- * Loads the last good configuration from the copies that `saveLastGood` saved. This is the fallback
+ * Loads the last good configuration from the copies that `saveLastGoodConfig` saved. This is the fallback
  * when the real files contain an error, so that a mistake in `muster.yaml` doesn't take the host out of
  * service at its next boot.
  * @returns Undefined if there are no copies, or if this version of Muster can't use them.
  */
-export function loadLastGood(
+export function loadLastGoodConfig(
   input: ConfigInput,
   host: HostAccess = systemHostAccess,
 ): AgentConfig | undefined {

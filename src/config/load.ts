@@ -1,7 +1,12 @@
 import { isIPv6 } from 'node:net'
 import { messageOf, findClosestMatch } from '../base/tools/index.ts'
 import { checkAgainstSchema } from './check.ts'
-import { COMMAND_SERVICE, COMMAND_VARIABLES, commandDefaults, buildCommandSource } from './command.ts'
+import {
+  COMMAND_SERVICE,
+  COMMAND_VARIABLES,
+  buildCommandServiceDefaults,
+  buildCommandSource,
+} from './command.ts'
 import { type CompleteSettings, completeSettings } from './complete.ts'
 import { type HostAccess, systemHostAccess } from './drivers/host-access.ts'
 import { type ReleaseSets, readReleaseSets } from './release-sets.ts'
@@ -93,7 +98,7 @@ export function loadConfig(input: ConfigInput, host: HostAccess = systemHostAcce
   const env = withDockerSecrets(input.env ?? {}, host, problems)
   const isLikeSerf = files.length === 0 && command.length === 0
   const defaults = {
-    ...commandDefaults(command, env),
+    ...buildCommandServiceDefaults(command, env),
     ...(input.dirs && { state_dir: input.dirs.state, run_dir: input.dirs.run }),
     // An agent that is started with flags alone behaves like a Serf agent, which has no peer port.
     ...(isLikeSerf && { api: { peer_port: false } }),

@@ -10,7 +10,7 @@ import {
   runsDatabase,
   readSavedReleaseSet,
   computeReleaseSetSettings,
-  splitReleasedKeys,
+  splitReleaseOnlySettings,
 } from '../replicas/applications/index.ts'
 import { applicationPaths } from '../replicas/applications/schema.ts'
 import { findDomainConflicts } from './domain-conflicts.ts'
@@ -132,7 +132,7 @@ function readReleaseSet(
     secrets.push(...(release.origin?.secrets ?? []))
     return release
   })
-  const { settings, released } = splitReleasedKeys(whole)
+  const { settings, released } = splitReleaseOnlySettings(whole)
   const { balancer: pools, ...others } = settings
   const applicationBalancer =
     balancer !== undefined &&

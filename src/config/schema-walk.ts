@@ -6,7 +6,7 @@ import type { Path } from './text-file.ts'
 
 /** Returns the schemas of the value at `path`: one for each type that is allowed there. */
 export function findSchemasAt(schema: z.ZodType, path: readonly PropertyKey[]): z.ZodType[] {
-  let schemas = unwrap(schema)
+  let schemas = unwrapSchema(schema)
   for (const key of path) schemas = schemas.flatMap(parent => findChildSchemas(parent, String(key)))
   return schemas
 }
@@ -17,18 +17,18 @@ const WRAPPERS = [z.ZodOptional, z.ZodNullable, z.ZodPrefault, z.ZodDefault]
  * Removes wrappers such as `optional` and `default` from a schema, and splits a union into its member
  * types.
  */
-function unwrap(schema: unknown): z.ZodType[] {
-  if (schema instanceof z.ZodUnion) return schema.options.flatMap(unwrap)
-  if (schema instanceof z.ZodPipe) return unwrap(schema.in)
+function unwrapSchema(schema: unknown): z.ZodType[] {
+  if (schema instanceof z.ZodUnion) return schema.options.flatMap(unwrapSchema)
+  if (schema instanceof z.ZodPipe) return unwrapSchema(schema.in)
   const isWrapper = WRAPPERS.some(wrapper => schema instanceof wrapper)
-  return isWrapper ? unwrap((schema as z.ZodOptional).unwrap()) : [schema as z.ZodType]
+  return isWrapper ? unwrapSchema((schema as z.ZodOptional).unwrap()) : [schema as z.ZodType]
 }
 
 function findChildSchemas(schema: z.ZodType, key: string): z.ZodType[] {
   if (schema instanceof z.ZodObject)
-    return Object.hasOwn(schema.shape, key) ? unwrap(schema.shape[key]) : []
-  if (schema instanceof z.ZodRecord) return unwrap(schema.valueType)
-  return schema instanceof z.ZodArray ? unwrap(schema.element) : []
+    return Object.hasOwn(schema.shape, key) ? unwrapSchema(schema.shape[key]) : []
+  if (schema instanceof z.ZodRecord) return unwrapSchema(schema.valueType)
+  return schema instanceof z.ZodArray ? unwrapSchema(schema.element) : []
 }
 
 type Change = (value: unknown, schemas: readonly z.ZodType[], at: Path) => unknown
@@ -56,8 +56,8 @@ function mapLeaves(
  * Returns the validated settings with their durations converted from milliseconds back to strings such
  * as `30s`.
  */
-export function withWrittenDurations(settings: object, schema: z.ZodType): object {
-  return mapLeaves(settings, unwrap(schema), (value, schemas) =>
+export function withDurationsAsText(settings: object, schema: z.ZodType): object {
+  return mapLeaves(settings, unwrapSchema(schema), (value, schemas) =>
     typeof value === 'number' && schemas.includes(duration.in) ? formatGoDuration(value) : value,
   ) as object
 }
@@ -74,7 +74,7 @@ export function resolvePaths(
   chooseDirectory: (setting: Path, isSecret: boolean) => string | undefined = () => undefined,
 ): unknown {
   return mapLeaves(value, schemas, (leaf, leafSchemas, setting) =>
-    resolveLeaf(
+    resolveIfPathSetting(
       leaf,
       leafSchemas,
       chooseDirectory(setting, findPathKind(leafSchemas)?.isSecret === true) ?? directory,
@@ -95,9 +95,9 @@ export interface NamedPath {
  */
 export function listSettingPaths(settings: unknown, schema: z.ZodType): NamedPath[] {
   const found: NamedPath[] = []
-  mapLeaves(settings, unwrap(schema), (leaf, schemas, setting) => {
+  mapLeaves(settings, unwrapSchema(schema), (leaf, schemas, setting) => {
     const kind = findPathKind(schemas)
-    if (kind === undefined || !String(resolveLeaf(leaf, schemas, '/')).startsWith('/')) return
+    if (kind === undefined || !String(resolveIfPathSetting(leaf, schemas, '/')).startsWith('/')) return
     const suffixPattern = kind.isPath === true ? /$/ : kind.isPath === 'with-dot' ? /:.*/ : /\s.*/
     found.push({
       setting,
@@ -117,7 +117,7 @@ export function listSettingPrograms(
   schema: z.ZodType,
 ): { setting: string; program: string }[] {
   const found: { setting: string; program: string }[] = []
-  mapLeaves(settings, unwrap(schema), (leaf, schemas, setting) => {
+  mapLeaves(settings, unwrapSchema(schema), (leaf, schemas, setting) => {
     if (findPathKind(schemas)?.isPath === 'command')
       found.push({ setting: setting.join('.'), program: String(leaf).replace(/\s.*/, '') })
   })
@@ -128,7 +128,11 @@ function findPathKind(schemas: readonly z.ZodType[]) {
   return schemas.map(schema => pathSchemas.get(schema)).find(Boolean)
 }
 
-function resolveLeaf(value: unknown, schemas: readonly z.ZodType[], directory: string): unknown {
+function resolveIfPathSetting(
+  value: unknown,
+  schemas: readonly z.ZodType[],
+  directory: string,
+): unknown {
   const kind = findPathKind(schemas)?.isPath
   if (typeof value !== 'string' || kind === undefined) return value
   if (kind === 'with-dot' && !value.startsWith('.')) return value

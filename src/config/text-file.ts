@@ -74,7 +74,7 @@ function parseDocumentText(name: string, text: string): SettingsSource {
   }
   keepVariablesAsWritten(document)
   const value: unknown = document.toJS({ maxAliasCount: ALIASES_MAX }) // also limits nested aliases
-  return { ...EMPTY_SOURCE, value, place: (path, key) => findPlace(document, placeOf, path, key) }
+  return { ...EMPTY_SOURCE, value, place: (path, key) => locateSetting(document, placeOf, path, key) }
 }
 
 /**
@@ -153,7 +153,7 @@ function invalidSource(name: string, message: string): SettingsSource {
 
 type PlaceOf = (start: number, end: number) => Place
 
-function findPlace(document: Document.Parsed, placeOf: PlaceOf, path: Path, wrongKey?: string) {
+function locateSetting(document: Document.Parsed, placeOf: PlaceOf, path: Path, wrongKey?: string) {
   let value: ParsedNode | Node | null = document.contents
   let underlined = value
   for (const step of wrongKey === undefined ? path : [...path, wrongKey]) {

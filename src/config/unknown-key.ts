@@ -16,7 +16,7 @@ const WORD_CHARS_MIN = 3
  */
 export function adviseOnKey(key: string, known: readonly string[]): { hint: string; detail: string } {
   const distinct = [...new Set(known)]
-  const names = findNearKeys(key, distinct).map(name => `"${name}"`)
+  const names = findSimilarKeys(key, distinct).map(name => `"${name}"`)
   return {
     hint: names.length === 0 ? '' : `; did you mean ${names.join(' or ')}?`,
     detail:
@@ -30,7 +30,7 @@ export function adviseOnKey(key: string, known: readonly string[]): { hint: stri
  * Returns the known key that `key` is probably a misspelling of. If there is none, returns the known
  * keys that have the most words in common with `key`.
  */
-function findNearKeys(key: string, known: readonly string[]): string[] {
+function findSimilarKeys(key: string, known: readonly string[]): string[] {
   const misspelled = findClosestMatch(key, known)
   if (misspelled !== undefined) return [misspelled]
   const words = splitIntoWords(key)

@@ -5,7 +5,7 @@
  */
 export { Deployment } from './drivers/deployment.ts'
 export { createDockerReader } from './drivers/docker.ts'
-export { execute, type Outcome, RolledBackError } from './drivers/execute.ts'
+export { executeIntent, type Outcome, RolledBackError } from './drivers/execute.ts'
 export { inspectApplication, surveyCluster } from './drivers/inspect.ts'
 export { checkExportPath, checkImportPath } from './drivers/local-archives.ts'
 export { Session } from './drivers/session.ts'
@@ -19,7 +19,7 @@ export { buildOutsideView, type SiteProbe } from './plan/outside-view.ts'
 export { createPlan } from './plan/plan.ts'
 export {
   DeployRefusedError,
-  isLater,
+  isUndeterminedRemark,
   isRefusal,
   type Note,
   type Refusal,

@@ -41,7 +41,7 @@ export function planInit(options: InitOptions, host: InitHostFacts, newKey: () =
     bind: options.bind ?? host.ips[0] ?? '',
     interface: options.bind === undefined ? host.interfaces?.get(host.ips[0] ?? '') : undefined,
     gossipPort: findFreeGossipPort(host),
-    join: options.join.map(withPort),
+    join: options.join.map(withDefaultGossipPort),
     key: options.key ?? (host.cluster === undefined ? newKey() : undefined),
     balancerKey: options.balancer ? balancerKey : undefined,
     hasBalancer: options.balancer || hadBalancer,
@@ -58,7 +58,7 @@ export function planInit(options: InitOptions, host: InitHostFacts, newKey: () =
  * Adds the default gossip port to an address without a port. Otherwise the agent would assume the port
  * of its own `bind`.
  */
-function withPort(peer: string): string {
+function withDefaultGossipPort(peer: string): string {
   const parsed = parseHostPort(peer, GOSSIP_PORT)
   return parsed === undefined ? peer : formatAddress({ ip: parsed.host, port: parsed.port })
 }

@@ -6,11 +6,11 @@ const reset = { kind: 'bad', error: 'ECONNRESET', mayHaveRun: true } as const
 
 test('every request is counted exactly once, as good, lost or unknown', () => {
   const log = new RequestLog('r')
-  const a = log.start('close', 0)
-  const b = log.start('close', 0)
-  log.finish(a, good, 5)
-  log.finish(b, reset, 5)
-  log.finish(b, good, 6)
+  const a = log.recordSent('close', 0)
+  const b = log.recordSent('close', 0)
+  log.recordOutcome(a, good, 5)
+  log.recordOutcome(b, reset, 5)
+  log.recordOutcome(b, good, 6)
   expect(log.stats(10)).toMatchObject({
     sent: 2,
     good: 1,
@@ -23,33 +23,33 @@ test('every request is counted exactly once, as good, lost or unknown', () => {
 
 test('a POST without a response counts as unknown only if it was in flight during a kill', () => {
   const log = new RequestLog('r')
-  const before = log.start('post', 0)
-  log.finish(before, reset, 1)
-  const inFlight = log.start('post', 2)
-  log.killBegins()
-  const whileDying = log.start('post', 3)
-  log.killEnds()
-  const after = log.start('post', 4)
-  for (const sequence of [inFlight, whileDying, after]) log.finish(sequence, reset, 5)
+  const before = log.recordSent('post', 0)
+  log.recordOutcome(before, reset, 1)
+  const inFlight = log.recordSent('post', 2)
+  log.recordKillStart()
+  const whileDying = log.recordSent('post', 3)
+  log.recordKillEnd()
+  const after = log.recordSent('post', 4)
+  for (const sequence of [inFlight, whileDying, after]) log.recordOutcome(sequence, reset, 5)
   expect(log.stats(10)).toMatchObject({ sent: 4, lost: 2, unknown: 2, postsAtKills: 2 })
 })
 
 test('a GET that fails during a kill counts as lost, and so does a POST that definitely did not run', () => {
   const log = new RequestLog('r')
-  const get = log.start('close', 0)
-  const post = log.start('post', 0)
-  log.killBegins()
-  log.killEnds()
-  log.finish(get, reset, 1)
-  log.finish(post, { kind: 'bad', error: 'status 503', mayHaveRun: false }, 1)
+  const get = log.recordSent('close', 0)
+  const post = log.recordSent('post', 0)
+  log.recordKillStart()
+  log.recordKillEnd()
+  log.recordOutcome(get, reset, 1)
+  log.recordOutcome(post, { kind: 'bad', error: 'status 503', mayHaveRun: false }, 1)
   expect(log.stats(1)).toMatchObject({ lost: 2, unknown: 0, postsAtKills: 1 })
 })
 
 test('a POST that ran twice counts as doubled, and one that got a response but never ran counts as lost', () => {
   const log = new RequestLog('r')
-  log.finish(log.start('post', 0), good, 1)
+  log.recordOutcome(log.recordSent('post', 0), good, 1)
   log.beginAct('kill web-2')
-  for (let i = 0; i < 2; i++) log.finish(log.start('post', 0), good, 1)
+  for (let i = 0; i < 2; i++) log.recordOutcome(log.recordSent('post', 0), good, 1)
   expect(log.reconcile(['r-0', 'r-1', 'r-1', 'other-2', 'r-99', 'r--1', 'r-0.5', ''])).toEqual({
     doubled: ['r-1'],
     unexecuted: ['r-2'],
@@ -61,7 +61,7 @@ test('a POST that ran twice counts as doubled, and one that got a response but n
 
 test('latency percentiles are accurate to within 4 %, and the maximum is exact', () => {
   const log = new RequestLog('r')
-  for (let ms = 1; ms <= 1000; ms++) log.finish(log.start('close', 0), good, ms)
+  for (let ms = 1; ms <= 1000; ms++) log.recordOutcome(log.recordSent('close', 0), good, ms)
   const { p50Ms, p99Ms, maxMs } = log.stats(1000).latencies
   expect([p50Ms / 500, p99Ms / 990].every(ratio => ratio > 0.96 && ratio < 1.04)).toBe(true)
   expect(maxMs).toBe(1000)
@@ -69,7 +69,7 @@ test('latency percentiles are accurate to within 4 %, and the maximum is exact',
 
 test('the response rate is taken from the last complete second', () => {
   const log = new RequestLog('r')
-  for (let ms = 0; ms < 1000; ms += 10) log.finish(log.start('close', ms), good, ms)
+  for (let ms = 0; ms < 1000; ms += 10) log.recordOutcome(log.recordSent('close', ms), good, ms)
   expect(log.stats(1500).perSecond).toBe(100)
   expect(log.stats(3500).perSecond).toBe(0)
 })
@@ -77,8 +77,8 @@ test('the response rate is taken from the last complete second', () => {
 test('memory use stays bounded with thousands of server names and failures', () => {
   const log = new RequestLog('r')
   for (let i = 0; i < 3000; i++) {
-    log.finish(log.start('close', 0), { kind: 'good', server: `s${i}` }, 1)
-    log.finish(log.start('close', 0), reset, 1)
+    log.recordOutcome(log.recordSent('close', 0), { kind: 'good', server: `s${i}` }, 1)
+    log.recordOutcome(log.recordSent('close', 0), reset, 1)
   }
   const stats = log.stats(1)
   expect(Object.keys(stats.byServer).length).toBe(1024)
@@ -88,10 +88,10 @@ test('memory use stays bounded with thousands of server names and failures', () 
 
 test('each kind of request has its own counts in each act', () => {
   const log = new RequestLog('r')
-  log.finish(log.start('close', 0), good, 5)
+  log.recordOutcome(log.recordSent('close', 0), good, 5)
   log.beginAct('reload')
-  log.finish(log.start('keep-alive', 0), good, 7)
-  log.finish(log.start('websocket', 0), reset, 9)
+  log.recordOutcome(log.recordSent('keep-alive', 0), good, 7)
+  log.recordOutcome(log.recordSent('websocket', 0), reset, 9)
   const { kinds, acts } = log.stats(10)
   expect(kinds).toMatchObject({ close: { good: 1 }, 'keep-alive': { good: 1 }, websocket: { lost: 1 } })
   expect(acts.map(act => Object.keys(act.kinds))).toEqual([['close'], ['keep-alive', 'websocket']])
@@ -100,16 +100,16 @@ test('each kind of request has its own counts in each act', () => {
 
 test('a failed WebSocket message counts as unknown if its server was killed or its connection was opening during a kill', () => {
   const log = new RequestLog('r')
-  const there = log.start('websocket', 0, 'web-1')
-  const elsewhere = log.start('websocket', 0, 'web-2')
-  const nobodyKnows = log.start('websocket', 0, '')
-  const opening = log.start('websocket', 0)
-  log.killBegins('web-1')
-  log.killEnds('web-1')
-  const after = log.start('websocket', 1, 'web-1')
-  const openAtKill = log.start('websocket', 1, 'web-1', true)
+  const there = log.recordSent('websocket', 0, 'web-1')
+  const elsewhere = log.recordSent('websocket', 0, 'web-2')
+  const nobodyKnows = log.recordSent('websocket', 0, '')
+  const opening = log.recordSent('websocket', 0)
+  log.recordKillStart('web-1')
+  log.recordKillEnd('web-1')
+  const after = log.recordSent('websocket', 1, 'web-1')
+  const openAtKill = log.recordSent('websocket', 1, 'web-1', true)
   for (const each of [there, elsewhere, nobodyKnows, opening, after, openAtKill])
-    log.finish(each, reset, 2)
+    log.recordOutcome(each, reset, 2)
   expect(log.stats(3)).toMatchObject({ lost: 3, unknown: 3, atKills: 3, postsAtKills: 0 })
   const unknown = log.stats(3).failures.filter(failure => failure.countedAs === 'unknown')
   expect(unknown.map(({ id, server, act }) => [id, server, act])).toEqual([
@@ -121,20 +121,20 @@ test('a failed WebSocket message counts as unknown if its server was killed or i
 
 test('kills of several servers can overlap, and each ends separately', () => {
   const log = new RequestLog('r')
-  log.killBegins('web-1')
-  log.killBegins('web-2')
-  log.killEnds('web-1')
-  const still = log.start('websocket', 0, 'web-2')
-  const notAnyMore = log.start('websocket', 0, 'web-1')
-  for (const each of [still, notAnyMore]) log.finish(each, reset, 1)
+  log.recordKillStart('web-1')
+  log.recordKillStart('web-2')
+  log.recordKillEnd('web-1')
+  const still = log.recordSent('websocket', 0, 'web-2')
+  const notAnyMore = log.recordSent('websocket', 0, 'web-1')
+  for (const each of [still, notAnyMore]) log.recordOutcome(each, reset, 1)
   expect(log.stats(1)).toMatchObject({ lost: 1, unknown: 1 })
-  expect(() => log.killEnds('web-1')).toThrow()
+  expect(() => log.recordKillEnd('web-1')).toThrow()
 })
 
 test('a WebSocket message that is echoed twice counts as doubled in the act in which it was sent', () => {
   const log = new RequestLog('r')
-  const sequence = log.start('websocket', 0, 'web-1')
-  log.finish(sequence, good, 1)
+  const sequence = log.recordSent('websocket', 0, 'web-1')
+  log.recordOutcome(sequence, good, 1)
   log.beginAct('later')
   log.recordDoubleEcho(sequence)
   expect(log.stats(1)).toMatchObject({ doubled: 1, acts: [{ doubled: 1 }, { doubled: 0 }] })
@@ -142,21 +142,22 @@ test('a WebSocket message that is echoed twice counts as doubled in the act in w
 
 test('a slow response that was mostly delayed by the load generator itself is counted separately', () => {
   const log = new RequestLog('r')
-  for (const stalledMs of [0, 20, 90, 150]) log.finish(log.start('close', 0), good, 150, { stalledMs })
-  log.finish(log.start('close', 0), good, 50, { stalledMs: 50 })
+  for (const stalledMs of [0, 20, 90, 150])
+    log.recordOutcome(log.recordSent('close', 0), good, 150, { stalledMs })
+  log.recordOutcome(log.recordSent('close', 0), good, 50, { stalledMs: 50 })
   expect(log.stats(1)).toMatchObject({ slow: 4, slowOwn: 2 })
 })
 
 test('a request that another server responded to does not count as in flight on the killed server', () => {
   const log = new RequestLog('r')
-  const elsewhere = log.start('post', 0)
-  const there = log.start('post', 0)
-  const broken = log.start('post', 0)
-  log.killBegins('web-2')
+  const elsewhere = log.recordSent('post', 0)
+  const there = log.recordSent('post', 0)
+  const broken = log.recordSent('post', 0)
+  log.recordKillStart('web-2')
   expect(log.stats(0).atKills).toBe(3)
-  log.finish(elsewhere, good, 1)
-  log.finish(there, { kind: 'good', server: 'web-2' }, 1)
-  log.finish(broken, reset, 1)
+  log.recordOutcome(elsewhere, good, 1)
+  log.recordOutcome(there, { kind: 'good', server: 'web-2' }, 1)
+  log.recordOutcome(broken, reset, 1)
   expect(log.stats(1)).toMatchObject({ atKills: 2, unknown: 1, good: 2 })
   expect(log.stats(1)).toMatchObject({ sent: 3, lost: 0, unknown: 1, inFlight: 0 })
 })

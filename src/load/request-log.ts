@@ -51,7 +51,7 @@ export interface LoadStats extends ActStats {
   readonly inFlight: number
   /** Requests that this process could not send. They are neither `sent` nor `lost`. */
   readonly unsent: number
-  /** How many of the `lost` requests were stuck on a hung server. Only known after `recordHeld`. */
+  /** How many of the `lost` requests were stuck on a hung server. Only known after `recordHeldRequests`. */
   readonly held: number
   /** Good responses in the last complete second. */
   readonly perSecond: number
@@ -164,14 +164,14 @@ export class RequestLog {
 
   /**
    * Marks the start of a kill. Call this before a server is killed or frozen. Requests that are in
-   * flight now, or that are sent before `killEnds`, may then be counted as unknown instead of lost.
+   * flight now, or that are sent before `recordKillEnd`, may then be counted as unknown instead of lost.
    * @param server the name that the server sends in its responses. Without it, failed messages on open
    *   WebSockets count as lost.
    */
-  killBegins(server?: string): void {
+  recordKillStart(server?: string): void {
     this.#killing.push(server)
     for (const request of this.#inFlight.values())
-      if (mayHaveReached(request, server)) markKilled(request, server)
+      if (mayHaveReachedKilledServer(request, server)) markExposedToKill(request, server)
   }
 
   /**
@@ -179,7 +179,7 @@ export class RequestLog {
    * on can no longer be counted as unknown. Without a server name, the oldest kill in progress is
    * ended.
    */
-  killEnds(server?: string): void {
+  recordKillEnd(server?: string): void {
     const index = server === undefined ? 0 : this.#killing.indexOf(server)
     assert(
       this.#killing.length > 0 && index >= 0,
@@ -188,7 +188,7 @@ export class RequestLog {
     this.#killing.splice(index, 1)
   }
 
-  /** The number of kills in progress, for which `killBegins` has been called but `killEnds` hasn't. */
+  /** The number of kills in progress, for which `recordKillStart` has been called but `recordKillEnd` hasn't. */
   get kills(): number {
     return this.#killing.length
   }
@@ -199,14 +199,15 @@ export class RequestLog {
    * @param atKill for a WebSocket message, true if the connection was open when its server was killed
    * @returns the request's sequence number, which `idOf` converts to an ID
    */
-  start(kind: Kind, nowMs: number, server?: string, atKill = false): number {
+  recordSent(kind: Kind, nowMs: number, server?: string, atKill = false): number {
     const sequence = this.#nextSequence++
     const act = this.#acts.at(-1) as Act
     const request = { kind, sentAtMs: nowMs, act, server, killed: [] }
     act.counts[kind].sent++
     this.#inFlight.set(sequence, request)
-    if (atKill) markKilled(request, server)
-    for (const killed of this.#killing) if (mayHaveReached(request, killed)) markKilled(request, killed)
+    if (atKill) markExposedToKill(request, server)
+    for (const killed of this.#killing)
+      if (mayHaveReachedKilledServer(request, killed)) markExposedToKill(request, killed)
     return sequence
   }
 
@@ -225,7 +226,7 @@ export class RequestLog {
    * @param details `connection` describes the type of connection, and `stalledMs` is how long this
    *   process stalled while the request was in flight
    */
-  finish(
+  recordOutcome(
     sequence: number,
     outcome: Outcome,
     nowMs: number,
@@ -309,7 +310,7 @@ export class RequestLog {
    * @param ids the IDs of the requests that the server held. The ID of a WebSocket covers all of its
    *   messages.
    */
-  recordHeld(ids: Iterable<string>): void {
+  recordHeldRequests(ids: Iterable<string>): void {
     const held = new Set(ids)
     const others = this.#failures.lost.filter(({ id, socketId }) => !held.has(socketId ?? id))
     this.#held += this.#failures.lost.length - others.length
@@ -396,12 +397,12 @@ export class RequestLog {
  * Returns true if a request may have reached the killed server. That is the case for every POST, and
  * for a WebSocket message whose connection goes to that server or is still being opened.
  */
-function mayHaveReached({ kind, server }: InFlight, killed: string | undefined): boolean {
+function mayHaveReachedKilledServer({ kind, server }: InFlight, killed: string | undefined): boolean {
   if (isPost(kind)) return true
   return kind === 'websocket' && (server === undefined || server === killed)
 }
 
-function markKilled(request: InFlight, killed: string | undefined): void {
+function markExposedToKill(request: InFlight, killed: string | undefined): void {
   if (request.killed.length === 0) request.act.counts[request.kind].atKills++
   request.killed.push(killed)
 }

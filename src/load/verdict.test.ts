@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { RequestLog } from './request-log.ts'
 import { LagMeter } from './lag-meter.ts'
-import { findObjections, formatLagWarning } from './verdict.ts'
+import { listFailureReasons, formatLagWarning } from './verdict.ts'
 
 test('a stall of the load generator is measured both during and after it, and normal delays are ignored', () => {
   const meter = new LagMeter(5, 0)
@@ -16,7 +16,9 @@ test('a stall of the load generator is measured both during and after it, and no
 
 test('the result warns if the load generator fell behind, and says how many slow responses that explains', () => {
   const log = new RequestLog('r')
-  log.finish(log.start('close', 0), { kind: 'good', server: undefined }, 500, { stalledMs: 400 })
+  log.recordOutcome(log.recordSent('close', 0), { kind: 'good', server: undefined }, 500, {
+    stalledMs: 400,
+  })
   const said = formatLagWarning(log.stats(500), { p99Ms: 30, maxMs: 400 })
   expect(said).toMatch('1 of the 1 responses')
   expect(formatLagWarning(new RequestLog('r').stats(0), { p99Ms: 3, maxMs: 9 })).toBeUndefined()
@@ -24,43 +26,46 @@ test('the result warns if the load generator fell behind, and says how many slow
 
 test('a run fails if it has no responses or a doubled request, but not because of unknown requests during a kill', () => {
   const log = new RequestLog('r')
-  expect(findObjections(log.stats(0))).toHaveLength(1)
-  log.finish(log.start('close', 0), { kind: 'good', server: undefined }, 1)
-  const post = log.start('post', 1)
-  log.killBegins()
-  log.finish(post, { kind: 'bad', error: 'ECONNRESET', mayHaveRun: true }, 2)
-  expect(findObjections(log.stats(2))).toEqual([])
+  expect(listFailureReasons(log.stats(0))).toHaveLength(1)
+  log.recordOutcome(log.recordSent('close', 0), { kind: 'good', server: undefined }, 1)
+  const post = log.recordSent('post', 1)
+  log.recordKillStart()
+  log.recordOutcome(post, { kind: 'bad', error: 'ECONNRESET', mayHaveRun: true }, 2)
+  expect(listFailureReasons(log.stats(2))).toEqual([])
   log.reconcile(['r-1', 'r-1'])
-  expect(findObjections(log.stats(2))).toEqual(['1 request ran more than once'])
+  expect(listFailureReasons(log.stats(2))).toEqual(['1 request ran more than once'])
 })
 
 test('if no successful POST appears in the ledger, the result suggests checking that it is the right ledger', () => {
   const log = new RequestLog('r')
-  for (let i = 0; i < 2; i++) log.finish(log.start('post', 0), { kind: 'good', server: undefined }, 1)
+  for (let i = 0; i < 2; i++)
+    log.recordOutcome(log.recordSent('post', 0), { kind: 'good', server: undefined }, 1)
   log.reconcile([])
-  expect(findObjections(log.stats(2))).toEqual([
+  expect(listFailureReasons(log.stats(2))).toEqual([
     '2 requests were lost, 2 of them POSTs that got a good response but are not in any ledger; check that --ledger names the ledger that these servers write',
   ])
 })
 
 test('if a ledger is missing, POSTs that appear in no ledger do not count as lost', () => {
   const log = new RequestLog('r')
-  for (let i = 0; i < 2; i++) log.finish(log.start('post', 0), { kind: 'good', server: undefined }, 1)
+  for (let i = 0; i < 2; i++)
+    log.recordOutcome(log.recordSent('post', 0), { kind: 'good', server: undefined }, 1)
   expect(log.reconcile(['r-0', 'r-0'], false)).toEqual({ doubled: ['r-0'], unexecuted: [] })
-  expect(findObjections(log.stats(2))).toEqual(['1 request ran more than once'])
+  expect(listFailureReasons(log.stats(2))).toEqual(['1 request ran more than once'])
 })
 
 test('lost requests and WebSocket messages are tolerated only if a hung server was holding them', () => {
   const log = new RequestLog('r')
   const timeout = { kind: 'bad', error: 'status 504', mayHaveRun: true } as const
-  log.finish(log.start('websocket', 0), { kind: 'good', server: undefined }, 1)
-  for (let i = 0; i < 60; i++) log.finish(log.start('websocket', 0), { ...timeout, socketId: 'r-0' }, 1)
-  for (let i = 0; i < 2; i++) log.finish(log.start('close', 0), timeout, 1)
-  log.recordHeld(['r-0', 'r-61'])
-  expect(findObjections(log.stats(2))).toEqual([
+  log.recordOutcome(log.recordSent('websocket', 0), { kind: 'good', server: undefined }, 1)
+  for (let i = 0; i < 60; i++)
+    log.recordOutcome(log.recordSent('websocket', 0), { ...timeout, socketId: 'r-0' }, 1)
+  for (let i = 0; i < 2; i++) log.recordOutcome(log.recordSent('close', 0), timeout, 1)
+  log.recordHeldRequests(['r-0', 'r-61'])
+  expect(listFailureReasons(log.stats(2))).toEqual([
     '1 request was lost besides the 61 on the hung replica',
   ])
   expect(log.stats(2)).toMatchObject({ lost: 62, failures: [{ id: 'r-62' }] })
-  log.recordHeld(['r-62'])
-  expect(findObjections(log.stats(2))).toEqual([])
+  log.recordHeldRequests(['r-62'])
+  expect(listFailureReasons(log.stats(2))).toEqual([])
 })

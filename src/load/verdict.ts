@@ -11,7 +11,7 @@ const LAG_P99_MS_MAX = 20
  * list means that the run passed. Requests that were stuck on a hung server don't count as lost,
  * because nothing could have saved them.
  */
-export function findObjections(stats: LoadStats): string[] {
+export function listFailureReasons(stats: LoadStats): string[] {
   const { sent, good, held, doubled, unknown, atKills, unexecuted, unsent } = stats
   const lost = stats.lost - held
   const besides = held === 0 ? '' : ` besides the ${held} on the hung replica`

@@ -279,11 +279,11 @@ export class AddressTier extends MachineTier {
 
   override async [Symbol.asyncDispose](): Promise<void> {
     await super[Symbol.asyncDispose]()
-    await Promise.all([...this.#monitors.values()].map(monitor => monitor.end('SIGKILL')))
+    await Promise.all([...this.#monitors.values()].map(monitor => monitor.killAndWait('SIGKILL')))
   }
 
   protected override async beforeAgent(machine: Machine): Promise<void> {
-    await this.#monitors.get(machine.host)?.end('SIGKILL')
+    await this.#monitors.get(machine.host)?.killAndWait('SIGKILL')
     if (this.balancers.includes(machine)) this.#monitor(machine)
   }
 

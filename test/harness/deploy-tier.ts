@@ -175,7 +175,7 @@ export class DeployTier implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await Promise.all(this.#commands.map(command => command.end('SIGKILL')))
+    await Promise.all(this.#commands.map(command => command.killAndWait('SIGKILL')))
     await this.tier[Symbol.asyncDispose]()
   }
 

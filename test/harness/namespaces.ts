@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
 import { promisify } from 'node:util'
 import { systemClock } from '../../src/base/tools/index.ts'
-import { killMarked, DEMO_MARKER_ENV } from '../../src/sandbox/drivers/leftovers.ts'
+import { killMarkedProcesses, DEMO_MARKER_ENV } from '../../src/sandbox/drivers/leftovers.ts'
 import { programPath } from './programs.ts'
 
 const run = promisify(execFile)
@@ -182,6 +182,6 @@ export async function openLoopback(net = freshNet()): Promise<TierHosts> {
   return {
     ...bareLoopback(net),
     env: { [DEMO_MARKER_ENV]: run },
-    [Symbol.asyncDispose]: () => killMarked(run, systemClock),
+    [Symbol.asyncDispose]: () => killMarkedProcesses(run, systemClock),
   }
 }

@@ -67,7 +67,7 @@ export class Rsyslog implements AsyncDisposable {
   }
 
   async end(signal: NodeJS.Signals): Promise<void> {
-    await this.#process?.end(signal)
+    await this.#process?.killAndWait(signal)
   }
 
   signal(signal: NodeJS.Signals): void {

@@ -343,7 +343,7 @@ export class Tier implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await Promise.all(this.#processes.map(started => started.end('SIGKILL'))) // SIGKILL also ends processes that were stopped
+    await Promise.all(this.#processes.map(started => started.killAndWait('SIGKILL'))) // SIGKILL also ends processes that were stopped
     await this.#hosts[Symbol.asyncDispose]()
     await this.scope[Symbol.asyncDispose]()
     rmSync(this.directory, { recursive: true, force: true })

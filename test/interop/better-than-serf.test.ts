@@ -211,8 +211,8 @@ test.concurrent("a container that returns with its old name and a new address is
   const thief = await cluster.start('muster', 'c', 11, [`-join=${ours.address}`])
   await thief.process.untilOutput('another node won the vote for this name')
   expect(await addressSeenBy(ours)).toEqual([`${first.address} alive`])
-  await thief.process.end('SIGKILL')
-  await first.process.end('SIGKILL')
+  await thief.process.killAndWait('SIGKILL')
+  await first.process.killAndWait('SIGKILL')
   const back = await cluster.start('muster', 'c', 12, [`-join=${ours.address}`])
   await eventually(
     () => addressSeenBy(ours),
@@ -248,7 +248,7 @@ test.concurrent('a cluster re-forms without its seed after all members were down
       lines => ['seed', 'b'].every(name => lines.some(line => line.startsWith(`alive: ${name} `))),
       600,
     )
-    await Promise.all([...cluster.agents.values()].map(agent => agent.process.end('SIGKILL')))
+    await Promise.all([...cluster.agents.values()].map(agent => agent.process.killAndWait('SIGKILL')))
     // Tries to rejoin `b` and the seed, which aren't running yet.
     const a = await cluster.start(kind, 'a', 2, flags('a'))
     await eventually(
@@ -291,7 +291,7 @@ test.concurrent("a node that missed a key change is reported in its own log, in 
     () => members(seed),
     rows => rows.length === 3,
   )
-  await before.process.end('SIGKILL')
+  await before.process.killAndWait('SIGKILL')
   await eventually(
     () => members(seed),
     rows => rows.some(row => row.name === 'away' && row.status === 'failed'),

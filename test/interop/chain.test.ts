@@ -33,14 +33,14 @@ test("servers that die or leave while the load balancer's agent is down get no t
   await untilReady(first, ['web-2', 'web-3', 'web-4'])
   const dying = (await backends[1]?.status())?.services[0]?.pid as number
   await using load = loadOn(tier)
-  await load.untilServed('web-3')
+  await load.waitForResponseFrom('web-3')
   await tier.signal('lb', 'KILL')
   await first.process.exited
-  load.killBegins()
+  load.recordKillStart()
   await tier.signal('web-3', 'KILL') // kill the agent first, or it would restart its service
   await Promise.all([tier.signal(dying, 'KILL'), tier.signal('web-4', 'TERM')])
   await Promise.all([backends[1]?.process.exited, backends[2]?.process.exited])
-  load.killEnds()
+  load.recordKillEnd()
   const next = tier.balancer(LOCAL, {}, LONG_TIMEOUT_CHECK)
   await untilReady(next, ['web-2'])
   await eventually(
@@ -49,7 +49,7 @@ test("servers that die or leave while the load balancer's agent is down get no t
     // checked, because it depends on whether web-2 heard that web-4 left.
     servers => servers.every(({ name, state }) => name !== 'web-3' || state === 'maint'),
   )
-  await load.untilServed('web-2')
+  await load.waitForResponseFrom('web-2')
   const verdict = await verdictOn(tier, load)
   expect(verdict).toMatchObject({ lost: 0, doubled: 0 })
   expect(verdict.unknown).toBeLessThanOrEqual(verdict.postsAtKills)

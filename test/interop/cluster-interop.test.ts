@@ -89,7 +89,7 @@ for (const [at, order] of orders.entries()) {
     await comeBack(cluster, 'm1')
 
     await Promise.all(
-      ['s2', 'm2'].map(async name => await cluster.agents.get(name)?.process.end('SIGKILL')),
+      ['s2', 'm2'].map(async name => await cluster.agents.get(name)?.process.killAndWait('SIGKILL')),
     )
     const isFailed = (rows: MemberRow[]) =>
       statusOf(rows, 's2') === 'failed' && statusOf(rows, 'm2') === 'failed'

@@ -140,7 +140,7 @@ for (const encrypted of [false, true]) {
     await until(() => serf.members().some(m => m.tags['role'] === 'web'), 'tag here')
     await real.command('event', '-coalesce=false', 'deploy', 'v1')
     await until(() => events.some(e => e.kind === 'user' && e.name === 'deploy'), 'event here')
-    await serf.userEvent('reload', Buffer.from('p'), false)
+    await serf.sendUserEvent('reload', Buffer.from('p'), false)
     await until(() => real.output().includes('reload'), 'event there')
     await until(async () => {
       const text = await real.command('query', '-tag', 'role=^back', '-timeout', '1s', 'load', 'you')

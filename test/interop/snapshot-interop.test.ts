@@ -50,7 +50,7 @@ for (const first of ['serf', 'muster'] as const) {
       600,
     )
     const known = await clocksOf(before)
-    await before.process.end('SIGKILL')
+    await before.process.killAndWait('SIGKILL')
 
     const heard = join(cluster.directory, 'heard')
     writeFileSync(heard, '')

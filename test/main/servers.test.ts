@@ -81,15 +81,15 @@ test('a server with a stock Serf agent joins, crashes, restarts and leaves, and 
 
 async function untilServing(load: Load, server: string): Promise<void> {
   await untilReady(balancer, ['web-2', server])
-  await load.untilServed(server)
+  await load.waitForResponseFrom(server)
 }
 
 /** Kills a server's process, and waits until the load balancer has taken the server out of rotation. */
 async function crash(load: Load, process: string | number): Promise<void> {
-  load.killBegins()
+  load.recordKillStart()
   await tier.signal(process, 'KILL')
   await untilReady(balancer, ['web-2'])
-  load.killEnds()
+  load.recordKillEnd()
 }
 
 async function expectNothingLost(load: Load): Promise<void> {

@@ -20,5 +20,5 @@ export function recordWith({ replicas = {}, ...others }: Entries): OwnRecord {
 
 /** Returns the tag of a record with these entries. It has them all, unless they take more than 400 bytes. */
 export function recordTags(entries: Entries): Tags {
-  return { [RECORD_TAG]: recordWith(entries).tag(400) }
+  return { [RECORD_TAG]: recordWith(entries).buildTagValue(400) }
 }

@@ -77,7 +77,7 @@ export class SimulatedMember {
    * Adds members as alive, as if all had joined long ago. Used for a cluster that starts formed.
    */
   know(others: readonly Member[]): void {
-    this.swim.addAlive(others, this.#nowMs)
+    this.swim.addAliveMembers(others, this.#nowMs)
     if (this.serf === undefined) return
     for (const member of others) if (member.name !== this.name) this.serf.memberChanged('join', member)
   }
@@ -161,7 +161,8 @@ export class SimulatedMember {
       isAwake: () => !this.#isSuspended,
       greet: (node, to) => this.#perform(this.swim.pingFailedMember(node, to, this.#nowMs)),
       reconnect: peer => this.#pushPull(peer, true),
-      tell: (nodes, body) => this.#perform(this.swim.sendUserUntilAcked(nodes, body, this.#nowMs)),
+      tell: (nodes, body) =>
+        this.#perform(this.swim.sendUserMessageUntilAcked(nodes, body, this.#nowMs)),
       queued: () => {
         this.swim.scheduleGossip(this.#nowMs)
         this.#arm()

@@ -48,14 +48,14 @@ export class SimulatedSerf {
   swimDelegate(): Delegate {
     return {
       ackPayload: () => undefined,
-      broadcasts: (overhead, budget) => this.core.broadcasts(overhead, budget),
+      broadcasts: (overhead, budget) => this.core.takeBroadcasts(overhead, budget),
       queued: () => this.core.queued,
-      localState: () => this.core.localState(),
+      localState: () => this.core.encodeLocalState(),
     }
   }
 
   memberChanged(change: MemberChange, member: Member): void {
-    this.#perform(this.core.memberChanged(change, member, this.#nowMs))
+    this.#perform(this.core.handleMemberChange(change, member, this.#nowMs))
   }
 
   receive(body: Uint8Array): void {
@@ -67,7 +67,7 @@ export class SimulatedSerf {
   }
 
   conflict(name: string, rival: Address): void {
-    this.#perform(this.core.conflict(name, rival, this.#nowMs))
+    this.#perform(this.core.handleNameConflict(name, rival, this.#nowMs))
   }
 
   joined(): void {

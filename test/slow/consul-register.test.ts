@@ -280,7 +280,7 @@ test('a drained service stays out of Consul when its agent restarts while no loa
   await untilAnswering(tier, 'web-2', 'web-3')
   await eventually(() => tier.ask(balancer, 'drain', 'web-2'), Boolean)
   await untilListed(consul, 1)
-  await balancer.process.end('SIGKILL')
+  await balancer.process.killAndWait('SIGKILL')
   await tier.ask(drained, 'handover')
   await drained.process.exited
   tier.startAgain('web-2', 2)

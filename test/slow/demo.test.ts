@@ -36,7 +36,7 @@ test('the demo adds replicas, replaces a killed host, removes replicas, and lose
 test('Ctrl-C stops the demo and everything that it started', async () => {
   const { demo, leftovers } = startDemo()
   await demo.untilOutput('Sending')
-  expect(await demo.end('SIGINT')).toBe(130)
+  expect(await demo.killAndWait('SIGINT')).toBe(130)
   await until(() => leftovers().length === 0) // the demo's guard process exits a moment later
 })
 
@@ -107,7 +107,7 @@ function startDemo({ inTerminal = false } = {}) {
     SHELL: '/bin/sh',
   })
   onTestFinished(async () => {
-    await demo.end('SIGINT')
+    await demo.killAndWait('SIGINT')
     rmSync(directory, { recursive: true, force: true })
   })
   const leftovers = () => [...readdirSync(directory), ...findProcessesWithEnv('TMPDIR', directory)]

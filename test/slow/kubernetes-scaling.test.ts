@@ -176,7 +176,7 @@ class Site implements AsyncDisposable {
     const server = servers.find(listed => listed.name === name)
     const isLast = (await this.cluster.pods()).every(({ metadata }) => metadata.deletionTimestamp)
     if (server !== undefined && !isLast && (server.state === 'ready' || server.sessions !== 0)) return
-    await this.#running.get(name)?.process.end('SIGKILL')
+    await this.#running.get(name)?.process.killAndWait('SIGKILL')
     this.#running.delete(name)
     await this.cluster.remove(name)
   }

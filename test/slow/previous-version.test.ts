@@ -62,7 +62,7 @@ test('upgrading and downgrading an agent under load keeps its state, its service
   expect(before).toMatchObject({ isApplied: true, drains: [{ server: 'web-4', reason: 'new disk' }] })
 
   await using load = loadOn(tier, { rates: RATES })
-  await load.untilServed('web-2')
+  await load.waitForResponseFrom('web-2')
   for (const program of [NEW, OLD]) {
     await tier.ask(lb, 'handover')
     expect(await lb.process.exited).toBe(0)
@@ -105,7 +105,7 @@ test('services stop and start again without losing a request while their load ba
     const backends = [2, 3].map(host => backendOf(tier, backend, host))
     await untilReady(lb, NAMES)
     await using load = loadOn(tier, { rates: RATES })
-    await load.untilServed('web-2')
+    await load.waitForResponseFrom('web-2')
     expect(await tier.ask(lb, 'why', 'web-2')).toMatch(
       /web-2 (takes traffic|is in rotation) in pool web/,
     )

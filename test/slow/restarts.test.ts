@@ -161,7 +161,7 @@ test.concurrent('a server that was ejected after many crashes gets requests imme
   await using tier = await Tier.open()
   const site = await standUp(tier, 2, { restart: { max: '100ms' } })
   const [web] = site.webs as [TierAgent]
-  site.load.killBegins()
+  site.load.recordKillStart()
   await eventually(
     async () => {
       const servers = await poolOf(site.lb)
@@ -173,7 +173,7 @@ test.concurrent('a server that was ejected after many crashes gets requests imme
     },
     servers => servers.some(({ why }) => why?.code === 'ejected-flapping'),
   )
-  site.load.killEnds()
+  site.load.recordKillEnd()
   expect(await tier.ask(web, 'restart', 'web')).toContain('in rotation in pool web')
   await untilReady(site.lb, ['web-2', 'web-3'])
   await site.load.stop()

@@ -68,7 +68,7 @@ test('rising and falling traffic raises and lowers the number of replicas, and n
   // wrk's clients wait for each response, so requests don't pile up while the new replicas start.
   const crowd = tier.spawn(['wrk', '-t1', '-c24', '-d3m', '-H', 'x-ledger-id: 1', tier.site])
   await untilReplicas(4)
-  await crowd.end('SIGKILL')
+  await crowd.killAndWait('SIGKILL')
   await untilReplicas(1)
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
 

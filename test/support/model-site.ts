@@ -3,7 +3,7 @@ import { createHash } from 'node:crypto'
 import { readApplication, withSecrets } from '../../src/application/index.ts'
 import { assert } from '../../src/base/tools/index.ts'
 import {
-  execute,
+  executeIntent,
   type Intent,
   type Outcome,
   type Plan,
@@ -12,11 +12,11 @@ import {
   type Step,
 } from '../../src/deploy/index.ts'
 import { type Facts, type HostFacts, labelsOf, type Source } from '../../src/deploy/plan/facts.ts'
-import { listNeighborsToQuery } from '../../src/deploy/plan/neighbors.ts'
-import { chooseHostsToDial } from '../../src/deploy/plan/network.ts'
+import { listApplicationsToCopy } from '../../src/deploy/plan/neighbors.ts'
+import { chooseHostsToProbe } from '../../src/deploy/plan/network.ts'
 import { isRunningBalancer } from '../../src/deploy/plan/balancers.ts'
-import { findSecrets, mayReceive, type Request } from '../../src/deploy/plan/secrets.ts'
-import { newAgent } from '../../src/deploy/plan/setup.ts'
+import { findSecrets, mayReceiveSecret, type Request } from '../../src/deploy/plan/secrets.ts'
+import { predictJoinedAgent } from '../../src/deploy/plan/setup.ts'
 import { buildSite } from '../../src/deploy/plan/site.ts'
 import type { Delivery, StepOf, Switch, Transfer } from '../../src/deploy/plan/steps.ts'
 import type { RequestFor } from '../../src/deploy/protocol/operations.ts'
@@ -243,7 +243,7 @@ export class ModelSite {
 
   async run(command: ModelCommand = {}): Promise<Outcome> {
     const session = this.#sessionFor(this.#intentOf(this.withTokens(command)))
-    const { outcome } = await execute(session.intent, {
+    const { outcome } = await executeIntent(session.intent, {
       observe: async intent => this.#factsOf(Object.assign(session, { intent })),
       run: async steps => steps.map(step => this.#runStep(step, session))[0],
       note() {},
@@ -393,7 +393,7 @@ export class ModelSite {
       ...this.others,
     }
     const site = buildSite(intent, facts)
-    const { from, to } = chooseHostsToDial(site)
+    const { from, to } = chooseHostsToProbe(site)
     const dialed = to.filter(({ muster }) => muster && from?.muster)
     const byHost = <T>(some: readonly HostFacts[], read: (host: HostFacts) => T) =>
       Object.fromEntries(some.map(host => [host.label, read(host)]))
@@ -404,7 +404,7 @@ export class ModelSite {
         from: from?.system.ips[0] ?? '',
       })),
       neighbors: Object.fromEntries(
-        listNeighborsToQuery(site).map(name => [
+        listApplicationsToCopy(site).map(name => [
           name,
           byHost(hosts, ({ label }) => this.reportOf(label, name)),
         ]),
@@ -570,7 +570,7 @@ export class ModelSite {
     const hasBalancerKey = lie.isBalancer ?? isRunningBalancer({ muster })
     for (const secret of findSecrets(...request))
       assert(
-        mayReceive(intent, label, secret, hasBalancerKey),
+        mayReceiveSecret(intent, label, secret, hasBalancerKey),
         `${label} gets the secrets of ${secret}`,
       )
   }
@@ -653,7 +653,7 @@ export class ModelSite {
     assert(host.survey.agent === undefined, `${host.label} joins twice`)
     host.system.has.push('configuration')
     host.survey.agent = {
-      ...newAgent('', name, bind ?? host.system.ips[0]),
+      ...predictJoinedAgent('', name, bind ?? host.system.ips[0]),
       isBalancer: balancer,
       clusterKey: key ?? this.#fresh().balancerKey,
       balancerKey: balancer ? (balancerKey ?? this.#fresh().balancerKey) : undefined,

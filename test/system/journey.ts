@@ -10,7 +10,7 @@ import { commit, folderOf, muster, setUpLaptop } from '../booted/laptop.ts'
 import { HOOK, Provider, PUBLIC_NETWORK } from '../booted/provider.ts'
 import { FILES, sh } from '../booted/shell.ts'
 import { eventually, until } from '../harness/wait.ts'
-import { findObjections, type Load, type LoadStats, startLoad } from '../../src/load/index.ts'
+import { listFailureReasons, type Load, type LoadStats, startLoad } from '../../src/load/index.ts'
 import { systemClock, systemRandom } from '../../src/base/tools/index.ts'
 import { ROWS_DOMAIN, RowWriter } from './journey-rows.ts'
 
@@ -66,9 +66,9 @@ async function travel(): Promise<void> {
   await expectRows()
 
   await withoutLoss('a replica crashes, and comes back', async load => {
-    load.killBegins()
+    load.recordKillStart()
     await crash(hostsByRole().backup, 'app.cjs')
-    load.killEnds()
+    load.recordKillEnd()
     await expectVersion('2')
   })
 
@@ -199,7 +199,7 @@ async function expectVersion(version: string, serving = hosts): Promise<void> {
 }
 
 function assertNoLoss(stats: LoadStats): void {
-  const objections = findObjections(stats)
+  const objections = listFailureReasons(stats)
   const examples = stats.failures.slice(0, 10).map(failure => JSON.stringify(failure))
   assert(objections.length === 0, [...objections, ...examples].join('\n'))
 }

@@ -75,7 +75,7 @@ class Site {
       services: {
         preview: () => ({ services: this.services, newInstances: [] }),
         assertApplicable: () => undefined,
-        change: (_next: unknown, _tags: unknown, undo: Site['undo']) => (this.undo = undo),
+        applySpecs: (_next: unknown, _tags: unknown, undo: Site['undo']) => (this.undo = undo),
       } as unknown as HostServices,
       handlers: { replace: () => undefined } as unknown as EventHandlers,
       tags: own as unknown as NodeTags,

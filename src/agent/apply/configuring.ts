@@ -333,7 +333,7 @@ export class Configuring {
   async #applyHostSettings(next: AgentConfig, undo?: (reason: string) => Promise<void>): Promise<void> {
     const { services, handlers, tags, saveFiles } = this.#deps
     const ownTags = this.#computeTags(next)
-    services.change(next.services, ownTags, undo)
+    services.applySpecs(next.services, ownTags, undo)
     const { balancer } = this.#active // adding or removing the load balancer requires a restart
     this.#active = { ...next, balancer: balancer && (next.balancer ?? balancer) }
     this.#deps.overrides?.configure(listScaledNames(this.#active))

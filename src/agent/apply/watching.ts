@@ -18,10 +18,10 @@ export function startWatchingConfig(
   scope: Scope,
 ): void {
   if (configuring.active.balancer === undefined) return // adding a load balancer requires a restart
-  scope.run(signal => watch(configuring, deps, signal))
+  scope.run(signal => pollConfigFiles(configuring, deps, signal))
 }
 
-async function watch(
+async function pollConfigFiles(
   configuring: Configurable,
   { clock, log }: Omit<Deps, 'random'>,
   signal: AbortSignal,
@@ -43,7 +43,7 @@ async function watch(
     // versions.
     const isChanged =
       applied !== undefined && hasChangedFile(current, applied) && !hasChangedFile(current, previous)
-    if (isChanged) await apply(configuring, log) // if this fails, it is retried when the files next change
+    if (isChanged) await applyChangedConfig(configuring, log) // if this fails, it is retried when the files next change
     // After a change, record all current versions as applied. Otherwise, only add the files that
     // weren't watched before.
     const before = isChanged ? undefined : applied
@@ -70,7 +70,7 @@ function hasChangedFile(now: FileVersions, before: FileVersions): boolean {
   return [...now].some(([path, version]) => before.has(path) && before.get(path) !== version)
 }
 
-async function apply(configuring: Configurable, log: Log): Promise<void> {
+async function applyChangedConfig(configuring: Configurable, log: Log): Promise<void> {
   try {
     await configuring.apply({ user: 'watch', dryRun: false })
   } catch (failure) {

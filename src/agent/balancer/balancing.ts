@@ -242,7 +242,7 @@ export class Balancing implements BalancerForDrains {
    * a server, and if not, why.
    */
   labeledServers(): LabeledServerStatus[] {
-    return this.#routes.labeledServers(this.balancer)
+    return this.#routes.listServerStatuses(this.balancer)
   }
 
   /** Returns the default pools that respond with 404 because they have never been used. */
@@ -327,7 +327,7 @@ export class Balancing implements BalancerForDrains {
   }
 
   /** Returns the display names of the pools that were created from container labels. */
-  titles(): ReadonlyMap<string, string> {
+  poolTitles(): ReadonlyMap<string, string> {
     return this.#routes.titles()
   }
 
@@ -441,7 +441,7 @@ export async function startBalancing(
   balancer = scope.use(await haproxy.startBalancer(balancerConfig, balancerDeps, signal))
   eventLogWriter.recordMissedChanges(balancer.status())
   scope.defer(balancer.onReceipt(receipt => eventLogWriter.recordReceipt(receipt)))
-  scope.defer(balancer.onCheck(change => eventLogWriter.recordCheck(change)))
+  scope.defer(balancer.onHealthChange(change => eventLogWriter.recordHealthChange(change)))
   scope.defer(balancer.onDetection(change => eventLogWriter.recordDetection(change)))
   const paths = haproxy.socketPaths(balancerConfig)
   const endpointsOf = (server: string) => balancer?.findAnnouncedEndpoints(server)
@@ -477,10 +477,10 @@ export async function startBalancing(
     }),
   )
   scope.defer(balancing.drains.start())
-  deps.maintenance.follow(balancer, scope)
+  deps.maintenance.keepBalancerUpdated(balancer, scope)
   scope.defer(providers.onChange(causes => balancing.updateServers(causes)))
   scope.defer(
-    balancer.onCheck(({ pool, server, address, after }) => {
+    balancer.onHealthChange(({ pool, server, address, after }) => {
       if (after === 'down') providers.onChecksFailing(toNamedServer(pool, server, address))
     }),
   )

@@ -68,11 +68,11 @@ export class StickTables {
   start(): () => void {
     const { serf, balancer, streams } = this.#deps
     const subscriptions = [
-      serf.onChange(() => this.#update()),
-      balancer.onReceipt(() => this.#update()),
+      serf.onChange(() => this.#updatePartners()),
+      balancer.onReceipt(() => this.#updatePartners()),
     ]
-    if (streams !== undefined) streams.accept = name => this.#accept(name)
-    this.#update()
+    if (streams !== undefined) streams.accept = name => this.#createStreamHandler(name)
+    this.#updatePartners()
     return () => {
       for (const unsubscribe of subscriptions) unsubscribe()
       if (streams !== undefined) streams.accept = undefined
@@ -100,7 +100,7 @@ export class StickTables {
     return behindSinceMs !== undefined && this.#deps.clock.nowMs() - behindSinceMs >= GRACE_PERIOD_MS
   }
 
-  #update(): void {
+  #updatePartners(): void {
     const { serf, balancer } = this.#deps
     if (!balancer.hasSharedTables()) return this.#setPartners([])
     // Keep a link that still works, even if gossip no longer lists its member as a live load balancer.
@@ -145,7 +145,7 @@ export class StickTables {
     }
   }
 
-  #accept(name: string): ((stream: Duplex) => void) | undefined {
+  #createStreamHandler(name: string): ((stream: Duplex) => void) | undefined {
     const partner = this.#partners.get(name)
     return partner && (stream => void this.#runLink(partner, stream))
   }
@@ -171,7 +171,7 @@ export class StickTables {
     if (partner.link !== link || partner.gone.signal.aborted) return hasWorked
     partner.link = undefined
     partner.behindSinceMs ??= this.#deps.clock.nowMs()
-    this.#update()
+    this.#updatePartners()
     return hasWorked
   }
 

@@ -12,7 +12,7 @@ test('a single load balancer warns that a reboot will lose certificates that are
     certificates: {
       status: () => [{ host: 'pot.example', balancers: [] }],
       hasHosts: true,
-      lastKnown: () => [],
+      lastKnownBalancerStates: () => [],
       silentBalancers: () => [],
     } as never,
     balancing: undefined,

@@ -145,7 +145,7 @@ function computeClockAheadMs(deps: Pick<ReportDeps, 'certificates' | 'serf'>): n
 function listOtherBalancerStates({ certificates, serf }: Pick<ReportDeps, 'certificates' | 'serf'>) {
   const mayServe = (balancer: string) =>
     serf.members().some(({ name, status }) => name === balancer && ['alive', 'failed'].includes(status))
-  return (certificates?.lastKnown() ?? []).filter(([balancer]) => mayServe(balancer))
+  return (certificates?.lastKnownBalancerStates() ?? []).filter(([balancer]) => mayServe(balancer))
 }
 
 function describeManagedCertificate(status: CertificateStatus, nowMs: number): CertificateMessage {

@@ -66,7 +66,7 @@ export async function startCertificates(
       )
       const ipOf = (name: string) => serf.members().find(member => member.name === name)?.ip ?? '?'
       const asked = names.map(name => ({ name, ip: ipOf(name), response: responses.get(name) }))
-      return { asked, isJoining: wantsToJoin && isAlone(serf) }
+      return { asked, isJoining: wantsToJoin && isOnlyAliveMember(serf) }
     },
     runCommand: (command, signal) => runHook({ command, signal, timeoutMs: HOOK_MS_MAX }, clock),
   })
@@ -103,6 +103,6 @@ export function startCertificateRenewal(
   scope.run(signal => certificates.run(updateHaproxy, signal))
 }
 
-function isAlone(serf: Serf): boolean {
+function isOnlyAliveMember(serf: Serf): boolean {
   return serf.members().filter(({ status }) => status === 'alive').length < 2
 }

@@ -9,7 +9,7 @@ import {
   type AddressProblem,
   GOSSIP_CLAIM_EVERY_MS,
   type HealthFacts,
-  releaseLeftovers,
+  releaseLeftoverVirtualIps,
   type SharedAddresses,
   VirtualIpController,
 } from '../../balancer/vip/index.ts'
@@ -57,7 +57,7 @@ export async function startVirtualIps(
   const { config, clock, serf, peers, supervisor, scope, components } = node
   const directory = join(config.run_dir, 'vip')
   if (balancing === undefined) {
-    await releaseLeftovers(directory, { clock, supervisor })
+    await releaseLeftoverVirtualIps(directory, { clock, supervisor })
     return undefined
   }
   const haproxy = await import('../../balancer/haproxy/index.ts')
@@ -122,7 +122,7 @@ export async function startVirtualIps(
       },
     },
     alerts: () => sharing.hookAlerts(),
-    prepareToLeave: graceOver => sharing.moveAway(graceOver),
+    prepareToLeave: graceOver => sharing.moveAllToOtherBalancers(graceOver),
     async finishWork(signal) {
       const connections = await sharing.drain(signal)
       if (connections > 0) log.warn({ connections }, CONNECTIONS_BREAK)
@@ -146,7 +146,7 @@ function listOtherBalancerStatuses(serf: Serf): Map<string, 'alive' | 'failed' |
   )
 }
 
-function isLive({ state }: { readonly state: string }): boolean {
+function isReady({ state }: { readonly state: string }): boolean {
   return state === 'ready'
 }
 
@@ -175,8 +175,8 @@ function collectHealthFacts(
       .some(({ server, pool }) => server === node && pool === undefined),
     livePools: pools.filter(
       pool =>
-        pool.servers.some(isLive) ||
-        pool.staticServers.some(isLive) ||
+        pool.servers.some(isReady) ||
+        pool.staticServers.some(isReady) ||
         scaleToZeroPools.includes(pool.name),
     ).length,
     // In a cluster of two, this node never counts as isolated after joining, because the other member

@@ -114,7 +114,8 @@ export function startReleaseActivation(
           applications.releaseSetAfter(application, deploy),
         )
         if (isReplaced) await applications.reload(application)
-        if (number !== undefined) await applications.offer(application, { ...deploy, number, user })
+        if (number !== undefined)
+          await applications.recordOffer(application, { ...deploy, number, user })
         return {}
       },
       'GET /internal/single-points': async ({ application }) => {
@@ -139,7 +140,8 @@ export function startReleaseActivation(
           publicMembers: others.filter(isPublic).map(({ name }) => name),
         }
       },
-      'GET /internal/volumes': ({ application, isQuick }) => data.volumes(application, isQuick),
+      'GET /internal/volumes': ({ application, isQuick }) =>
+        data.fetchClusterVolumes(application, isQuick),
       'GET /internal/own-volumes': async ({ application, isQuick }) => ({
         volumes: await data.listLocalVolumes(application, isQuick),
       }),
@@ -153,7 +155,7 @@ export function startReleaseActivation(
     prepareToLeave: () => ending.abort(),
     stop: how => {
       ending.abort()
-      if (how === 'stop') applications.forgetWorkers()
+      if (how === 'stop') applications.removeWorkersMarkers()
     },
   })
 }
@@ -242,7 +244,7 @@ async function buildServiceContext(
   { node, config, supervisor }: NewNode,
   service: string,
 ): Promise<ServiceContext> {
-  const spec = supervisor.wanted('configuration').find(({ name }) => name === service)
+  const spec = supervisor.configuredServices('configuration').find(({ name }) => name === service)
   if (spec === undefined) throw new NotFoundError(`${node} has no service ${service}`)
   const { application, user, cwd, writableLayer, image, volumes, networks } = spec
   const entrypoint = spec.entrypoint === undefined ? undefined : splitCommandLine(spec.entrypoint)

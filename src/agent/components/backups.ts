@@ -16,7 +16,7 @@ export function startBackups(node: NewNode, applications: Applications): Backups
         snapshots: await backups.listOffsite(application),
       }),
       'POST /internal/backups': ({ application, isPull }) => {
-        backups.request(application, isPull)
+        backups.requestBackup(application, isPull)
         return {}
       },
       'GET /internal/backup-hosts': ({ application }) => backups.listHosts(application),

@@ -1,4 +1,4 @@
-import { type AgentConfig, saveLastGood } from '../../config/index.ts'
+import { type AgentConfig, saveLastGoodConfig } from '../../config/index.ts'
 import type { EventHandlers } from '../../gossip/handlers/index.ts'
 import type { Overrides } from '../../replicas/autoscaler/index.ts'
 import { Configuring } from '../apply/configuring.ts'
@@ -23,7 +23,7 @@ export async function manageConfiguration(
     shipping: Shipping
   },
 ): Promise<Configuring> {
-  const saveFiles = (applied: AgentConfig) => saveLastGood(applied, node.log)
+  const saveFiles = (applied: AgentConfig) => saveLastGoodConfig(applied, node.log)
   await saveFiles(loaded)
   const configuring = new Configuring(node.config, { ...node, ...parts, saveFiles })
   node.components.add({

@@ -1,6 +1,6 @@
 import { poll } from '../../base/tools/index.ts'
 import { formatPrometheusMetrics } from '../../cluster/api/server.ts'
-import { checkQueries } from '../../cluster/node/index.ts'
+import { checkQueryDelivery } from '../../cluster/node/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
 import { type Applications, readRelease } from '../../replicas/applications/index.ts'
 import type { Backups } from '../../replicas/backups/index.ts'
@@ -60,15 +60,15 @@ export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts)
     others,
     sinks: () => sinks.reports(),
     ownSinks: () => sinks.sharedStatuses(),
-    reported: () => report?.reporter.reported() ?? [],
+    reported: () => report?.reporter.otherBalancerAlerts() ?? [],
     sinceOf: id => report?.reporter.sinceOf(id),
   }
   report = await startReport(node, parts, sources)
   const { reporter, traffic } = report ?? {}
-  if (report === undefined) notifyWithoutBalancer(node, sources, () => parts.configuring.active)
+  if (report === undefined) startFallbackNotifier(node, sources, () => parts.configuring.active)
   const askForMetrics = async () => {
     const query = { range: '10m' } as const
-    if (traffic !== undefined) return await traffic.metrics(query)
+    if (traffic !== undefined) return await traffic.fetchMetrics(query)
     const [{ combineBalancerMetrics: allMetricsOf }, counts] = await Promise.all([
       loadTrafficMetrics(),
       askForCounts(node, query),
@@ -82,7 +82,7 @@ export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts)
       'GET /v1/status': () => buildAgentStatus({ ...node, ...parts, sources }),
       'GET /v1/history': request => readHistory(eventLog, request, reporter?.past),
       'GET /v1/scale': async ({ service }) => {
-        const all = await parts.overview.ask(service)
+        const all = await parts.overview.fetchReplicas(service)
         return await buildScaleList(
           sources,
           service === undefined ? all : [requireReplicas(all, service, node)],
@@ -98,7 +98,7 @@ export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts)
  * Runs the `notify` command on a host that isn't a load balancer. The code is only loaded once `notify`
  * is set, because most hosts don't use it.
  */
-function notifyWithoutBalancer(node: NodeContext, sources: Sources, config: () => AgentConfig): void {
+function startFallbackNotifier(node: NodeContext, sources: Sources, config: () => AgentConfig): void {
   const command = () => config().notify
   node.scope.run(async signal => {
     if (!(await poll(async () => command(), { pauseMs: 1_000, clock: node.clock, signal }))) return
@@ -136,7 +136,7 @@ function createDiagnosticSources(node: NodeContext, parts: DiagnosedParts) {
     certificates: parts.certificateMessages,
     // The load balancers can't be asked for their drains once gossip has shut down.
     drains: async () => (serf.state() === 'shutdown' ? [] : (await drains.list()).drains),
-    slowChecks: () => checkQueries(serf),
+    slowChecks: () => checkQueryDelivery(serf),
     fileProblem: () => configuring.findFileProblem(),
     keyAlerts: () => configuring.keyAlerts(keyring?.primary),
   }
@@ -174,23 +174,23 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
   })
   components.add({
     api: {
-      'GET /v1/report': ({ at }) => reporter.moment(at),
-      'GET /internal/view': ({ changed }, sender) => reporter.view(changed, sender),
+      'GET /v1/report': ({ at }) => reporter.fetchReportAt(at),
+      'GET /internal/view': ({ changed }, sender) => reporter.handleViewRequest(changed, sender),
       'GET /internal/cluster-view': (_, sender) => reporter.clusterView(sender),
       'POST /internal/notify-test': async () => ({
         node: node.node,
         problem: await reporter.notifier.sendMessage('This is a test of muster notify.'),
       }),
       'GET /v1/application': async ({ name }) =>
-        applications.fetchStatus(name, await reporter.moment()),
+        applications.fetchStatus(name, await reporter.fetchReportAt()),
       'POST /internal/build-progress': ({ application, body }) => {
         builds.recordProgress(application, body)
         reporter.wake()
         return {}
       },
       'GET /v1/traffic': () => reporter.traffic(),
-      'GET /v1/metric-history': query => traffic.history(query),
-      'GET /v1/failures': query => traffic.failures(query),
+      'GET /v1/metric-history': query => traffic.fetchHistory(query),
+      'GET /v1/failures': query => traffic.fetchFailures(query),
       'GET /v1/hosts': () => hosts.list(reporter.report().pools),
       'GET /internal/counts': query => balancing.counts.answer(query),
       'GET /v1/stream': () => listener => reporter.watch(listener),
@@ -202,7 +202,7 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
           parts.backups.volumes(),
         ),
     },
-    alerts: () => reporter.raised(),
+    alerts: () => reporter.raisedAlerts(),
     // Close the dashboard's streams before HAProxy stops, because HAProxy would wait for the streams
     // that pass through it.
     stop: how => reporter.end(how),
@@ -216,9 +216,11 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
     addresses?.status().some(each => each.ip === ip && each.active.includes(node.node)) === true
   if (addresses)
     scope.defer(
-      addresses.onArrival(
+      addresses.onTrafficArrival(
         arrival =>
-          void reporter.notifier.sendMoveMessage(arrivalText(arrival), () => isHeld(arrival.ip)),
+          void reporter.notifier.sendVirtualIpMoveMessage(arrivalText(arrival), () =>
+            isHeld(arrival.ip),
+          ),
       ),
     )
   return { reporter, traffic }

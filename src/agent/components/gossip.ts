@@ -25,7 +25,7 @@ import type { Balancing } from '../balancer/balancing.ts'
 import type { EventLogWriter } from '../event-log/event-log-writer.ts'
 import { rpcAlerts, startRpc } from '../rpc/rpc.ts'
 import type { HostContext, NodeContext } from './context.ts'
-import { discardLearnedFiles } from './new-key.ts'
+import { discardSavedClusterState } from './new-key.ts'
 import { startSharedState } from './state.ts'
 import { announceFirstDeploys } from '../../replicas/applications/index.ts'
 import { AllowedMembers, announceFirstReplicas } from '../../replicas/scheduler/index.ts'
@@ -60,14 +60,16 @@ export function createTags({ config, clock, log }: HostContext, supervisor: Supe
  * Announces to the cluster when this host is stopping, starting or overloaded, so that the other hosts
  * can mention it in their alerts.
  */
-export function announceConditions(
+export function announceHostConditions(
   { config, clock, scope }: HostContext,
   supervisor: Supervisor,
   tags: NodeTags,
 ): HostConditions {
   const marker = new StopMarker(config.state_dir)
   const conditions = new HostConditions({ clock, supervisor, tags, marker, readCpuWaitMs })
-  scope.run(signal => poll(async () => conditions.pass(), { pauseMs: 1_000, clock, signal }))
+  scope.run(signal =>
+    poll(async () => conditions.updateAndAnnounce(), { pauseMs: 1_000, clock, signal }),
+  )
   return conditions
 }
 
@@ -81,10 +83,10 @@ export async function startGossip(
   tags: NodeTags,
 ): Promise<NewNode> {
   const { config, scope, signal, components } = host
-  const firstTags = tags.all()
+  const firstTags = tags.computeAllTags()
   const keyHistory = new KeyHistory(config.state_dir)
-  const isKeyNew = await keyHistory.isNew(config.cluster.keys)
-  if (isKeyNew) await discardLearnedFiles(host)
+  const isKeyNew = await keyHistory.wasKeyReplaced(config.cluster.keys)
+  if (isKeyNew) await discardSavedClusterState(host)
   const serf = await startNodeGossip(
     config,
     { tags: firstTags, resetsSnapshot: isKeyNew },
@@ -133,7 +135,7 @@ export function announceServices({ tags, firstTags, serf, supervisor, scope }: N
 }
 
 /** Passes the cluster's events to the event handler scripts. */
-export function handleEvents(node: NewNode): EventHandlers {
+export function startEventHandlers(node: NewNode): EventHandlers {
   const { config, clock, log, serf, scope } = node
   return startHandlers(
     config,

@@ -4,7 +4,7 @@ import { assertTagsFit } from '../../host/announce/index.ts'
 import type { Firewall } from '../../host/firewall/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
 import { Dashboard } from '../dashboard.ts'
-import { claimDirectory, lockRunDir } from '../drivers/run-dir-lock.ts'
+import { ensureTrustedDirectory, lockRunDir } from '../drivers/run-dir-lock.ts'
 import { type EventLogWriter, startEventLogWriter } from '../event-log/event-log-writer.ts'
 import { startServices } from '../services/services.ts'
 import type { HostContext } from './context.ts'
@@ -15,14 +15,14 @@ import { ALL_ROUTES } from '../routes.ts'
  * Logs the configuration's warnings and checks that the tags fit within the size limit. Then claims the
  * run and state directories, so that no other agent can use them.
  */
-export async function claimHost(host: HostContext): Promise<void> {
+export async function claimAgentDirectories(host: HostContext): Promise<void> {
   const { config, clock, log, scope, signal } = host
   const { state_dir } = config
   for (const warning of config.warnings) log.warn({}, warning)
   assertTagsFit(config.node.tags, config.services)
   const lock = await lockRunDir(config.run_dir, clock, signal)
   scope.defer(() => lock.release({ remove: true }))
-  claimDirectory('state_dir', state_dir)
+  ensureTrustedDirectory('state_dir', state_dir)
 }
 
 /**

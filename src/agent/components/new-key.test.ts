@@ -6,7 +6,7 @@ import { expect, onTestFinished, test } from 'vitest'
 import { VirtualClock } from '../../../test/simulator/virtual-clock.ts'
 import { Scope } from '../../base/tools/index.ts'
 import { Firewall } from '../../host/firewall/index.ts'
-import { discardLearnedFiles, expelAbsentMembers } from './new-key.ts'
+import { discardSavedClusterState, expelAbsentMembers } from './new-key.ts'
 
 const WEB = { name: 'web-2', ip: '10.0.0.3', tags: {} }
 const LB = { name: 'lb', ip: '10.0.0.1', tags: { role: 'balancer' } }
@@ -22,7 +22,7 @@ async function hostWithNewKey() {
   const path = join(stateDir, 'firewall.json')
   writeFileSync(path, JSON.stringify({ mayHaveTable: false, members: [LB, THIEF] }))
   const host = { config: { state_dir: stateDir }, clock: new VirtualClock(), log: { warn() {} } }
-  await discardLearnedFiles(host as never)
+  await discardSavedClusterState(host as never)
   return {
     letIn: () => JSON.parse(readFileSync(path, 'utf8')).members.map(({ ip }: typeof LB) => ip),
     /**

@@ -25,7 +25,7 @@ const REJOIN_TIMEOUT_MS = 60_000
  * be expelled.
  * @throws the file system's error if a file can't be written or deleted.
  */
-export async function discardLearnedFiles({ config, log }: HostContext): Promise<void> {
+export async function discardSavedClusterState({ config, log }: HostContext): Promise<void> {
   await keyChangeMarker(config).write(true)
   for (const name of LEARNED_FILES)
     await new StateFile(join(config.state_dir, name), z.unknown()).delete()

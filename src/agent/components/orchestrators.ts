@@ -2,7 +2,7 @@ import { join } from 'node:path'
 import { componentLog } from '../../base/tools/index.ts'
 import type { Providers } from '../../balancer/providers/index.ts'
 import {
-  commandOrchestrator,
+  createCommandOrchestrator,
   Orchestration,
   type Overrides,
   type Scaling,
@@ -36,7 +36,12 @@ export async function startOrchestration(
       onSettings: listener => balancing.onSettings(listener),
       status: () => balancing.status(),
       orchestratorOf: (pool, command) =>
-        commandOrchestrator(command, pool, join(config.run_dir, `scale-${pool}.lock`), node.clock),
+        createCommandOrchestrator(
+          command,
+          pool,
+          join(config.run_dir, `scale-${pool}.lock`),
+          node.clock,
+        ),
       workloadOf: pool => providers?.findWorkload(pool),
       path: join(config.state_dir, 'scale-numbers.json'),
     },

@@ -40,13 +40,15 @@ export function addScaleCommands(
     api: {
       ...createScaleHandlers({ ...node, overview, overrides }),
       'GET /internal/own-scale': (_request, { isRestricted }) =>
-        isRestricted === true ? { ...overview.own(), problems: [] } : overview.own(),
+        isRestricted === true
+          ? { ...overview.reportOwnScale(), problems: [] }
+          : overview.reportOwnScale(),
     },
   })
   const history = new DesiredReplicasHistory(eventLog)
   const recordCounts = () =>
     history.recordChanges(
-      listHostsWithService(serf).length > 0 || demands?.().length ? overview.known() : [],
+      listHostsWithService(serf).length > 0 || demands?.().length ? overview.listKnownReplicas() : [],
     )
   // Membership can change faster than the replicas can be counted, so wait 20 times as long as the last
   // count took. This limits counting to about 5% of the time.

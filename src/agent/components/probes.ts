@@ -49,7 +49,7 @@ export async function watchSites(
     api: {
       'POST /internal/probe-log': ({ body: { marks, agoMs } }) => ({
         // Search slightly further back than `agoMs`, because this request itself took time to arrive.
-        ...accessLog.find(marks, clock.wallMs() - agoMs - REQUEST_TIMEOUT_MS),
+        ...accessLog.findMarkedRequests(marks, clock.wallMs() - agoMs - REQUEST_TIMEOUT_MS),
         ips: [...listAllInterfaceIps().slice(0, 250), ...(readPublicIps(config.state_dir)?.ips ?? [])],
       }),
     },
@@ -57,6 +57,8 @@ export async function watchSites(
     stop: () => stopped.abort(),
   })
   const pass = () =>
-    watch.pass().catch(failure => log.warn({ reason: messageOf(failure) }, 'cannot probe a site'))
+    watch
+      .probeNextDueSite()
+      .catch(failure => log.warn({ reason: messageOf(failure) }, 'cannot probe a site'))
   scope.run(signal => poll(pass, { pauseMs: 1_000, clock, signal }))
 }

@@ -21,7 +21,8 @@ export function registerServices(
   let isClosed = false
   const update = () => {
     if (registrations !== undefined) return registrations.update()
-    if (!supervisor.wanted('configuration').some(({ register }) => register !== undefined)) return
+    if (!supervisor.configuredServices('configuration').some(({ register }) => register !== undefined))
+      return
     loading ??= createRegistrations(node, configuring).then(created => {
       if (isClosed) return undefined
       created.update()
@@ -40,7 +41,7 @@ export function registerServices(
   components.add({
     alerts: () => registrations?.alerts() ?? [],
     stop: async how => {
-      if (how === 'stop' || registrations?.hasMoved === true) await registrations?.withdraw()
+      if (how === 'stop' || registrations?.hasMoved === true) await registrations?.deregisterAll()
       await close()
     },
   })

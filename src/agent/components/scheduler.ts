@@ -82,7 +82,7 @@ export function reportLostHosts(node: NewNode, balancing: Balancing | undefined)
   const { balancer } = balancing
   const onChange = (listener: () => void) => {
     const stops = [
-      balancer.onCheck(listener),
+      balancer.onHealthChange(listener),
       balancer.onDetection(listener),
       balancer.onReceipt(listener),
     ]

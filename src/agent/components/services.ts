@@ -1,7 +1,7 @@
 import { join } from 'node:path'
 import { DockerClient } from '../../base/docker/index.ts'
 import { messageOf, poll } from '../../base/tools/index.ts'
-import { type ReportedDeploys, startDeploys } from '../../replicas/rollout/index.ts'
+import { type ReportedDeploys, startDeployHandling } from '../../replicas/rollout/index.ts'
 import { drainCommands, OperatorDrains } from '../../balancer/drain/index.ts'
 import type { ContainerWatcher } from '../../balancer/providers/index.ts'
 import type { Scheduler } from '../../replicas/scheduler/index.ts'
@@ -49,7 +49,7 @@ export function manageServices(
 ): HostServices {
   const { config, clock, supervisor, components } = node
   const services = new HostServices({ ...node, scheduler, overrides, applications })
-  const killedStops = followKilledStops(node)
+  const killedStops = trackKilledServices(node)
   const meter = new HostMeter({ clock, stateDir: config.state_dir, supervisor, containers })
   components.add({
     api: {
@@ -57,7 +57,7 @@ export function manageServices(
         services.restart(service, user)
         return { restart: 'begun', ...(services.stopsFirst(service) && { stopsFirst: true }) }
       },
-      'GET /v1/rollout': ({ service }) => services.rollout(service),
+      'GET /v1/rollout': ({ service }) => services.reportRollout(service),
       'GET /internal/old-transfers': ({ application }) => services.countOldTransfers(application),
       'GET /internal/refused-members': ({ pool }) => ({
         members: node.allowed.listRefusedMembers(pool),
@@ -67,7 +67,7 @@ export function manageServices(
     },
     alerts: () => [
       ...services.alerts(),
-      ...killedStops.alerts(supervisor.wanted('configuration'), clock.wallMs()),
+      ...killedStops.alerts(supervisor.configuredServices('configuration'), clock.wallMs()),
     ],
   })
   return services
@@ -77,7 +77,7 @@ export function manageServices(
  * Tracks the services that had to be killed because they didn't stop in time. Earlier kills are read
  * from the event log, because services are often killed while an agent is shutting down.
  */
-function followKilledStops({ clock, supervisor, eventLog, scope }: NodeContext): KilledStops {
+function trackKilledServices({ clock, supervisor, eventLog, scope }: NodeContext): KilledStops {
   const kills = new KilledStops()
   eventLog
     .read({ kinds: ['service'], sinceMs: clock.wallMs() - KILL_REPORTED_MS, limit: KILL_RECORDS_MAX })
@@ -121,7 +121,7 @@ export async function manageDeploys(
   configuring: Configuring,
 ): Promise<ReportedDeploys> {
   const { config, allowed, peers, scope, components } = node
-  const { handlers, reported, stop } = await startDeploys(
+  const { handlers, reported, stop } = await startDeployHandling(
     {
       ...node,
       hosts: { ...peers, members: () => allowed.members() },
@@ -161,7 +161,14 @@ export function enforceMemoryLimits(node: NodeContext): void {
 }
 
 /** Raises an alert if an application reaches a resource limit, or if the disk is nearly full. */
-export function watchLimits({ config, clock, log, supervisor, scope, components }: NodeContext): void {
+export function watchResourceLimits({
+  config,
+  clock,
+  log,
+  supervisor,
+  scope,
+  components,
+}: NodeContext): void {
   const limits = new LimitWatch(clock)
   const disk = new DiskWatch(config.state_dir, new DockerClient(config.docker.socket), clock, () =>
     supervisor.services(),

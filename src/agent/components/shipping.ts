@@ -32,9 +32,9 @@ const DOCKER_STOP_MS = 10_000
  * so that no line is deleted until every sink has received it. Because components stop in reverse
  * order, shipping also outlives the services and the event log.
  */
-export async function prepareShipping(host: HostContext): Promise<Shipping> {
+export async function prepareLogShipping(host: HostContext): Promise<Shipping> {
   const shipping = new Shipping(host)
-  host.scope.defer(() => shipping.end())
+  host.scope.defer(() => shipping.flushAndStop())
   await shipping.configure({})
   return shipping
 }
@@ -105,7 +105,7 @@ export class Shipping {
     await this.#shipper?.start(this.#logs)
   }
 
-  async end(): Promise<void> {
+  async flushAndStop(): Promise<void> {
     const hurry = this.#forcedStop
     if (hurry === undefined) return await this.#shipper?.stop()
     const { clock, config } = this.#host

@@ -11,7 +11,10 @@ import type { NodeContext } from './context.ts'
  * Serves the list of the cluster's servers to Traefik. Also lets a service that is stopping find out
  * whether Traefik still uses it.
  */
-export async function feedTraefik(node: NodeContext, balancing: Balancing | undefined): Promise<void> {
+export async function startTraefikProvider(
+  node: NodeContext,
+  balancing: Balancing | undefined,
+): Promise<void> {
   const { config, clock, serf, peers, scope, components } = node
   const { api, cluster, balancer } = config
   if (api.traefik === undefined) return
@@ -60,7 +63,7 @@ export async function feedTraefik(node: NodeContext, balancing: Balancing | unde
   components.add({
     api: {
       // `user` is only set if the request was authenticated with a key.
-      'GET /v1/traefik': ({ user }) => feed.fetch(user !== undefined),
+      'GET /v1/traefik': ({ user }) => feed.serveDocument(user !== undefined),
     },
   })
 }

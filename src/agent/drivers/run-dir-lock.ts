@@ -31,9 +31,9 @@ const LOCK_WAIT_MS = 5_000
 export async function lockRunDir(runDir: string, clock: Clock, signal: AbortSignal): Promise<FileLock> {
   const path = join(runDir, '.agent.lock')
   let lock: FileLock | undefined
-  claimDirectory('run_dir', runDir)
+  ensureTrustedDirectory('run_dir', runDir)
   try {
-    // Repeated because `claimDirectory` ignores file system errors.
+    // Repeated because `ensureTrustedDirectory` ignores file system errors.
     mkdirSync(runDir, { recursive: true, mode: MODES.run_dir })
     lock = await waitForLock(path, LOCK_WAIT_MS, clock, signal)
   } catch (cause) {
@@ -58,7 +58,7 @@ export async function lockRunDir(runDir: string, clock: Clock, signal: AbortSign
  * @throws RunDirError if the directory, or a symlink to it, is owned by someone other than root or the
  *   agent's user.
  */
-export function claimDirectory(setting: keyof typeof MODES, path: string): void {
+export function ensureTrustedDirectory(setting: keyof typeof MODES, path: string): void {
   let otherUid: number | undefined
   try {
     mkdirSync(path, { recursive: true, mode: MODES[setting] })

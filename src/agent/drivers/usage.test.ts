@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { cpus, tmpdir, totalmem } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
-import { readProcessMemoryBytes, readCpu, readMemory } from './usage.ts'
+import { readProcessMemoryBytes, readCpuUsage, readMemory } from './usage.ts'
 
 function cgroupWith(limits: Record<string, string>): string {
   const folder = mkdtempSync(join(tmpdir(), 'muster-cgroup-'))
@@ -19,13 +19,13 @@ function cgroupWith(limits: Record<string, string>): string {
 
 test("a container's usage is measured against its limits", () => {
   const cgroup = cgroupWith({ 'cpu.max': '50000 100000', 'memory.max': '1000' })
-  expect(readCpu(cgroup)).toEqual({ usedMs: 7, cores: 0.5 })
+  expect(readCpuUsage(cgroup)).toEqual({ usedMs: 7, cores: 0.5 })
   expect(readMemory([cgroup])).toEqual({ usedBytes: 600, totalBytes: 1000 })
 })
 
 test("a container without limits reports the host's cores and memory", () => {
   const cgroup = cgroupWith({ 'cpu.max': 'max 100000', 'memory.max': 'max' })
-  expect(readCpu(cgroup).cores).toBe(cpus().length)
+  expect(readCpuUsage(cgroup).cores).toBe(cpus().length)
   expect(readMemory([cgroup]).totalBytes).toBe(totalmem())
 })
 

@@ -8,7 +8,7 @@ import { cpus, freemem, totalmem, uptime } from 'node:os'
 import { dirname } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
 import type { HostReport } from '../../cluster/api/index.ts'
-import { processIds, tryProcAccess } from '../../base/tools/index.ts'
+import { listProcessIds, tryProcAccess } from '../../base/tools/index.ts'
 
 export interface ProcessUsage {
   readonly pid: number
@@ -47,7 +47,7 @@ const OWN_CGROUP = '/sys/fs/cgroup'
 export async function readProcesses(withCgroup: boolean): Promise<ProcessUsage[]> {
   const processes: ProcessUsage[] = []
   const bootMs = Date.now() - uptime() * 1_000
-  for (const [index, pid] of processIds().entries()) {
+  for (const [index, pid] of listProcessIds().entries()) {
     if (index % PROCESS_BATCH_SIZE === 0) await setImmediate()
     const text = readText(`/proc/${pid}/stat`)
     if (text === '') continue
@@ -107,7 +107,7 @@ export function readWorkingDirectory(pid: number | 'self'): string | undefined {
  * Returns the CPU time used so far, and the number of cores. In a container with a CPU limit, both
  * values describe the container. Otherwise they describe the host.
  */
-export function readCpu(cgroup = OWN_CGROUP): { readonly usedMs: number; readonly cores: number } {
+export function readCpuUsage(cgroup = OWN_CGROUP): { readonly usedMs: number; readonly cores: number } {
   const [quota, period] = readText(`${cgroup}/cpu.max`).split(' ')
   const cores = Number(quota) / Number(period)
   const usedUs = parseNumberField(readText(`${cgroup}/cpu.stat`), 'usage_usec')
@@ -184,7 +184,7 @@ function listMemoryCgroups(): string[] {
  * Returns the free and total space of the file system that contains `path`, or undefined if the path
  * doesn't exist or is inaccessible.
  */
-export async function readDisk(path: string): Promise<HostReport['disk'] | undefined> {
+export async function readDiskSpace(path: string): Promise<HostReport['disk'] | undefined> {
   const disk = await statfs(path).catch(() => undefined)
   return disk && { freeBytes: disk.bavail * disk.bsize, totalBytes: disk.blocks * disk.bsize }
 }

@@ -9,7 +9,7 @@ import {
   type Scope,
   VERSION,
 } from '../../base/tools/index.ts'
-import { readableTags } from '../../cluster/tags/index.ts'
+import { withoutInternalTags } from '../../cluster/tags/index.ts'
 import { reasonFields, toSentence } from '../../operator/diagnostics/index.ts'
 import {
   type AgentEntry,
@@ -96,7 +96,7 @@ export class EventLogWriter {
   }
 
   /** Records that HAProxy's health checks took a server out of rotation or put it back. */
-  recordCheck(check: CheckChange): void {
+  recordHealthChange(check: CheckChange): void {
     this.eventLog.append({ kind: 'check', ...check, ...reasonFields(check.reason) })
   }
 
@@ -115,7 +115,7 @@ export class EventLogWriter {
     this.#node = serf.local().name
     const isEndMissing = this.eventLog.lastAgentEvent?.event === 'started'
     const reason = 'the previous agent was killed, or the host went down'
-    this.#recordAgent({ event: 'started', ...(isEndMissing ? { reason } : {}) })
+    this.#recordAgentEvent({ event: 'started', ...(isEndMissing ? { reason } : {}) })
     // This default only applies if startup fails, because `setFinalEvent` replaces it in a normal
     // shutdown.
     this.#endRecord = { event: 'stopped', reason: 'startup failed or was aborted' }
@@ -161,12 +161,12 @@ export class EventLogWriter {
   async end(): Promise<void> {
     if (this.#isClosed) return
     this.#isClosed = true
-    this.#restartQuota.report()
-    if (this.#endRecord !== undefined) this.#recordAgent(this.#endRecord)
+    this.#restartQuota.reportRefusedWrites()
+    if (this.#endRecord !== undefined) this.#recordAgentEvent(this.#endRecord)
     await this.eventLog.close()
   }
 
-  #recordAgent(entry: Pick<AgentEntry, 'event' | 'reason'>): void {
+  #recordAgentEvent(entry: Pick<AgentEntry, 'event' | 'reason'>): void {
     this.eventLog.append({
       kind: 'agent',
       node: this.#node,
@@ -214,7 +214,7 @@ export class EventLogWriter {
 }
 
 function toRecordedMember({ ip, port, status, tags }: SerfMember): RecordedMember {
-  return { address: formatAddress({ ip, port }), status, tags: readableTags(tags) }
+  return { address: formatAddress({ ip, port }), status, tags: withoutInternalTags(tags) }
 }
 
 function diffServers(recorded: readonly PoolServer[], current: readonly CurrentServer[]): Change[] {

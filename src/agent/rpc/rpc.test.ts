@@ -12,7 +12,7 @@ test('the event log records each RPC command that changes something, with its ou
     members: () => [],
     join: async () => ({ contacted: 1, errors: [] }),
     forceLeave: () => Promise.reject(new Error('no such member')),
-    userEvent: async () => undefined,
+    sendUserEvent: async () => undefined,
     keys: async () => responses,
   } as unknown as Serf
   const config = { node: { name: 'web-1', isNamed: true, tags: {} }, event_handlers: [] }

@@ -23,7 +23,7 @@ import {
 } from '../../gossip/serf/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
-import { runtimeFacts } from './drivers/runtime-facts.ts'
+import { readRuntimeInfo } from './drivers/runtime-facts.ts'
 
 /** The agent's log. `lines` provides the output of `serf monitor`. */
 export type AgentLog = Log & { readonly lines?: RpcLogSource }
@@ -106,7 +106,7 @@ export function createRpcBackend(
     forceLeave: (name, prune) =>
       runAndRecord(`force-leave ${prune ? '-prune ' : ''}${name}`, () => serf.forceLeave(name, prune)),
     userEvent: (name, payload, coalesce) =>
-      runAndRecord(`event ${name}`, () => serf.userEvent(name, payload, coalesce)),
+      runAndRecord(`event ${name}`, () => serf.sendUserEvent(name, payload, coalesce)),
     tags: () => serf.tags(),
     setTags: next => {
       const pairs = Object.entries(next).map(([key, value]) => `${key}=${value}`)
@@ -133,7 +133,7 @@ export function createRpcBackend(
     },
     stats: () => ({
       agent: { name: node.name },
-      runtime: runtimeFacts(),
+      runtime: readRuntimeInfo(),
       serf: serf.stats(),
       tags: serf.tags(),
       event_handlers: scriptsByFilter(event_handlers),

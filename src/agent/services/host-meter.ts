@@ -15,8 +15,8 @@ import {
   readWorkingDirectory,
   readProcessMemoryBytes,
   type ProcessUsage,
-  readCpu,
-  readDisk,
+  readCpuUsage,
+  readDiskSpace,
   readMemory,
   readProcesses,
   readProcessUid,
@@ -45,7 +45,7 @@ interface MeasuredService extends ServiceUsage {
 
 interface Sample {
   readonly atMs: number
-  readonly cpu: ReturnType<typeof readCpu>
+  readonly cpu: ReturnType<typeof readCpuUsage>
   readonly processesOf: (subject: MeasuredService) => ProcessUsage[]
 }
 
@@ -102,13 +102,13 @@ export class HostMeter {
     for (const subject of subjects) services.push(await measureService(subject, before, now))
     const cores = (now.cpu.usedMs - before.cpu.usedMs) / (now.atMs - before.atMs)
     const cpu = Math.max(0, Math.min(1, cores / now.cpu.cores))
-    const disk = (await readDisk(stateDir)) ?? { freeBytes: 0, totalBytes: 0 }
+    const disk = (await readDiskSpace(stateDir)) ?? { freeBytes: 0, totalBytes: 0 }
     return { cpu, memory: readMemory(), disk, services }
   }
 
   async #sample(subjects: readonly MeasuredService[]): Promise<Sample> {
     const processesOf = await createProcessLookup(subjects)
-    return { atMs: this.#deps.clock.nowMs(), cpu: readCpu(), processesOf }
+    return { atMs: this.#deps.clock.nowMs(), cpu: readCpuUsage(), processesOf }
   }
 }
 
@@ -203,7 +203,7 @@ async function measureService(
       subject,
       processes.map(({ pid }) => pid),
     ),
-    diskFreeBytes: (await readDisk(`/proc/${first.pid}/cwd`))?.freeBytes,
+    diskFreeBytes: (await readDiskSpace(`/proc/${first.pid}/cwd`))?.freeBytes,
   }
 }
 

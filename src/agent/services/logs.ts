@@ -37,8 +37,10 @@ export async function handleLogsRequest(
 ): Promise<LogPage> {
   const { supervisor } = sources
   // Also accept services with `scale` or `schedule`, which may not have run on this host yet.
-  const idle = supervisor.wanted('configuration').filter(({ scale, schedule }) => scale ?? schedule)
-  const names = [...new Set([...supervisor.loggedServices(), ...idle.map(({ name }) => name)])]
+  const idle = supervisor
+    .configuredServices('configuration')
+    .filter(({ scale, schedule }) => scale ?? schedule)
+  const names = [...new Set([...supervisor.listServicesWithLogs(), ...idle.map(({ name }) => name)])]
   if (query.service !== undefined && !names.includes(query.service))
     throw new NotFoundError(
       `${node} has no service "${query.service}"; its services are: ${names.join(', ') || 'none'}`,

@@ -155,7 +155,7 @@ const NEVER = new AbortController().signal
 test('when the agent stops, a drain in progress continues, and the replacement is not started', async () => {
   const { host: services, supervisor: supervised } = await host(service('w1', 'a'))
   left = 1
-  services.change([service('w1', 'b')], {})
+  services.applySpecs([service('w1', 'b')], {})
   await vi.waitFor(() => expect(stateOf(supervised, 'w1')).toBe('stopping'), LONG_TIMEOUT)
   let isOver = false
   const before = asked
@@ -164,7 +164,7 @@ test('when the agent stops, a drain in progress continues, and the replacement i
   expect([isOver, stateOf(supervised, 'w1'), lines()]).toEqual([false, 'stopping', ['w1 a starts']])
   left = 0
   await stopped
-  services.change([service('w1', 'c')], {})
+  services.applySpecs([service('w1', 'c')], {})
   await supervised.setServices('balancer', []) // Wait for one more pass of the supervisor's loop.
   expect(supervised.services()).toMatchObject([{ name: 'w1', state: 'stopped' }])
   expect(lines()).toEqual(['w1 a starts', 'w1 a ends'])
@@ -183,9 +183,12 @@ test('after one second, a stopping agent logs what it is waiting for and how to 
 test('a rollout fails if a load balancer ejects the new instance', async () => {
   const { host: services } = await host(service('w1', 'a'))
   services.restart('w1')
-  await vi.waitFor(async () => expect((await services.rollout('w1')).state).toBe('done'), LONG_TIMEOUT)
+  await vi.waitFor(
+    async () => expect((await services.reportRollout('w1')).state).toBe('done'),
+    LONG_TIMEOUT,
+  )
   isEjected = true
-  expect(await services.rollout('w1')).toMatchObject({
+  expect(await services.reportRollout('w1')).toMatchObject({
     state: 'failed',
     why: { code: 'rollout-ejected' },
   })
@@ -214,7 +217,7 @@ function broken(name: string): ServiceSpec {
 test('if a replacement fails, the remaining old services keep running, with an alert, until a working configuration arrives', async () => {
   const { host: services, supervisor: supervised } = await host(service('w1', 'a'), service('w2', 'a'))
   const other = supervised.services().find(({ name }) => name === 'w2')?.pid
-  services.change([broken('w1'), broken('w2')], {})
+  services.applySpecs([broken('w1'), broken('w2')], {})
   const isQuarantined = (name: string) => expect(stateOf(supervised, name)).toBe('quarantined')
   await vi.waitFor(() => isQuarantined('w1'), LONG_TIMEOUT)
   const alert = {
@@ -225,7 +228,7 @@ test('if a replacement fails, the remaining old services keep running, with an a
   expect(services.alerts()).toEqual([alert])
   expect(logged).toContain('new services are not ready; the old ones keep running until they are')
 
-  services.change([broken('w1'), service('w2', 'b'), service('w3', 'b', { port: 3003 })], {})
+  services.applySpecs([broken('w1'), service('w2', 'b'), service('w3', 'b', { port: 3003 })], {})
   await vi.waitFor(() => expect(stateOf(supervised, 'w3')).toBe('ready'), LONG_TIMEOUT)
   await vi.waitFor(() => expect(services.alerts()).toEqual([alert]), LONG_TIMEOUT)
   expect(supervised.services().find(({ name }) => name === 'w2')).toMatchObject({
@@ -233,7 +236,7 @@ test('if a replacement fails, the remaining old services keep running, with an a
     state: 'ready',
   })
 
-  services.change([service('w1', 'c'), service('w2', 'c')], {})
+  services.applySpecs([service('w1', 'c'), service('w2', 'c')], {})
   await vi.waitFor(() => expect(lines()).toContain('w2 c starts'), LONG_TIMEOUT)
   await vi.waitFor(
     () => expect(supervised.services().map(({ state }) => state)).toEqual(['ready', 'ready']),
@@ -250,7 +253,7 @@ test('a change continues if a replacement only becomes ready on its second start
   const listens = `net.createServer().listen(3001, '127.0.201.1'); setTimeout(process.exit, 60_000)`
   const once = `test -e ${directory}/once || { touch ${directory}/once; exit 1; }; exec "$0" -e "$1"`
   const flaky = service('w1', 'b', { command: ['sh', '-c', once, process.execPath, listens], ...at })
-  services.change([flaky, service('w2', 'b')], {})
+  services.applySpecs([flaky, service('w2', 'b')], {})
   const both = [
     { name: 'w1', state: 'ready', restarts: 1 },
     { name: 'w2', state: 'ready' },
@@ -266,7 +269,7 @@ test('an outdated service adopted from the previous agent is not replaced while 
   await vi.waitFor(() => expect(stateOf(supervised, 'w1')).toBe('quarantined'), LONG_TIMEOUT)
   await vi.waitFor(() => expect(services.alerts()).toHaveLength(1), LONG_TIMEOUT)
   expect([stateOf(supervised, 'w2'), lines().includes('w2 a ends')]).toEqual(['ready', false])
-  services.change([service('w1', 'b'), service('w2', 'b')], {})
+  services.applySpecs([service('w1', 'b'), service('w2', 'b')], {})
   await vi.waitFor(() => expect(lines()).toContain('w2 b starts'), LONG_TIMEOUT)
   expect(lines()).toEqual(expect.arrayContaining(['w1 b starts', 'w2 a ends']))
 })
@@ -276,7 +279,7 @@ test('a service that was deleted from the configuration is drained for its confi
     service('w1', 'a', { stop: { drain: '400ms' } }),
   )
   left = 1
-  services.change([], {})
+  services.applySpecs([], {})
   await vi.waitFor(() => expect(supervised.services()).toEqual([]), LONG_TIMEOUT)
   expect(logged).toContain('stopping the service even though load balancers are still using it')
 })
@@ -286,8 +289,8 @@ test('a new drain time also applies to the running process, which is not restart
     service('w1', 'a', { stop: { drain: '400ms' } }),
   )
   left = 1
-  services.change([service('w1', 'a', { stop: { drain: '60s' } })], {})
-  services.change([], {})
+  services.applySpecs([service('w1', 'a', { stop: { drain: '60s' } })], {})
+  services.applySpecs([], {})
   // The agent asks after 0, 250 and 750 ms.
   await vi.waitFor(() => expect(asked).toBeGreaterThan(2), LONG_TIMEOUT)
   expect([stateOf(supervised, 'w1'), lines()]).toEqual(['stopping', ['w1 a starts']])

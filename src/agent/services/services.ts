@@ -102,7 +102,7 @@ export async function startServices(
   const supervisor = await startSupervisor(paths, { ...deps, log, beforeStart }, signal)
   if (firewall)
     firewall.sources.services = () => [
-      ...supervisor.wanted('configuration'),
+      ...supervisor.configuredServices('configuration'),
       ...supervisor.services().flatMap(({ owner, spec }) => (owner === 'configuration' ? spec : [])),
     ]
   scope.defer(() => supervisor.detach())
@@ -114,7 +114,7 @@ export async function startServices(
   const quota = new Quota(deps.clock, COPIED_OUTPUT, (service, count) =>
     log.warn({ service, count }, NOT_COPIED),
   )
-  scope.defer(() => quota.report())
+  scope.defer(() => quota.reportRefusedWrites())
   const print = (line: string, service: string, application?: string) => {
     if (service === config.mainService) deps.printOutput(line)
     else if (application === undefined && quota.tryConsume(service, line.length + LINE_OVERHEAD_BYTES))
@@ -226,7 +226,7 @@ export class HostServices {
         foreignListener ? [{ code: 'foreign-listener', service, ...foreignListener }] : [],
       )
     const alerts = [...this.#leavingServices.alerts.values(), ...taken]
-    const blocked = this.#deps.supervisor.blockedChange()
+    const blocked = this.#deps.supervisor.findBlockedChange()
     if (blocked === undefined) return alerts
     const unready = blocked.failed.map(({ name, failure }) => ({
       name,
@@ -238,10 +238,12 @@ export class HostServices {
   /** Describes how the services would change if `next` were applied. */
   preview(next: readonly ServiceSpec[]): Pick<PlanReport, 'services' | 'newInstances'> {
     const { supervisor } = this.#deps
-    const changes = supervisor.preview('configuration', next)
+    const changes = supervisor.previewChanges('configuration', next)
     const textOf = ({ name, change }: (typeof changes)[number]) => {
       const spec = next.find(wanted => wanted.name === name)
-      const before = supervisor.wanted('configuration').find(running => running.name === name)
+      const before = supervisor
+        .configuredServices('configuration')
+        .find(running => running.name === name)
       const isIdle = before?.scale !== undefined && supervisor.replicasOf(name).length === 0
       if (spec === undefined) return `${name}: ${removalText(name, before, next, isIdle)}`
       if (spec.schedule !== undefined)
@@ -265,7 +267,7 @@ export class HostServices {
   #describeScaleChanges(next: readonly ServiceSpec[]): string[] {
     const { supervisor, overrides } = this.#deps
     return next.flatMap(({ name, scale }) => {
-      const before = supervisor.wanted('configuration').find(spec => spec.name === name)
+      const before = supervisor.configuredServices('configuration').find(spec => spec.name === name)
       if (before === undefined || isDeepStrictEqual(before.scale, scale)) return []
       if (scale === undefined)
         return `${name}: its replicas on this host are no longer scaled across the cluster`
@@ -286,17 +288,17 @@ export class HostServices {
    *   service.
    * @throws StateDirError or TagsTooLargeError, in which case nothing has changed.
    */
-  change(
+  applySpecs(
     next: readonly ServiceSpec[],
     ownTags: Readonly<Record<string, string>>,
     undo?: (reason: string) => Promise<void>,
   ): void {
     this.assertApplicable(next, ownTags)
-    if (undo !== undefined) this.#watchChange(next, undo)
+    if (undo !== undefined) this.#watchForRollback(next, undo)
     this.#deps.tags.configure(next)
     this.#forgetDrains()
-    const changes = this.#deps.supervisor.preview('configuration', next)
-    for (const { name } of changes) this.#deps.supervisor.hurry(name) // end the old version's grace periods
+    const changes = this.#deps.supervisor.previewChanges('configuration', next)
+    for (const { name } of changes) this.#deps.supervisor.endGracePeriods(name) // end the old version's grace periods
     this.#restarts.configure(
       next,
       changes.map(({ name }) => name),
@@ -314,12 +316,12 @@ export class HostServices {
    * restart reads `env_file` again.
    */
   get wanted(): readonly ServiceSpec[] {
-    return this.#deps.supervisor.wanted('configuration')
+    return this.#deps.supervisor.configuredServices('configuration')
   }
 
-  #watchChange(next: readonly ServiceSpec[], undo: (reason: string) => Promise<void>): void {
+  #watchForRollback(next: readonly ServiceSpec[], undo: (reason: string) => Promise<void>): void {
     const { supervisor, clock } = this.#deps
-    const changed = supervisor.preview('configuration', next).map(({ name }) => name)
+    const changed = supervisor.previewChanges('configuration', next).map(({ name }) => name)
     const instancesOf = (names: readonly string[]) =>
       supervisor
         .services()
@@ -327,7 +329,7 @@ export class HostServices {
     const hasWorked = this.mayRollBack || instancesOf(changed).some(({ state }) => state === 'ready')
     const unproven = [...changed, ...(this.#rollback?.isWatching ? this.#rollback.services : [])]
     const names = next.map(({ name }) => name).filter(name => unproven.includes(name))
-    this.#rollback?.end()
+    this.#rollback?.stopWatching()
     const rollout = (service: string) => this.#buildRolloutReport(service)
     const hasOutdated = () => instancesOf(names).some(({ difference }) => difference === 'changed')
     this.#rollback = hasWorked
@@ -394,7 +396,7 @@ export class HostServices {
   #reloadEnvFiles(service: string): void {
     const { supervisor } = this.#deps
     const instances = this.#listInstances(service)
-    const wanted = supervisor.wanted('configuration')
+    const wanted = supervisor.configuredServices('configuration')
     const isChosen = ({ name }: ServiceSpec) =>
       name === service || instances.some(instance => instance.name === name)
     const first = wanted.find(isChosen)
@@ -430,9 +432,9 @@ export class HostServices {
    * Returns the progress of the most recent change to a service.
    * @throws NotFoundError
    */
-  rollout(service: string): Promise<RolloutReport> {
+  reportRollout(service: string): Promise<RolloutReport> {
     return this.#rollback?.services.includes(service)
-      ? this.#rollback.rollout(service)
+      ? this.#rollback.reportRollout(service)
       : this.#buildRolloutReport(service)
   }
 
@@ -472,7 +474,7 @@ export class HostServices {
         why: { code: 'scheduled' },
         output: [],
       }
-    const restartReport = spec && this.#restarts.rollout(spec)
+    const restartReport = spec && this.#restarts.reportRollout(spec)
     if (restartReport !== undefined) return restartReport
     const all = this.#listInstances(service).filter(({ gracePeriod }) => gracePeriod?.aborted !== false)
     const reportOf = (name: string) => {
@@ -521,7 +523,7 @@ export class HostServices {
     const all = this.#deps.supervisor.services().filter(({ owner }) => owner === 'configuration')
     const instances = all.filter(({ name, spec }) => name === service || spec.replicaOf === service)
     if (instances.length > 0 || this.#findSpec(service)?.scale !== undefined) return instances
-    const known = [...this.#deps.supervisor.wanted('configuration'), ...all]
+    const known = [...this.#deps.supervisor.configuredServices('configuration'), ...all]
     const names = [...new Set(known.map(({ name }) => name))].join(', ') || 'none'
     const host = this.#deps.serf.local().name
     throw new NotFoundError(`${host} has no service ${service}; its services are: ${names}`)
@@ -567,7 +569,7 @@ export class HostServices {
     readonly sinceMs?: number
     readonly beforeDatabases?: () => Promise<void>
   }): Promise<void> {
-    this.#rollback?.end()
+    this.#rollback?.stopWatching()
     this.#drainsEndAtMs = sinceMs + drainMsMax
     const budgetWaitMs = Math.max(
       0,

@@ -64,7 +64,7 @@ export async function buildComposeEnvFile(
     // Only generate a database password here if it is empty. `buildServiceEnvs` later replaces a committed
     // password everywhere that it is used.
     if (DATABASE_PASSWORD.test(name) && !isPrivate) {
-      if (value === '') decided[name] = draft.newSecret(name)
+      if (value === '') decided[name] = draft.generateSecret(name)
     } else if (value !== '') {
       if (isSecret(name, value)) variables[name] = variable
     } else if (/[-+]/.test(sign)) continue
@@ -131,7 +131,7 @@ export async function buildServiceEnvs(
       Object.assign(variables, found)
     }
     for (const [key, text] of Object.entries(environment)) {
-      const value = withServiceNames(key, unescapeDollars(text ?? ''), services)
+      const value = replaceServiceAliases(key, unescapeDollars(text ?? ''), services)
       if (text === null)
         draft.notes.add(
           `${key} is not set for ${name}, because Muster doesn't read values from your shell.`,
@@ -157,7 +157,7 @@ export async function buildServiceEnvs(
         return [
           [
             key,
-            draft.newSecret(
+            draft.generateSecret(
               everyVariable.find(([other, its]) => its.value === value && isKey(other))?.[0] ?? key,
               value,
             ),
@@ -238,7 +238,7 @@ async function choosePasswords(
       uses.some(use => use.service === service && use.password && use.password !== password)
     const question = buildNewPasswordQuestion(`${name} of ${service}`, isKnown || isUnused)
     const isNew = !isPrivate && (await draft.ask(question, !isKnown)) === 'yes'
-    passwords.set(password, isNew ? draft.newSecret(name) : draft.secret(name, password))
+    passwords.set(password, isNew ? draft.generateSecret(name) : draft.storeSecret(name, password))
   }
   return passwords
 }
@@ -270,7 +270,7 @@ export function listServiceAliases(
 }
 
 /** Replaces any service alias that is used as a hostname in `value` with the name of the service. */
-function withServiceNames(
+function replaceServiceAliases(
   key: string,
   value: string,
   services: Record<string, ComposeService>,
@@ -300,7 +300,7 @@ export async function resolveComposeSecret(
   const variable = readEnvFileVariables(project, '.env', draft)[environment]
   const value = variable?.value ?? (file.startsWith('/') ? '' : draft.client.files.text(file))
   if (value !== '' && (variable?.isPrivate ?? !draft.client.isTracked(file)))
-    return draft.secret(name, value)
+    return draft.storeSecret(name, value)
   const users = Object.values(services).filter(keys =>
     keys.secrets?.some(({ source }) => source === name),
   )
@@ -309,7 +309,7 @@ export async function resolveComposeSecret(
       value === '' ||
       users.length > 1 ||
       (await draft.ask(buildNewPasswordQuestion(`the secret ${name}`, false))) === 'yes'
-    return isNew ? draft.newSecret(name) : draft.secret(name, value)
+    return isNew ? draft.generateSecret(name) : draft.storeSecret(name, value)
   }
   return askValue(isSecret(name, '') ? name : `${name}_secret`, '', draft)
 }

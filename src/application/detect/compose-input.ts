@@ -62,8 +62,9 @@ function serializeNode(written: unknown, source: Source): string {
 function serializePair({ key, value }: Pair, source: Source): string[] {
   const keyText = getScalarText(key, source)
   if (keyText === undefined) throw new UsageError(`${source.name} has a key that is not a string`)
-  if (keyText === 'include' || keyText === 'label_file') refuse(keyText, source)
-  if (keyText === 'extends' && !extendsOnlyLocalService(value, source)) refuse('extends.file', source)
+  if (keyText === 'include' || keyText === 'label_file') refuseUnsafeKey(keyText, source)
+  if (keyText === 'extends' && !extendsOnlyLocalService(value, source))
+    refuseUnsafeKey('extends.file', source)
   return keyText === source.omittedKey
     ? []
     : [`${serializeNode(key, source)}: ${serializeNode(value, source)}`]
@@ -76,7 +77,7 @@ function extendsOnlyLocalService(written: unknown, source: Source): boolean {
     : isScalar(node)
 }
 
-function refuse(key: string, { name }: Source): never {
+function refuseUnsafeKey(key: string, { name }: Source): never {
   throw new UsageError(
     `${name} uses ${key}, which could make Compose read any file on your machine. Copy the settings that it refers to into ${name}`,
   )

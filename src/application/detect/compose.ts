@@ -84,7 +84,7 @@ export async function findComposeSources(project: Project, isNeeded: boolean, dr
       const label =
         files.join(' with ') + (builds ? '' : ' (runs published images instead of this code)')
       const isForDevelopment =
-        /dev|local|test|\bci\b/.test(name) || services.some(keys => isDevelopment(keys, project))
+        /dev|local|test|\bci\b/.test(name) || services.some(keys => isDevelopmentService(keys, project))
       if (
         isNeeded ||
         services.some(keys => !findKnownBackend(keys) && !DEV_TOOL_IMAGES.test(keys.image ?? ''))
@@ -103,7 +103,7 @@ export async function findComposeSources(project: Project, isNeeded: boolean, dr
   return sources.filter(({ files }) => !isMerged || files.join() !== base)
 }
 
-function isDevelopment(
+function isDevelopmentService(
   { image = '', build, command, volumes = [] }: ComposeService,
   project: Project,
 ): boolean {
@@ -119,7 +119,8 @@ function mountsSourceCode({ source = '' }: Mount, project: Project): boolean {
   return (
     source.startsWith('.') &&
     (/^\.$|\/(src|app)$/.test(source) ||
-      project.in(source).first('Dockerfile', 'package.json', 'requirements.txt') !== undefined)
+      project.in(source).findFirstExisting('Dockerfile', 'package.json', 'requirements.txt') !==
+        undefined)
   )
 }
 
@@ -150,7 +151,7 @@ async function readRawModel(
  * Converts the services in the Compose files and adds them to the draft.
  * @throws UsageError
  */
-export async function addCompose(
+export async function addComposeServices(
   project: Project,
   files: readonly string[],
   draft: Draft,

@@ -79,10 +79,10 @@ export function findDatabaseField(name: string): string | undefined {
 }
 
 export function hasDatabaseAddress(variables: Variables): boolean {
-  return Object.keys(variables).some(isAddress)
+  return Object.keys(variables).some(isAddressVariable)
 }
 
-function isAddress(name: string): boolean {
+function isAddressVariable(name: string): boolean {
   return ['URL', 'HOST'].includes(findDatabaseField(name) ?? '')
 }
 
@@ -102,7 +102,7 @@ export async function chooseDatabase(
     ['URL', 'TYPE'].includes(findDatabaseField(name) ?? '') ? variable : [],
   )
   const isElsewhere = Object.entries(variables).some(
-    ([name, variable]) => isAddress(name) && isRemote(variable),
+    ([name, variable]) => isAddressVariable(name) && isRemote(variable),
   )
   const declared = new Set(
     [plan.database ?? [], ...named.map(({ value }) => value), ...listHerokuAddons(part)]
@@ -126,7 +126,7 @@ export async function chooseDatabase(
     isElsewhere ? ['elsewhere'] : declared
   const isUnclear =
     drivers.some(kind => kind !== 'file') ||
-    (!hasFile && (hasDatabaseAddress(variables) || part.project.find(/\.sql$/).length > 0))
+    (!hasFile && (hasDatabaseAddress(variables) || part.project.findPaths(/\.sql$/).length > 0))
   const text = `Which database should ${service} use? Muster can't tell from the repository.`
   const question = { text, choices: CHOICES, default: likely }
   return (await draft.ask(
@@ -182,7 +182,7 @@ export async function addDatabase(
   if (kind !== 'postgres' && kind !== 'mysql') return env
   const { image, port: containerPort, directory, env: envOf } = SERVERS[kind]
   const service = (draft.services['db']?.['image'] ?? image) === image ? 'db' : kind
-  const password = draft.newSecret('DB_PASSWORD')
+  const password = draft.generateSecret('DB_PASSWORD')
   const prefix = `${service.toUpperCase()}_SERVICE`
   draft.services[service] ??= {
     image,
@@ -293,7 +293,7 @@ export async function addRedis(
     default: (isNeeded || isDeclared) && !isElsewhere ? 'yes' : 'no',
   }
   if ((await draft.ask(question, !isDeclared || lacksPassword || isElsewhere)) === 'no') return {}
-  const password = lacksPassword ? '' : draft.newSecret('REDIS_PASSWORD')
+  const password = lacksPassword ? '' : draft.generateSecret('REDIS_PASSWORD')
   draft.services['redis'] = {
     image: 'redis:7',
     command: [

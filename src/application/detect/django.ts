@@ -16,16 +16,16 @@ import type { Project } from './project.ts'
 const DEPLOY_CHECK_COMMAND =
   "if python manage.py check --deploy 2>&1 | grep -E 'security.W0(09|18|20)'; then echo 'Stopped before any migration, because these Django settings are unsafe in production.'; exit 1; fi"
 
-export function djangoPlan(project: Project): Plan | undefined {
-  const [manage] = project.find(/^([\w-]+\/)?manage\.py$/)
+export function planDjango(project: Project): Plan | undefined {
+  const [manage] = project.findPaths(/^([\w-]+\/)?manage\.py$/)
   if (manage === undefined || !/django/i.test(project.text(manage))) return undefined
   const directory = posix.dirname(manage)
   const code = project.in(directory)
-  const [wsgi = 'wsgi.py'] = code.find(/(^|\/)wsgi\.py$/)
+  const [wsgi = 'wsgi.py'] = code.findPaths(/(^|\/)wsgi\.py$/)
   const module = wsgi.replace(/\.py$/, '').replaceAll('/', '.')
   const libraries = python.libraries(project)
-  const models = code.find(/^[\w/]+\/models\.py$/).map(path => posix.basename(posix.dirname(path)))
-  const unmigrated = code.find(/migrations\/\d/).length > 0 ? [] : models
+  const models = code.findPaths(/^[\w/]+\/models\.py$/).map(path => posix.basename(posix.dirname(path)))
+  const unmigrated = code.findPaths(/migrations\/\d/).length > 0 ? [] : models
   const withManagePath = (command: string) => command.replace('manage.py', manage)
   return {
     libraries: ['gunicorn', 'whitenoise'],
@@ -48,7 +48,8 @@ export function djangoPlan(project: Project): Plan | undefined {
     databaseVariables: kind => (kind === 'file' || kind === 'none' ? {} : { DATABASE_URL: '' }),
     data: kind => (kind === 'file' ? [posix.join(directory, 'db.sqlite3')] : []),
     workers: findCeleryWorker(code),
-    finish: (service, needs, draft) => addSettings(project, directory, wsgi, service, needs, draft),
+    finish: (service, needs, draft) =>
+      addProductionSettings(project, directory, wsgi, service, needs, draft),
   }
 }
 
@@ -56,7 +57,7 @@ export function djangoPlan(project: Project): Plan | undefined {
  * Generates `muster_settings.py`, which overrides the project's Django settings for production, and
  * sets up static files and uploads.
  */
-async function addSettings(
+async function addProductionSettings(
   project: Project,
   directory: string,
   wsgi: string,
@@ -69,7 +70,7 @@ async function addSettings(
     code.text(wsgi, 'manage.py'),
   )?.[1]
   const others = code
-    .find(named ? /settings[/_]prod\w*\.py$/ : /(^|\/)settings([/_](prod\w*|base))?\.py$/)
+    .findPaths(named ? /settings[/_]prod\w*\.py$/ : /(^|\/)settings([/_](prod\w*|base))?\.py$/)
     .sort((a, b) => Number(b.includes('prod')) - Number(a.includes('prod')))
     .map(path => path.slice(0, -3).replaceAll('/', '.'))
   const settings = await draft.ask(
@@ -99,7 +100,7 @@ async function addSettings(
   if (uploads !== 'no')
     service['data'] = [...new Set([...(Array.isArray(service['data']) ? service['data'] : []), media])]
   if (uploads === 'public')
-    draft.add('media', {
+    draft.addService('media', {
       cwd: service['cwd'],
       static: media,
       data: [media],

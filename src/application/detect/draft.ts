@@ -186,11 +186,11 @@ export class Draft {
    * Stores a secret value for `.env.muster`.
    * @returns the `${NAME}` reference to use in `env`.
    */
-  secret(name: string, value: string): string {
+  storeSecret(name: string, value: string): string {
     const variable = this.chooseVariableName(name)
     return (this.secrets[variable] ??= value) === value
       ? `\${${variable}}`
-      : this.secret(`${name}_2`, value)
+      : this.storeSecret(`${name}_2`, value)
   }
 
   /**
@@ -199,7 +199,7 @@ export class Draft {
    *   keys in a specific format.
    * @returns the `${NAME}` reference to use in `env`.
    */
-  newSecret(name: string, example = ''): string {
+  generateSecret(name: string, example = ''): string {
     const bytes = Buffer.from(this.client.random.bytes(128))
     const length = example.length === 32 ? 32 : example.length > 64 ? 128 : 64
     const value =
@@ -207,14 +207,14 @@ export class Draft {
         ? (example.startsWith('base64:') ? 'base64:' : '') +
           bytes.toString('base64', 0, 32).replace(/[+/]/g, 'A')
         : bytes.toString('hex').slice(0, /PASS/i.test(name) ? 32 : length)
-    return this.secret(name, this.secrets[this.chooseVariableName(name)] ?? value)
+    return this.storeSecret(name, this.secrets[this.chooseVariableName(name)] ?? value)
   }
 
   /**
    * Adds a service to the draft.
    * @returns the service's name, with a numeric suffix if `wanted` is already taken.
    */
-  add(wanted: string, service: Service): string {
+  addService(wanted: string, service: Service): string {
     const plain = wanted.replace(/[^\w-]+/g, '-').replace(/^[-_]+/, '') || 'app'
     let name = plain
     for (let count = 2; name in this.services; count++) name = `${plain}-${count}`

@@ -5,7 +5,7 @@
 import { posix } from 'node:path'
 import { shell } from '../../base/tools/index.ts'
 import { detectDatabaseKind } from './databases.ts'
-import { djangoPlan } from './django.ts'
+import { planDjango } from './django.ts'
 import type { Service, Site } from './draft.ts'
 import {
   findCeleryWorker,
@@ -23,7 +23,7 @@ import {
 } from './languages.ts'
 import type { Part, Plan } from './plan.ts'
 import type { Project } from './project.ts'
-import { springPlan } from './spring.ts'
+import { planSpring } from './spring.ts'
 
 interface Framework extends Pick<Part, 'name' | 'language' | 'isBackend' | 'isGeneric'> {
   /**
@@ -83,7 +83,7 @@ const FRAMEWORKS: readonly Framework[] = [
       )
       const hasUploads =
         project.text('db/schema.rb').includes('active_storage') ||
-        project.find(/^db\/migrate\/.*active_storage/).length > 0
+        project.findPaths(/^db\/migrate\/.*active_storage/).length > 0
       const database = detectDatabaseKind(
         /^\s*adapter:\s*(\w+)/m.exec(production + project.text('config/database.yml'))?.[1] ?? '',
       )
@@ -164,14 +164,14 @@ const FRAMEWORKS: readonly Framework[] = [
       }
     },
   },
-  { name: 'Django', language: python, isBackend: true, plan: djangoPlan },
+  { name: 'Django', language: python, isBackend: true, plan: planDjango },
   {
     name: 'FastAPI',
     language: python,
     libraries: ['fastapi', 'starlette'],
     isBackend: true,
     plan: project =>
-      pythonPlan(project, 'FastAPI|Starlette', target => ({
+      planPythonApplication(project, 'FastAPI|Starlette', target => ({
         libraries: ['uvicorn'],
         web: {
           command: `uvicorn --host 0.0.0.0 --port $PORT ${target.replace(/(.*)\(\)$/, '--factory $1')}`,
@@ -185,7 +185,7 @@ const FRAMEWORKS: readonly Framework[] = [
     libraries: ['flask', 'flask-sqlalchemy', 'flask-login'],
     isBackend: true,
     plan: project =>
-      pythonPlan(project, 'Flask', target => ({
+      planPythonApplication(project, 'Flask', target => ({
         libraries: ['gunicorn'],
         variables: { SECRET_KEY: { value: '' } },
         finish: async (_service, _needs, { notes }) => void notes.add(FLASK_KEY_NOTE),
@@ -206,7 +206,7 @@ const FRAMEWORKS: readonly Framework[] = [
       const mainsIn = (directory: string) =>
         project
           .in(directory)
-          .search(/^func main\(\)/m)
+          .searchSourceFiles(/^func main\(\)/m)
           .map(({ file }) => posix.join(directory, posix.dirname(file)))
       const directories = [...new Set(['.', 'example', 'examples'].flatMap(mainsIn))]
       const likely = new RegExp(`^\\.$|(${site.name}|server|web|api)$`)
@@ -216,7 +216,7 @@ const FRAMEWORKS: readonly Framework[] = [
       const libraries = go.libraries(project)
       const hasOptions =
         libraries.some(name => /^(cobra|cli|kong|pflag|pocketbase)$/.test(name)) ||
-        project.in(main).search(/\bflag\.Parse\(|\bos\.Args\b/).length > 0
+        project.in(main).searchSourceFiles(/\bflag\.Parse\(|\bos\.Args\b/).length > 0
       return {
         // A Procfile refers to programs by the names that Go gives them, so build them all under those
         // names.
@@ -244,7 +244,7 @@ const FRAMEWORKS: readonly Framework[] = [
     language: java,
     libraries: ['spring-boot-starter-parent', 'spring-boot-maven-plugin'],
     isBackend: true,
-    plan: springPlan,
+    plan: planSpring,
   },
   {
     name: 'Next.js',
@@ -256,7 +256,10 @@ const FRAMEWORKS: readonly Framework[] = [
       // sets a port or address for development.
       const isOwn = /^(node|tsx) (?!\.next)/.test(project.manifest.scripts?.['start'] ?? '')
       const command = isOwn ? scriptCommand(project, 'start') : 'next start'
-      return nodePlan(project, isStatic ? { static: 'out' } : { command, assets: '.next/static' })
+      return planNodeApplication(
+        project,
+        isStatic ? { static: 'out' } : { command, assets: '.next/static' },
+      )
     },
   },
   {
@@ -267,7 +270,7 @@ const FRAMEWORKS: readonly Framework[] = [
       const isStatic = /\bgenerate\b/.test(
         project.manifest.scripts?.['build']?.replace('prisma generate', '') ?? '',
       )
-      if (isStatic) return nodePlan(project, { static: '.output/public' })
+      if (isStatic) return planNodeApplication(project, { static: '.output/public' })
       // Serve Nuxt's assets separately. Nuxt only serves the files from its own build, so a page from
       // the previous release would fail to load its scripts.
       const directory = '.output/public/_nuxt'
@@ -275,7 +278,7 @@ const FRAMEWORKS: readonly Framework[] = [
         readToolConfig(project, 'nuxt'),
       )
       return {
-        ...nodePlan(project, { command: 'node .output/server/index.mjs' }),
+        ...planNodeApplication(project, { command: 'node .output/server/index.mjs' }),
         files: isElsewhere ? undefined : { static: directory, assets: directory, path: '/_nuxt' },
       }
     },
@@ -288,9 +291,12 @@ const FRAMEWORKS: readonly Framework[] = [
       const adapter = /^import .*["']@sveltejs\/adapter-(\w+)/m.exec(
         readToolConfig(project, 'svelte') + readToolConfig(project, 'vite'),
       )?.[1]
-      if (adapter === 'static') return nodePlan(project, { static: 'build' })
+      if (adapter === 'static') return planNodeApplication(project, { static: 'build' })
       return {
-        ...nodePlan(project, { command: 'node build', assets: 'build/client/_app/immutable' }),
+        ...planNodeApplication(project, {
+          command: 'node build',
+          assets: 'build/client/_app/immutable',
+        }),
         // `GCP_BUILDPACKS` makes adapter-auto choose adapter-node.
         env: {
           ORIGIN: site.origin,
@@ -310,10 +316,13 @@ const FRAMEWORKS: readonly Framework[] = [
     libraries: ['astro'],
     plan(project) {
       const config = readToolConfig(project, 'astro')
-      if (!/^\s*adapter:/m.test(config)) return nodePlan(project, { static: 'dist' })
+      if (!/^\s*adapter:/m.test(config)) return planNodeApplication(project, { static: 'dist' })
       const isStandalone = config.includes('@astrojs/node') && config.includes('standalone')
       return {
-        ...nodePlan(project, { command: 'node dist/server/entry.mjs', assets: 'dist/client/_astro' }),
+        ...planNodeApplication(project, {
+          command: 'node dist/server/entry.mjs',
+          assets: 'dist/client/_astro',
+        }),
         env: { HOST: '0.0.0.0' },
         problem:
           !isStandalone && 'Astro needs the Node adapter in standalone mode. Run: npx astro add node',
@@ -341,7 +350,7 @@ const FRAMEWORKS: readonly Framework[] = [
         ? { command: `node ${base}/server/server.mjs` }
         : { static: posix.join(base, builder.endsWith(':application') ? browser : '') }
       return {
-        ...nodePlan(project, web),
+        ...planNodeApplication(project, web),
         unknown: { command: all.length !== 1 && 'angular.json does not define exactly one project.' },
       }
     },
@@ -351,7 +360,7 @@ const FRAMEWORKS: readonly Framework[] = [
     language: node,
     libraries: NODE_SERVERS,
     isBackend: true,
-    plan: nodeServerPlan,
+    plan: planNodeServer,
   },
   {
     name: 'Vite',
@@ -363,7 +372,7 @@ const FRAMEWORKS: readonly Framework[] = [
       const isServed = /^(node|tsx|bun) /.test(project.manifest.scripts?.['start'] ?? '')
       if (!project.has('index.html') || isServed) return undefined
       return {
-        ...nodePlan(project, { static: directory ?? 'dist' }),
+        ...planNodeApplication(project, { static: directory ?? 'dist' }),
         unknown: {
           command:
             directory === undefined &&
@@ -378,7 +387,7 @@ const FRAMEWORKS: readonly Framework[] = [
     language: node,
     libraries: Object.keys(STATIC_OUTPUT_DIRECTORIES),
     plan: project =>
-      nodePlan(project, {
+      planNodeApplication(project, {
         static: node.libraries(project).flatMap(name => STATIC_OUTPUT_DIRECTORIES[name] ?? [])[0],
       }),
   },
@@ -387,8 +396,8 @@ const FRAMEWORKS: readonly Framework[] = [
     language: php,
     plan(project) {
       const index =
-        project.first('public/index.php', 'web/index.php', 'index.php') ??
-        [...project.find(/\/index\.php$/), ...project.find(/^[^/]+\.php$/)][0]
+        project.findFirstExisting('public/index.php', 'web/index.php', 'index.php') ??
+        [...project.findPaths(/\/index\.php$/), ...project.findPaths(/^[^/]+\.php$/)][0]
       if (index === undefined) return undefined
       const web = { php: posix.dirname(index) }
       return {
@@ -416,18 +425,18 @@ const FRAMEWORKS: readonly Framework[] = [
     name: 'a static site',
     language: html,
     plan: project =>
-      project.has('package.json') || project.first('Procfile', 'Cargo.toml', '_config.yml')
+      project.has('package.json') || project.findFirstExisting('Procfile', 'Cargo.toml', '_config.yml')
         ? undefined
         : {
             web: { static: project.has('index.html') ? '.' : 'public' },
             unknown: {
               command:
-                project.find(/\.(sql|db|sqlite3?|py|rb|go)$/).length > 0 &&
+                project.findPaths(/\.(sql|db|sqlite3?|py|rb|go)$/).length > 0 &&
                 'This looks like a static site, but it also has source code or a database.',
             },
           },
   },
-  { name: 'Node', language: node, isBackend: true, isGeneric: true, plan: nodeServerPlan },
+  { name: 'Node', language: node, isBackend: true, isGeneric: true, plan: planNodeServer },
 ]
 
 /**
@@ -454,7 +463,7 @@ export function detectPart(
  * Returns a placeholder for a project that Muster doesn't recognize, so that the user is asked for its
  * build and start commands.
  */
-export function unknownPart(project: Project): Part {
+export function createUnknownPart(project: Project): Part {
   const plan: Plan = {
     web: { command: '', ...TCP_READINESS },
     choosesPort: true,
@@ -490,7 +499,7 @@ function createGenericFramework(
 }
 
 function guessMainFile(project: Project, extension: string): string {
-  const files = project.find(new RegExp(`\\.${extension}$`))
+  const files = project.findPaths(new RegExp(`\\.${extension}$`))
   return files.find(name => /(main|app|server|run|bot)\./.test(name)) ?? files[0] ?? `main.${extension}`
 }
 
@@ -522,13 +531,13 @@ function readToolConfig(project: Project, tool: string): string {
  * Returns a plan for the given `web` service, with the build, migration and worker commands that all
  * Node applications declare in the same way.
  */
-function nodePlan(project: Project, web: Service): Plan {
+function planNodeApplication(project: Project, web: Service): Plan {
   const { scripts = {} } = project.manifest
   const scriptOf = (...names: string[]) => {
     const script = names.find(name => scripts[name] && !/\b(dev|reset|drop)\b/.test(scripts[name]))
     return script && scriptCommand(project, script)
   }
-  const schema = project.text(...project.find(/\.prisma$/))
+  const schema = project.text(...project.findPaths(/\.prisma$/))
   const hasPrisma = schema !== '' && node.libraries(project).includes('prisma')
   const prismaMigration = project.has('prisma/migrations') ? 'prisma migrate deploy' : 'prisma db push'
   return {
@@ -550,7 +559,7 @@ function nodePlan(project: Project, web: Service): Plan {
   }
 }
 
-function nodeServerPlan(project: Project): Plan {
+function planNodeServer(project: Project): Plan {
   const { scripts = {}, main = '' } = project.manifest
   const script = ['start:prod', 'start', 'prod', 'server', 'serve', 'worker'].find(
     name => scripts[name],
@@ -569,7 +578,7 @@ function nodeServerPlan(project: Project): Plan {
     watched ??
     (main && project.has(main)
       ? main
-      : project.find(
+      : project.findPaths(
           isBun
             ? /^(src\/)?(server|index|app|main)\.[jt]s$/
             : /^(src\/)?(server|index|app|main)\.[cm]?js$/,
@@ -581,7 +590,7 @@ function nodeServerPlan(project: Project): Plan {
       : file
         ? `${isBun ? 'bun' : 'node'} ${file}`
         : ''
-  const plan = nodePlan(project, { command, ...TCP_READINESS })
+  const plan = planNodeApplication(project, { command, ...TCP_READINESS })
   return {
     ...plan,
     // With `--env-file`, Node exits if `.env` is missing. An empty file is enough, because the
@@ -603,18 +612,18 @@ function nodeServerPlan(project: Project): Plan {
  * @param planFor Returns the framework-specific part of the plan for an import target such as
  *   `shop.main:app`.
  */
-function pythonPlan(
+function planPythonApplication(
   project: Project,
   classes: string,
   planFor: (target: string) => Plan,
 ): Plan | undefined {
-  const objects = project.search(
+  const objects = project.searchSourceFiles(
     new RegExp(
       `^(\\w+)(?::\\s*\\w+)?\\s*=\\s*(?:\\w+\\.)?(?:${classes}|create_app|get_application)\\(`,
       'm',
     ),
   )
-  const [found = project.search(/^def (create_app|make_app)\(/m)[0]] = objects
+  const [found = project.searchSourceFiles(/^def (create_app|make_app)\(/m)[0]] = objects
   if (found === undefined) return undefined
   // If the application's top-level directory isn't a package, its modules import each other relative to
   // that directory, so it must be on `PYTHONPATH`.
@@ -625,7 +634,7 @@ function pythonPlan(
   const target = `${toPythonModule(file)}:${found.match[1]}${objects.length > 0 ? '' : '()'}`
   // A production server skips the `if __name__ == '__main__'` block, which often creates the database
   // tables.
-  const main = project.search(/^if __name__ == .__main__.:[^]*\.run\(/m)[0]?.match[0] ?? ''
+  const main = project.searchSourceFiles(/^if __name__ == .__main__.:[^]*\.run\(/m)[0]?.match[0] ?? ''
   return {
     migration: project.has('alembic.ini') ? 'alembic upgrade head' : undefined,
     env: path ? { PYTHONPATH: `.:${path}` } : {},

@@ -7,7 +7,7 @@ import { isWithin } from '../../host/volumes/index.ts'
 import { type Draft, type ImageConfig, type Service, unlessEmpty } from './draft.ts'
 import type { Part } from './plan.ts'
 import { python } from './languages.ts'
-import { limitReplicas, askMigrationCommand, resolveNeeds } from './needs.ts'
+import { limitReplicas, askMigrationCommand, resolveDatabaseEnvAndData } from './needs.ts'
 import { addWorkers, DATA_COMMENT, readProcfile } from './repository-parts.ts'
 import { extractInstructions } from './project.ts'
 
@@ -54,12 +54,16 @@ function extractStageMetadata(dockerfile: string, target?: string): string[] {
   )
 }
 
-export async function addImage(part: Part, dockerfile: string, draft: Draft): Promise<void> {
+export async function addDockerfileService(
+  part: Part,
+  dockerfile: string,
+  draft: Draft,
+): Promise<void> {
   const { project, plan } = part
   const text = project.root.text(dockerfile)
   const { ports, volumes: declared, config } = await inspectDockerfile(text, undefined, draft)
   const web: Service = { build: { dockerfile } }
-  draft.add('web', web)
+  draft.addService('web', web)
   const port = await draft.ask(
     {
       text: "The Dockerfile doesn't EXPOSE exactly one port. On which port does the container serve HTTP? Muster also passes that number to the container as $PORT.",
@@ -69,7 +73,7 @@ export async function addImage(part: Part, dockerfile: string, draft: Draft): Pr
     ports.length !== 1,
   )
   const imageEnv = Object.fromEntries((config?.Env ?? []).map(pair => pair.split(/=(.*)/s)))
-  const needs = await resolveNeeds('web', part, draft, imageEnv)
+  const needs = await resolveDatabaseEnvAndData('web', part, draft, imageEnv)
   const dataDir = declared[0] ?? '/data'
   const texts = Object.entries({
     ...(part.language === python && { FORWARDED_ALLOW_IPS: '*' }),

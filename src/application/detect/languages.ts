@@ -89,7 +89,7 @@ export function listWorkspaceBuilds(project: Project): Project[] {
   if (builds(root)) return [root]
   const unvisited = new Map(
     root
-      .find(/\/package\.json$/)
+      .findPaths(/\/package\.json$/)
       .map(path => root.in(posix.dirname(path)))
       .map(each => [each.manifest.name, each]),
   )
@@ -127,7 +127,7 @@ function isNpmLockCurrent(project: Project): boolean {
 export const python: Language = {
   runtime: 'python',
   isUsed: project =>
-    project.first(...REQUIREMENTS, 'pyproject.toml', 'Pipfile', 'setup.py') !== undefined ||
+    project.findFirstExisting(...REQUIREMENTS, 'pyproject.toml', 'Pipfile', 'setup.py') !== undefined ||
     project.list().some(name => /^(main|app|manage|server|bot)\.py$/.test(name)),
   libraries: project =>
     [
@@ -143,7 +143,7 @@ export const python: Language = {
         .matchAll(/(?:^|["'])([A-Za-z][\w.-]*)/gm),
     ].map(([, name = '']) => name.toLowerCase().replaceAll('_', '-')),
   install(project, more) {
-    const requirements = project.first(...REQUIREMENTS)
+    const requirements = project.findFirstExisting(...REQUIREMENTS)
     const [, tool, command] =
       [
         [
@@ -188,7 +188,7 @@ export const python: Language = {
  * replica of the worker runs, it can also schedule the periodic tasks with `--beat`.
  */
 export function findCeleryWorker(project: Project): Record<string, string> {
-  const [app] = project.search(/^\w+\s*=\s*Celery\(/m)
+  const [app] = project.searchSourceFiles(/^\w+\s*=\s*Celery\(/m)
   return app
     ? {
         worker: shell`celery --app ${toPythonModule(app.file)} worker --beat --schedule /tmp/celerybeat`,
@@ -219,7 +219,7 @@ export const ruby: Language = {
 
 export const php: Language = {
   isUsed: project =>
-    project.has('composer.json') || project.find(/^[^/]+\.php$|^[^/]+\/index\.php$/).length > 0,
+    project.has('composer.json') || project.findPaths(/^[^/]+\.php$|^[^/]+\/index\.php$/).length > 0,
   libraries: project => Object.keys(project.json<{ require: object }>('composer.json').require ?? {}),
   install: project =>
     project.has('composer.json')
@@ -236,7 +236,7 @@ export const php: Language = {
 
 export const go: Language = {
   runtime: 'go',
-  isUsed: project => project.first('go.mod', 'go.work') !== undefined,
+  isUsed: project => project.findFirstExisting('go.mod', 'go.work') !== undefined,
   libraries: project =>
     [...project.text('go.mod').matchAll(/([\w-]+)(?:\/v\d+)? v\d[^/\n]*$/gm)].map(
       ([, name = '']) => name,
@@ -265,7 +265,7 @@ export const java: Language = {
 
 /** A directory of static files that need no build. */
 export const html: Language = {
-  isUsed: project => project.first('index.html', 'public/index.html') !== undefined,
+  isUsed: project => project.findFirstExisting('index.html', 'public/index.html') !== undefined,
   libraries: () => [],
   install: () => undefined,
   packages: () => [],

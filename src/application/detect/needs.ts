@@ -45,7 +45,7 @@ const PATH_INSIDE_PROJECT = /^(?![/-]|\.\/?$)(?!(.*\/)?\.\.(\/|$))/
  * @param imageEnv The environment variables of the service's image, if it has one. They take precedence
  *   over the repository's development values.
  */
-export async function resolveNeeds(
+export async function resolveDatabaseEnvAndData(
   service: string,
   part: Part,
   draft: Draft,
@@ -221,7 +221,9 @@ function chooseSqliteScheme(libraries: readonly string[]): string {
  * deploys would no longer update it.
  */
 function containsSourceCode(project: Project, directory: string): boolean {
-  return project.in(directory).find(/\.([cm]?[jt]sx?|py|php|go|rb|sql|prisma|html|css)$/).length > 0
+  return (
+    project.in(directory).findPaths(/\.([cm]?[jt]sx?|py|php|go|rb|sql|prisma|html|css)$/).length > 0
+  )
 }
 
 /**
@@ -272,10 +274,13 @@ export async function askMigrationCommand(
   draft: Draft,
 ): Promise<string | undefined> {
   const hasServer = database === 'postgres' || database === 'mysql'
-  const scripts = project.find(/^(?!.*migrat)[^:]*\.sql$/).map(path => posix.join(project.path, path))
+  const scripts = project
+    .findPaths(/^(?!.*migrat)[^:]*\.sql$/)
+    .map(path => posix.join(project.path, path))
   const text = `Does ${service} need a command to create or update its database tables? Press Enter if the application does that itself${hasServer && scripts.length > 0 ? ', or if a SQL file creates the tables' : ''}. The command runs before every deploy, so it must not delete existing data.`
   const isLikely =
-    hasServer || (database !== 'none' && project.find(/(^|\/)(migrations?|drizzle)$|\.sql$/).length > 0)
+    hasServer ||
+    (database !== 'none' && project.findPaths(/(^|\/)(migrations?|drizzle)$|\.sql$/).length > 0)
   const command = await draft.ask({ text, default: known ?? '' }, known === undefined && isLikely)
   if (command !== '' || !hasServer || scripts.length === 0) return command || undefined
   const script = await draft.ask({

@@ -82,7 +82,7 @@ export class Project {
   }
 
   /** Returns the first of these files or directories that exists. */
-  first(...names: string[]): string | undefined {
+  findFirstExisting(...names: string[]): string | undefined {
     return names.find(name => this.has(name))
   }
 
@@ -90,9 +90,9 @@ export class Project {
    * Returns the closest directory that contains one of these files, searching from this directory up to
    * the repository's root.
    */
-  nearest(...names: string[]): Project | undefined {
-    if (this.first(...names) !== undefined) return this
-    return /^[./]/.test(this.path) ? undefined : this.in('..').nearest(...names)
+  findNearestDirectoryWith(...names: string[]): Project | undefined {
+    if (this.findFirstExisting(...names) !== undefined) return this
+    return /^[./]/.test(this.path) ? undefined : this.in('..').findNearestDirectoryWith(...names)
   }
 
   /** Returns the contents of the given files, joined by newlines. Missing files are skipped. */
@@ -130,7 +130,7 @@ export class Project {
    * Returns the paths of the files and directories that match `pattern`, with the shallowest first.
    * Dependencies, build output, tests and hidden files are skipped.
    */
-  find(pattern: RegExp): string[] {
+  findPaths(pattern: RegExp): string[] {
     this.#paths ??= this.#walk()
     return this.#paths.filter(path => pattern.test(path))
   }
@@ -139,8 +139,8 @@ export class Project {
    * Returns the first match of `pattern` in each source file. Use this only to find an entry point.
    * Everything else should come from declarations or from asking the user.
    */
-  search(pattern: RegExp): { readonly file: string; readonly match: RegExpExecArray }[] {
-    return this.find(SOURCE).flatMap(file => {
+  searchSourceFiles(pattern: RegExp): { readonly file: string; readonly match: RegExpExecArray }[] {
+    return this.findPaths(SOURCE).flatMap(file => {
       const match = Number(this.#stats(file)?.size) < BYTES_MAX.source && pattern.exec(this.text(file))
       return match ? { file, match } : []
     })
@@ -156,8 +156,8 @@ export class Project {
    */
   nodeVersion(): Requirement | undefined {
     const files = ['.nvmrc', '.node-version']
-    const own = this.nearest(...files)
-    const name = own?.first(...files) ?? ''
+    const own = this.findNearestDirectoryWith(...files)
+    const name = own?.findFirstExisting(...files) ?? ''
     const pinned = /^\s*([^#\s]+)/m.exec(own?.text(name) ?? '')?.[1]
     if (own && pinned) return { from: posix.join(own.path, name), range: pinned }
     const range = this.manifest.engines?.['node']
@@ -173,7 +173,7 @@ export class Project {
     readonly name: 'npm' | 'pnpm' | 'yarn' | 'bun'
     readonly locked: Project | undefined
   } {
-    const directory = this.nearest(...Object.keys(LOCK_FILES)) ?? this
+    const directory = this.findNearestDirectoryWith(...Object.keys(LOCK_FILES)) ?? this
     const [, named, exact = ''] =
       /^(npm|pnpm|yarn|bun)@(\d+\.\d+\.\d+)/.exec(String(directory.manifest.packageManager)) ?? []
     const [file = '', byLock = 'npm'] =

@@ -6,10 +6,10 @@ import { DockerfileParser } from 'dockerfile-ast'
 import { messageOf, UsageError } from '../../base/tools/index.ts'
 import { APPLICATION_FILE, readApplication } from '../file/file.ts'
 import { withSecrets } from '../release/secrets.ts'
-import { addCompose, findComposeSources, DEV_SERVER_COMMAND } from './compose.ts'
+import { addComposeServices, findComposeSources, DEV_SERVER_COMMAND } from './compose.ts'
 import type { Draft } from './draft.ts'
-import { unknownPart } from './frameworks.ts'
-import { addImage, describeUncheckedSettings } from './image.ts'
+import { createUnknownPart } from './frameworks.ts'
+import { addDockerfileService, describeUncheckedSettings } from './image.ts'
 import { html } from './languages.ts'
 import { addParts, findParts } from './repository-parts.ts'
 import type { Part } from './plan.ts'
@@ -80,7 +80,7 @@ export async function proposeApplication(
     draft.notes.add(`Not used: ${source.label}.`)
   for (const name of project.list().filter(each => OTHER_TOOLS_CONFIG_FILE.test(each)))
     draft.notes.add(`Not used: ${name}.`)
-  for (const name of chosen.kind === 'code' ? project.find(/(^|\/)cron(tab|jobs)$/) : [])
+  for (const name of chosen.kind === 'code' ? project.findPaths(/(^|\/)cron(tab|jobs)$/) : [])
     if (project.text(name))
       draft.notes.add(
         `The cron jobs in ${name} won't run until you add a service with a "schedule" for each.`,
@@ -136,7 +136,7 @@ async function listSources(
   needsCompose: boolean,
   draft: Draft,
 ): Promise<Source[]> {
-  const server = parts.find(({ plan }) => !('static' in plan.web)) ?? unknownPart(project)
+  const server = parts.find(({ plan }) => !('static' in plan.web)) ?? createUnknownPart(project)
   const dockerfiles = project.list().filter(name => /^Dockerfile([.-](?!.*ignore)[\w.-]+)?$/.test(name))
   const composed = await findComposeSources(project, needsCompose, draft)
   return [
@@ -144,13 +144,13 @@ async function listSources(
       ...source,
       kind: 'compose' as const,
       flaw: source.isForDevelopment ? FOR_DEVELOPMENT : undefined,
-      add: () => addCompose(project, source.files, draft),
+      add: () => addComposeServices(project, source.files, draft),
     })),
     ...dockerfiles.map(name => ({
       kind: 'dockerfile' as const,
       label: name,
-      flaw: findFlaw(project, name),
-      add: () => addImage(server, name, draft),
+      flaw: findDockerfileProblem(project, name),
+      add: () => addDockerfileService(server, name, draft),
     })),
     {
       kind: 'code',
@@ -165,7 +165,7 @@ async function listSources(
  * Returns the reason why a Dockerfile is unlikely to work in production, or undefined if no problem is
  * found.
  */
-function findFlaw(project: Project, dockerfile: string): string | undefined {
+function findDockerfileProblem(project: Project, dockerfile: string): string | undefined {
   const text = project.text(dockerfile)
   if (
     /dev|test/.test(dockerfile) ||

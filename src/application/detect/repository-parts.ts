@@ -7,7 +7,7 @@ import { isDomainWithPath, messageOf, shell } from '../../base/tools/index.ts'
 import { collectStrings } from '../file/file.ts'
 import { RUNTIME_NAMES } from '../file/runtimes.ts'
 import { type Draft, type Service, unlessEmpty, splitAnswer } from './draft.ts'
-import { detectPart, unknownPart } from './frameworks.ts'
+import { detectPart, createUnknownPart } from './frameworks.ts'
 import {
   html,
   type Language,
@@ -18,7 +18,12 @@ import {
   listWorkspaceBuilds,
   findWorkspaceRoot,
 } from './languages.ts'
-import { readDeclaredVariables, limitReplicas, askMigrationCommand, resolveNeeds } from './needs.ts'
+import {
+  readDeclaredVariables,
+  limitReplicas,
+  askMigrationCommand,
+  resolveDatabaseEnvAndData,
+} from './needs.ts'
 import type { Part } from './plan.ts'
 import type { Project } from './project.ts'
 import { buildProductionEnv } from './variables.ts'
@@ -62,18 +67,18 @@ const FIXED_PORT = /(?:\blisten\(|\bport(?:: number)?\s*:?[=:]|"(?:0\.0\.0\.0)?:
  * returns a single unknown part.
  */
 export function findParts(root: Project, { site, notes }: Draft): Part[] {
-  const unknown = root.find(UNKNOWN_MANIFEST).map(path => posix.dirname(path))
+  const unknown = root.findPaths(UNKNOWN_MANIFEST).map(path => posix.dirname(path))
   const first = unknown.includes('.')
     ? (detectPart(root, site, row => row.language !== node && row.language !== html) ??
-      unknownPart(root))
+      createUnknownPart(root))
     : detectPart(root, site)
-  const all = [...new Set([...root.find(MANIFEST).map(path => posix.dirname(path)), ...unknown])]
+  const all = [...new Set([...root.findPaths(MANIFEST).map(path => posix.dirname(path)), ...unknown])]
     .filter(
       directory => !/^\.$|(^|\/)(public|static|assets|templates|themes|wp-content)\//.test(directory),
     )
     .flatMap(directory => {
       try {
-        return detectPart(root.in(directory), site) ?? unknownPart(root.in(directory))
+        return detectPart(root.in(directory), site) ?? createUnknownPart(root.in(directory))
       } catch (failure) {
         notes.add(`Left out: ${messageOf(failure)}`)
         return []
@@ -84,7 +89,7 @@ export function findParts(root: Project, { site, notes }: Draft): Part[] {
     ...first,
     libraries: [first, ...all.filter(part => !below.includes(part))].flatMap(part => part.libraries),
   }
-  if (rootPart === undefined) return below.length > 0 ? below : [unknownPart(root)]
+  if (rootPart === undefined) return below.length > 0 ? below : [createUnknownPart(root)]
   // A root package whose scripts only delegate to its subdirectories is not an application.
   if (
     rootPart.isGeneric &&
@@ -152,7 +157,7 @@ export async function addParts(parts: readonly Part[], draft: Draft): Promise<vo
     const { project, plan } = part
     const role = roles.get(part)
     const service: Service = { cwd: project.path === '.' ? undefined : project.path }
-    const name = draft.add(
+    const name = draft.addService(
       role === 'site'
         ? 'web'
         : role === 'paths' && part.isBackend
@@ -161,8 +166,8 @@ export async function addParts(parts: readonly Part[], draft: Draft): Promise<vo
       service,
     )
     const isFirst = part === running[0]
-    service['build'] = await askBuild(name, part, isFirst ? helpers : [], done, draft)
-    Object.assign(service, await askStart(name, part, draft))
+    service['build'] = await askBuildCommand(name, part, isFirst ? helpers : [], done, draft)
+    Object.assign(service, await askStartSettings(name, part, draft))
     const domains =
       role === 'worker'
         ? undefined
@@ -175,7 +180,7 @@ export async function addParts(parts: readonly Part[], draft: Draft): Promise<vo
         domains: [...(domains ?? []), ...base],
         env: unlessEmpty(await envOfPages(part)),
       })
-    } else await addProcess(name, part, domains, isFirst ? shared : {}, draft)
+    } else await configureProcessService(name, part, domains, isFirst ? shared : {}, draft)
     // The service that builds a workspace needs the environment variables of all the workspace's parts.
     if (findWorkspaceRoot(project) !== undefined && (builder ??= service) !== service)
       builder['env'] = unlessEmpty({ ...(service['env'] as object), ...(builder['env'] as object) })
@@ -276,7 +281,7 @@ function addRuntimes(parts: readonly Part[], draft: Draft): void {
  * @param done The build steps that other services already run. This service's steps are added to the
  *   set.
  */
-async function askBuild(
+async function askBuildCommand(
   service: string,
   part: Part,
   helpers: readonly Part[],
@@ -345,7 +350,7 @@ function listBuildSteps({
  * @returns the `command`, `static` or `php` setting and its related settings, or an empty object if the
  *   Procfile only has workers.
  */
-async function askStart(
+async function askStartSettings(
   service: string,
   { project, plan, language }: Part,
   draft: Draft,
@@ -397,7 +402,7 @@ export async function askDomains(
   return unlessEmpty(entriesOf(answer))
 }
 
-async function addProcess(
+async function configureProcessService(
   name: string,
   part: Part,
   domains: string[] | undefined,
@@ -407,7 +412,7 @@ async function addProcess(
   const { project, plan, language } = part
   const service = draft.services[name] as Service
   if (plan.problem) await draft.warn(plan.problem)
-  const needs = await resolveNeeds(
+  const needs = await resolveDatabaseEnvAndData(
     name,
     { ...part, plan: { ...plan, env: { ...language.env, ...plan.env } } },
     draft,
@@ -474,7 +479,7 @@ async function addProcess(
   )
   if (plan.files === undefined) return
   const { path, ...files } = plan.files
-  draft.add('files', { cwd, ...files, domains: [draft.site.domain + path] })
+  draft.addService('files', { cwd, ...files, domains: [draft.site.domain + path] })
 }
 
 /**
@@ -491,11 +496,11 @@ function askPort(
 ): Promise<string> | string {
   if (/\$\{?PORT\b/.test(command) || (!plan.choosesPort && command === plan.web['command']))
     return 'PORT'
-  const known = variable ?? (project.search(READS_PORT).length > 0 ? 'PORT' : undefined)
+  const known = variable ?? (project.searchSourceFiles(READS_PORT).length > 0 ? 'PORT' : undefined)
   return draft.ask(
     {
       text: `Muster found no sign that ${service} reads the PORT environment variable. On which port does it listen? Enter the number, the environment variable that sets it, or "none" if it isn't a web server.`,
-      default: known ?? project.search(FIXED_PORT)[0]?.match[1] ?? 'PORT',
+      default: known ?? project.searchSourceFiles(FIXED_PORT)[0]?.match[1] ?? 'PORT',
       check: text =>
         /^(\d{2,5}|[A-Za-z_]\w*)$/.test(text.trim())
           ? undefined
@@ -526,7 +531,12 @@ export function addWorkers(
   const jobs = (Array.isArray(cron) ? cron : []).map(job => ({ ...job, name: 'job' }))
   for (const [index, { name, command, schedule }] of [...workers, ...jobs].entries()) {
     const { env, ...service } = serviceOf(command, index)
-    draft.add(name, { ...service, schedule, scale: service['data'] || schedule ? undefined : 1, env })
+    draft.addService(name, {
+      ...service,
+      schedule,
+      scale: service['data'] || schedule ? undefined : 1,
+      env,
+    })
   }
   for (const name of Object.keys(scripts ?? {}))
     draft.notes.add(`The script ${name} in app.json is left out. Run it with: muster run`)

@@ -11,7 +11,7 @@ import { java } from './languages.ts'
 import type { Project } from './project.ts'
 import { isSecret, type Variables } from './variables.ts'
 
-export function springPlan(project: Project): Plan {
+export function planSpring(project: Project): Plan {
   const properties = readSpringProperties(project)
   const libraries = java.libraries(project)
   const variables: Variables = {}

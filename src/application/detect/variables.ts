@@ -95,7 +95,7 @@ export function readEnvFileVariables(project: Project, path: string, { client }:
  * concern the image, such as those for its tools, user, port and code directories.
  */
 export function readDockerfileVariables(project: Project): Variables {
-  const path = project.first('Dockerfile', 'docker/Dockerfile', '.docker/Dockerfile') ?? ''
+  const path = project.findFirstExisting('Dockerfile', 'docker/Dockerfile', '.docker/Dockerfile') ?? ''
   const pairs = DockerfileParser.parse(project.text(path))
     .getENVs()
     .flatMap(env => env.getProperties())
@@ -155,10 +155,10 @@ export async function buildProductionEnv(
     const suitsProduction =
       productionValue === value && /^(?!.*(\$\{|localhost|127\.0\.0\.1)).{12}/.test(value)
     if (isPrivate && value !== '' && (secret || suitsProduction)) {
-      env[name] = draft.secret(name, value)
+      env[name] = draft.storeSecret(name, value)
       draft.notes.add(`The value of ${name} was copied from a file on your machine.`)
     } else if (isGenerated || (secret && INTERNAL_SECRET.test(name)) || draft.hasSecret(name))
-      env[name] = draft.newSecret(name, value)
+      env[name] = draft.generateSecret(name, value)
     else if (isRequired && productionValue === '') env[name] = await askValue(name, value, draft)
     else {
       env[name] = escapeDollarSigns(productionValue)
@@ -176,10 +176,10 @@ export async function buildProductionEnv(
     // Generate a login password even if its declared value is empty, because an empty password may let
     // everyone in. Other empty secrets stay empty, because that usually just turns a feature off.
     else if (isSecret(name, value) && (value !== '' || LOGIN_PASSWORD.test(name)))
-      env[name] = draft.newSecret(name, value)
+      env[name] = draft.generateSecret(name, value)
     else
       env[name] = before.replace(URL_PASSWORD, password =>
-        password.includes('${') ? password : draft.newSecret(`${name}_PASSWORD`),
+        password.includes('${') ? password : draft.generateSecret(`${name}_PASSWORD`),
       )
     if (!chosen.includes(name) && env[name] !== before) random.push(name)
   }
@@ -197,11 +197,11 @@ export async function buildProductionEnv(
  * @returns The string to put in `env`, which is either the escaped value or a reference to a secret.
  */
 export async function askValue(name: string, example: string, draft: Draft): Promise<string> {
-  if (draft.hasSecret(name)) return draft.newSecret(name)
+  if (draft.hasSecret(name)) return draft.generateSecret(name)
   if (isSecret(name, '')) {
     const text = `What is the value of ${name}? Press Enter for a random one, which Muster saves in .env.muster.`
     const answer = await draft.ask({ text, default: '', isSecret: true, isAboutVariables: true })
-    return answer === '' ? draft.newSecret(name, example) : draft.secret(name, answer)
+    return answer === '' ? draft.generateSecret(name, example) : draft.storeSecret(name, answer)
   }
   return toEnvValue(
     name,
@@ -236,7 +236,7 @@ function expandReferences(
  */
 export function toEnvValue(name: string, value: string, draft: Draft): string {
   const isHidden = isSecret(name, value) || URL_PASSWORD.test(value) || /DSN|WEBHOOK/.test(name)
-  return isHidden && value !== '' ? draft.secret(name, value) : escapeDollarSigns(value)
+  return isHidden && value !== '' ? draft.storeSecret(name, value) : escapeDollarSigns(value)
 }
 
 /**

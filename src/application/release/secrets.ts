@@ -28,7 +28,7 @@ import {
   listDataPaths,
   isContainer,
   isDatabase,
-  splitReleasedKeys,
+  splitReleaseOnlySettings,
   listVolumeUses,
 } from '../../replicas/applications/index.ts'
 import type { Release, Sections } from '../../replicas/applications/schema.ts'
@@ -195,7 +195,7 @@ export function withSecrets(
   if (unset.length > 0) return { application: complete, unset }
   const hosts = application.hosts.map(({ destination }) => ({ ...ANY_HOST, destination }))
   for (const host of hosts)
-    assertValid(
+    assertValidRelease(
       application,
       buildHostRelease(complete, host, hosts, part => part),
     )
@@ -360,8 +360,8 @@ function checkVolumes(services: readonly ApplicationService[], report: Report): 
  * Validates one host's share of a release against the schema of the agent's configuration.
  * @throws ConfigError with problems that point to the lines that the user wrote in `muster.yaml`.
  */
-function assertValid(application: ApplicationSpec, release: Release): void {
-  const { settings } = splitReleasedKeys(release.settings)
+function assertValidRelease(application: ApplicationSpec, release: Release): void {
+  const { settings } = splitReleaseOnlySettings(release.settings)
   const place = (path: Path, wrongKey?: string) => {
     const own = path.map(key =>
       getApplicationPrefix(String(key)) === application.name ? toShortName(String(key)) : key,

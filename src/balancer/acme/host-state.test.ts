@@ -87,16 +87,19 @@ test('another load balancer adopts the backoff, adjusted to its own clock, and r
 test('setting the clock back does not extend the backoff', () => {
   const state = newState()
   state.beginAttempt('lb', 365 * DAY)
-  state.correctTimes(DAY)
+  state.clampFutureTimes(DAY)
   expect(state.nextOrderMs('other')).toBe(DAY + 5_000)
 })
 
 test('a domain counts as new for 30 s, or until its first order fails', () => {
   const state = newState()
   const attempt = state.beginAttempt('lb-1', 0)
-  expect([state.isNew(29_000), state.isNew(30_000)]).toEqual([true, false])
+  expect([state.isAwaitingFirstCertificate(29_000), state.isAwaitingFirstCertificate(30_000)]).toEqual([
+    true,
+    false,
+  ])
   state.recordFailure(attempt, new OrderError('acme-refused', 'no'), 1_000)
-  expect(state.isNew(1_000)).toBe(false)
+  expect(state.isAwaitingFirstCertificate(1_000)).toBe(false)
   state.beginAttempt('lb-1', 6_000)
-  expect(state.isNew(6_000)).toBe(false)
+  expect(state.isAwaitingFirstCertificate(6_000)).toBe(false)
 })

@@ -119,7 +119,7 @@ export class HostState {
    * @param lastCertificateMs The last time that any domain got a certificate. A domain remains new as
    *   long as the queue of orders is making progress.
    */
-  isNew(nowMs: number, lastCertificateMs = 0): boolean {
+  isAwaitingFirstCertificate(nowMs: number, lastCertificateMs = 0): boolean {
     const { count = 0, problem } = this.attempt ?? {}
     const isRecent =
       Math.abs(nowMs - Math.max(this.#addedAtMs, lastCertificateMs)) < FIRST_CERTIFICATE_MS
@@ -155,7 +155,8 @@ export class HostState {
    *   clock.
    */
   mergeAttempt({ attempt }: SharedHost, clockOffsetMs: number): void {
-    if (!this.#isCurrent(attempt) || computeProgress(attempt) <= computeProgress(this.attempt)) return
+    if (!this.#isCurrent(attempt) || rankAttemptProgress(attempt) <= rankAttemptProgress(this.attempt))
+      return
     this.#attempt = { ...attempt, atMs: attempt.atMs + clockOffsetMs }
     this.#isRetryRequested = false
   }
@@ -164,7 +165,7 @@ export class HostState {
    * Corrects stored times that are in the future because the clock was set back, since they would make
    * the delays too long.
    */
-  correctTimes(nowMs: number): void {
+  clampFutureTimes(nowMs: number): void {
     if (this.#attempt !== undefined) this.#attempt.atMs = Math.min(this.#attempt.atMs, nowMs)
     if ((this.#selfCheckFailsSinceMs ?? 0) > nowMs) this.#selfCheckFailsSinceMs = nowMs
     if ((this.selfCheckAtMs ?? 0) > nowMs) this.#selfCheck = undefined
@@ -283,7 +284,7 @@ export function isFailedChallenge(problem: OrderProblem | undefined): boolean {
  * Returns a number for comparing how far order attempts have progressed. It increases with each
  * attempt, and with each of an attempt's three steps: started, order created, failed.
  */
-function computeProgress(attempt: OrderAttempt | undefined): number {
+function rankAttemptProgress(attempt: OrderAttempt | undefined): number {
   if (attempt === undefined) return 0
   if (attempt.problem !== undefined) return 3 * attempt.count + 2
   return 3 * attempt.count + (attempt.order === undefined ? 0 : 1)

@@ -17,7 +17,7 @@ const many = (count: number, more: Partial<Applicant> = {}) =>
   Array.from({ length: count }, (_, index) => applicant(`n${index}.test`, more))
 
 test('of 500 new domains, 300 are ordered immediately, and the rest at one every 36 s', () => {
-  const waits = new Limits(LETS_ENCRYPT).forecast(many(500), NOW)
+  const waits = new Limits(LETS_ENCRYPT).predictWaits(many(500), NOW)
   expect([waits.size, waits.get('n300.test'), waits.get('n499.test')?.untilMs]).toEqual([
     200,
     { limit: 'orders', untilMs: NOW + 36_000 },
@@ -32,7 +32,7 @@ test('the 51st subdomain of a domain waits 202 minutes, but does not delay renew
     applicant('old', { domain, isRenewal: true }),
     applicant('other'),
   ]
-  const waits = new Limits(LETS_ENCRYPT).forecast(queue, NOW)
+  const waits = new Limits(LETS_ENCRYPT).predictWaits(queue, NOW)
   expect(waits.size).toBe(350)
   expect(waits.get('n50.test')).toEqual({ limit: 'domain', untilMs: NOW + 201.6 * MINUTE })
 })
@@ -40,8 +40,8 @@ test('the 51st subdomain of a domain waits 202 minutes, but does not delay renew
 test('misconfigured domains leave 250 orders available for the other domains', () => {
   const limits = new Limits(LETS_ENCRYPT)
   for (const wrong of many(100, { isLikelyToFail: true }))
-    if (limits.findLongestWait(wrong, NOW) === undefined) limits.spend('orders', wrong, NOW)
-  expect(limits.forecast(many(251), NOW).size).toBe(1)
+    if (limits.findLongestWait(wrong, NOW) === undefined) limits.takeToken('orders', wrong, NOW)
+  expect(limits.predictWaits(many(251), NOW).size).toBe(1)
 })
 
 test.for([
@@ -53,7 +53,7 @@ test.for([
     const own = new Limits(LETS_ENCRYPT)
     const other = new Limits(LETS_ENCRYPT)
     const name = applicant('shop.test', { isRenewal: true })
-    for (let count = 0; count < 5; count++) own.spend(limit, name, NOW)
+    for (let count = 0; count < 5; count++) own.takeToken(limit, name, NOW)
     other.merge(own.toJSON(), HOUR)
     expect(other.findLongestWait(name, NOW + HOUR)).toEqual({ limit, untilMs: NOW + HOUR + waitMs })
   },
@@ -61,14 +61,14 @@ test.for([
 
 test("an authority other than Let's Encrypt has no rate limits, except for the delays that it requests", () => {
   const limits = new Limits('https://ca.internal/directory')
-  expect(limits.forecast(many(500), NOW).size).toBe(0)
+  expect(limits.predictWaits(many(500), NOW).size).toBe(0)
   limits.pause('orders', applicant('shop.test'), NOW + HOUR)
-  expect(limits.forecast([...many(500), applicant('old', { isRenewal: true })], NOW).size).toBe(500)
+  expect(limits.predictWaits([...many(500), applicant('old', { isRenewal: true })], NOW).size).toBe(500)
 })
 
 test('setting the clock back by a year blocks orders only until one token is refilled', () => {
   const limits = new Limits(LETS_ENCRYPT)
-  limits.spend('orders', applicant('shop.test'), NOW + 365 * 24 * HOUR)
+  limits.takeToken('orders', applicant('shop.test'), NOW + 365 * 24 * HOUR)
   limits.prune(NOW)
   expect(limits.findLongestWait(applicant('other.test'), NOW)?.untilMs).toBe(NOW + 36_000)
 })

@@ -105,7 +105,7 @@ export class Limits {
    * Predicts the wait for each host name in the queue, assuming that all the host names before it get
    * their certificates. Host names that don't have to wait are omitted.
    */
-  forecast(queue: readonly Applicant[], nowMs: number): Map<string, LimitWait> {
+  predictWaits(queue: readonly Applicant[], nowMs: number): Map<string, LimitWait> {
     const future = new Limits(this.directory)
     future.merge(this.toJSON(), 0)
     const waits = new Map<string, LimitWait>()
@@ -113,14 +113,14 @@ export class Limits {
       const wait = future.findLongestWait(applicant, nowMs)
       if (wait !== undefined) waits.set(applicant.host, wait)
       // An order that waits for the domain limit is days away.
-      if (wait?.limit !== 'domain') future.spend('orders', applicant, nowMs)
-      future.spend('domain', applicant, nowMs)
+      if (wait?.limit !== 'domain') future.takeToken('orders', applicant, nowMs)
+      future.takeToken('domain', applicant, nowMs)
     }
     return waits
   }
 
   /** Takes a token from a bucket, if the bucket applies to this certificate authority and host name. */
-  spend(bucket: Bucket, applicant: Applicant, nowMs: number): void {
+  takeToken(bucket: Bucket, applicant: Applicant, nowMs: number): void {
     if (!LETS_ENCRYPT.test(this.directory) || !listApplicableBuckets(applicant).includes(bucket)) return
     const { count, periodMs } = BUCKETS[bucket]
     const key = toLimitKey(bucket, applicant)

@@ -183,7 +183,7 @@ export class BalancerDrains {
     const record = effectiveDrain ?? this.#drains.listForServer(server)[0]
     if (record === undefined) return undefined
     const isSuspended = effectiveDrain === undefined
-    if (isSuspended && this.#isReplacedFirst(record, server))
+    if (isSuspended && this.#hostDrainsReplicasItself(record, server))
       return { code: 'host-drained', by: record.by }
     return {
       ...toDrainReason(record),
@@ -197,7 +197,7 @@ export class BalancerDrains {
     const isSuspended = this.#poolsWithSuspendedDrains.has(server.pool)
     return this.#drains
       .listForServer(server)
-      .find(drain => drain.forced || !(isSuspended || this.#isReplacedFirst(drain, server)))
+      .find(drain => drain.forced || !(isSuspended || this.#hostDrainsReplicasItself(drain, server)))
   }
 
   /**
@@ -205,7 +205,7 @@ export class BalancerDrains {
    * balancer then leaves the server in rotation, because the host drains each replica itself once a
    * replacement is running.
    */
-  #isReplacedFirst(target: DrainTarget, server: NamedServer): boolean {
+  #hostDrainsReplicasItself(target: DrainTarget, server: NamedServer): boolean {
     return this.#listRemainingReplicas(target, server).length > 0
   }
 
@@ -449,7 +449,7 @@ export class BalancerDrains {
   #shouldSuspendDrains(pool: string, servers: readonly NamedServerStatus[]): boolean {
     const serversOf = createDrainedServerFinder(servers)
     const drains = this.active().filter(drain =>
-      serversOf(drain).some(server => drain.forced || !this.#isReplacedFirst(drain, server)),
+      serversOf(drain).some(server => drain.forced || !this.#hostDrainsReplicasItself(drain, server)),
     )
     const drained = new Set(drains.flatMap(serversOf))
     const hasUndrainedServer = servers.some(server => server.state === 'ready' && !drained.has(server))

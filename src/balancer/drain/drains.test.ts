@@ -7,7 +7,7 @@ import { until } from '../../../test/harness/wait.ts'
 import type { BalancerStatus, RemainingRequests } from '../haproxy/index.ts'
 import type { WantedServer } from '../pool/index.ts'
 import { type ApiBackend, toRawRequest } from '../../cluster/api/index.ts'
-import { checkResponse, respondToSelf } from '../../cluster/api/server.ts'
+import { parsePeerResponse, respondToSelf } from '../../cluster/api/server.ts'
 import {
   type Clock,
   Scope,
@@ -74,7 +74,7 @@ class FakeCluster {
       const backend = { node, handlers: this.handlers.get(node) ?? {} } as ApiBackend
       const raw = toRawRequest(endpoint, request)
       const body = await respondToSelf(ALL_ROUTES[endpoint], raw, backend, silentLog)
-      return await checkResponse(ALL_ROUTES[endpoint], { status: 200, body }, node)
+      return await parsePeerResponse(ALL_ROUTES[endpoint], { status: 200, body }, node)
     }
     const peers = {
       ...createPeerQueries({ serf, log: silentLog }),

@@ -199,7 +199,7 @@ export class LeavingServices implements Drainer {
       const wasInRotation = !tags.isDraining(service) && !isBroken(replaceCause)
       tags.drain(name, instance.id)
       const last = wasInRotation
-        ? await this.#drainIfLast(service, place, untilMs, progress, signal)
+        ? await this.#drainIfLastServer(service, place, untilMs, progress, signal)
         : undefined
       const isCut = last !== undefined && last.open > 0
       const drainMs = isCut
@@ -307,7 +307,7 @@ export class LeavingServices implements Drainer {
    * Runs `drainLastServer` if the service is the last server in its pool.
    * @returns The server's remaining requests, or undefined if the pool has another server.
    */
-  async #drainIfLast(
+  async #drainIfLastServer(
     service: ServiceStatus,
     place: Omit<PoolRequest, 'phase'>,
     drainEndMs: number,

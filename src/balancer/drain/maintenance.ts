@@ -65,16 +65,16 @@ export class Maintenance {
   }
 
   /** Applies changes of maintenance mode to this node's load balancer, until the scope ends. */
-  follow(balancer: LocalBalancer, scope: Scope): void {
+  keepBalancerUpdated(balancer: LocalBalancer, scope: Scope): void {
     this.#balancer = balancer
     scope.defer(
-      this.#table.onChange(([change]) => void this.#update(change?.after?.by ?? change?.writer)),
+      this.#table.onChange(([change]) => void this.#updateHaproxy(change?.after?.by ?? change?.writer)),
     )
     scope.defer(() => {
       this.#balancer = undefined
       this.#timer?.cancel()
     })
-    void this.#update()
+    void this.#updateHaproxy()
   }
 
   alerts(): BalancerAlert[] {
@@ -140,7 +140,7 @@ export class Maintenance {
   }
 
   async #reportLocalState(name: string | undefined): Promise<OwnMaintenance> {
-    const problem = await this.#update()
+    const problem = await this.#updateHaproxy()
     const all = this.#balancer?.httpPools() ?? []
     const pools = all
       .filter(pool => isPoolSelected(pool, name))
@@ -156,7 +156,7 @@ export class Maintenance {
    * Sends HAProxy the pools that are in maintenance mode. Never throws.
    * @returns The error message if the update failed, or otherwise undefined.
    */
-  #update(actor = 'muster'): Promise<string | undefined> {
+  #updateHaproxy(actor = 'muster'): Promise<string | undefined> {
     return this.#updates.run(async () => {
       const author = { actor, causes: [{ what: 'maintenance mode was turned on or off' }] }
       const problem = await this.#balancer
@@ -164,7 +164,7 @@ export class Maintenance {
         .then(() => undefined, messageOf)
       this.#timer?.cancel()
       if (this.#balancer !== undefined && (problem !== undefined || this.pages().size > 0))
-        this.#timer = this.#deps.clock.after(REPEAT_MS, () => void this.#update())
+        this.#timer = this.#deps.clock.after(REPEAT_MS, () => void this.#updateHaproxy())
       return problem
     })
   }

@@ -82,7 +82,7 @@ export class OperatorDrains {
    */
   async drain(request: DrainRequest): Promise<DrainReport> {
     const { state } = this.#deps
-    const target = this.#resolve(request)
+    const target = this.#resolveTarget(request)
     state.assertCanWrite()
     const before = await this.#queryDrainProgress(await this.#syncWithBalancers(), target)
     this.#assertKnown(target, before)
@@ -90,7 +90,7 @@ export class OperatorDrains {
     // Draining a server again changes nothing, unless the new drain is forced and the existing one
     // isn't.
     if (current !== undefined && (current.forced || !request.force))
-      return this.#report(current, before)
+      return this.#buildDrainReport(current, before)
     if (!request.force) {
       const refusalText = drainRefusalText(target)
       this.#assertReplicasCanMove(target, refusalText)
@@ -98,8 +98,11 @@ export class OperatorDrains {
       refuseIfAddressesCannotMove(target.server, before, request.yes)
     }
     const balancers = [...before.keys()].sort()
-    const record = await this.#storeOn(balancers[0] ?? '', target, request)
-    return this.#report(record, await this.#queryDrainProgress(await state.syncWith(balancers), target))
+    const record = await this.#storeDrainOnBalancer(balancers[0] ?? '', target, request)
+    return this.#buildDrainReport(
+      record,
+      await this.#queryDrainProgress(await state.syncWith(balancers), target),
+    )
   }
 
   /**
@@ -109,7 +112,7 @@ export class OperatorDrains {
    * @throws NotFoundError if there is nothing to undo.
    */
   async undo(request: Pick<DrainRequest, 'server' | 'pool' | 'user'>): Promise<UndoneDrains> {
-    const target = this.#resolve(request)
+    const target = this.#resolveTarget(request)
     const reached = await this.#syncWithBalancers()
     const matching = this.#listMatchingDrains(target)
     const members = this.#deps.serf.members()
@@ -131,14 +134,14 @@ export class OperatorDrains {
     const drains: DrainReport[] = []
     for (const { server, pool } of undone) {
       const responses = await this.#queryDrainProgress(balancers, { server, pool })
-      drains.push(this.#report({ server, pool, ...act }, responses, { isUndone: true }))
+      drains.push(this.#buildDrainReport({ server, pool, ...act }, responses, { isUndone: true }))
     }
     return { drains, silent: [...new Set(drains.flatMap(drain => drain.silent))] }
   }
 
   /** Lists the active drains, or only those of `target`, with their progress. */
   async list(target?: DrainTarget): Promise<DrainList> {
-    const wanted = target && this.#resolve(target)
+    const wanted = target && this.#resolveTarget(target)
     const answered = await this.#syncWithBalancers()
     // Without a cluster key, the other load balancers can't have any drains to report.
     const expected = this.#deps.peers.canAsk('POST /internal/state')
@@ -150,7 +153,9 @@ export class OperatorDrains {
     const reports = matching
       .slice(0, LIST_MAX)
       .map(record =>
-        queue.run(async () => this.#report(record, await this.#queryDrainProgress(answered, record))),
+        queue.run(async () =>
+          this.#buildDrainReport(record, await this.#queryDrainProgress(answered, record)),
+        ),
       )
     const more = matching.length > LIST_MAX ? { more: true as const } : {}
     return { drains: await Promise.all(reports), ...more, answered, silent }
@@ -234,7 +239,11 @@ export class OperatorDrains {
    * first, so that concurrent drains are checked one after another in the same place.
    * @throws RefusedError, or the errors that `Peers.ask` throws.
    */
-  async #storeOn(balancer: string, target: DrainTarget, request: DrainRequest): Promise<DrainRecord> {
+  async #storeDrainOnBalancer(
+    balancer: string,
+    target: DrainTarget,
+    request: DrainRequest,
+  ): Promise<DrainRecord> {
     const { peers, state } = this.#deps
     const { force, reason, wait } = request
     const drainRequest = { ...target, by: this.#formatOperator(request), force, reason, wait }
@@ -269,7 +278,7 @@ export class OperatorDrains {
    * Converts what an operator typed to the server and pool names that the load balancers use.
    * @throws NotFoundError if a name is not valid.
    */
-  #resolve(input: DrainTarget): DrainTarget {
+  #resolveTarget(input: DrainTarget): DrainTarget {
     const servers = listAnnouncedServers(this.#deps.serf.members())
     const { server, pool } = { ...input, ...resolveServer(input.server, servers) }
     if (!isServerName(server)) throw new NotFoundError(`${quote(server)} is not a valid server name`)
@@ -318,7 +327,7 @@ export class OperatorDrains {
     )
   }
 
-  #report(record: DrainRecord, responses: Responses, { isUndone = false } = {}): DrainReport {
+  #buildDrainReport(record: DrainRecord, responses: Responses, { isUndone = false } = {}): DrainReport {
     const silent = listAliveBalancers(this.#deps.serf).filter(name => !responses.has(name))
     const balancers = [...responses].map(([name, response]) => ({
       name,

@@ -107,7 +107,10 @@ export class PoolResponses {
       isInTraffic: server?.state === 'ready',
       isDrained,
       isEjected: server !== undefined && isConfirmedBroken(server),
-      awaits: phase === 'budget' && server !== undefined ? this.#askBudget(server, others) : undefined,
+      awaits:
+        phase === 'budget' && server !== undefined
+          ? this.#requestPermissionToStop(server, others)
+          : undefined,
     }
   }
 
@@ -118,7 +121,10 @@ export class PoolResponses {
     return { gracePeriodMs, open, long: agesMs.filter(ageMs => ageMs >= gracePeriodMs).length }
   }
 
-  #askBudget(server: NamedServerStatus, others: readonly NamedServerStatus[]): string | undefined {
+  #requestPermissionToStop(
+    server: NamedServerStatus,
+    others: readonly NamedServerStatus[],
+  ): string | undefined {
     const { pool } = server
     // Don't wait for an outdated server, because it only gets traffic after the asking server has
     // stopped.

@@ -12,7 +12,7 @@ import {
   CLIENTS_TABLE,
 } from './config/config.ts'
 import type { HaproxyControl } from './drivers/haproxy-control.ts'
-import { bindAddresses } from './file/config-structure.ts'
+import { listBindAddresses } from './file/config-structure.ts'
 import { isStatisticsPage } from './file/missing-settings.ts'
 import { NO_SITE_POOL, poolOf } from '../pool/index.ts'
 import type { Layout } from './plan/layout.ts'
@@ -45,7 +45,7 @@ export function resolveBackendPool(
 /** Returns a function that tests whether HAProxy itself listens on an address. */
 export function createFrontendMatcher(loaded: Loaded, nodeIp: string): (address: Address) => boolean {
   const binds = new Set(
-    bindAddresses(loaded.filter(({ title }) => !title.startsWith('backend '))).map(bind =>
+    listBindAddresses(loaded.filter(({ title }) => !title.startsWith('backend '))).map(bind =>
       bind.replace(/^ipv[46]@/, ''),
     ),
   )

@@ -125,7 +125,7 @@ export class Balancer implements AsyncDisposable {
    * with every sample.
    */
   addSample(sample: ConnectionSample): void {
-    if (this.#parts.reconciler.sample(sample)) this.wake()
+    if (this.#parts.reconciler.addSample(sample)) this.wake()
   }
 
   hasOutliers(): boolean {
@@ -159,7 +159,7 @@ export class Balancer implements AsyncDisposable {
   }
 
   /** Calls the listener whenever a server's health checks start to fail or to pass. */
-  onCheck(listener: (change: CheckChange) => void): () => void {
+  onHealthChange(listener: (change: CheckChange) => void): () => void {
     return this.#parts.reconciler.decisions.checkListeners.add(listener)
   }
 
@@ -167,7 +167,7 @@ export class Balancer implements AsyncDisposable {
    * Calls the listener with the pool's name whenever a request begins to wait in the `RequestQueue`.
    * Large uploads are not reported, because they wait inside HAProxy.
    */
-  onWait(listener: (pool: string) => void): () => void {
+  onRequestQueued(listener: (pool: string) => void): () => void {
     return this.#parts.requestQueue.waitListeners.add(listener)
   }
 
@@ -260,7 +260,7 @@ export class Balancer implements AsyncDisposable {
     await requestQueue.setPools([...removedPools, ...newPools])
     try {
       return await reconciler
-        .change(compiled, order, this.#passes.isHaproxyDown, this.#passes.signal)
+        .activateConfig(compiled, order, this.#passes.isHaproxyDown, this.#passes.signal)
         .catch(rethrowWithClearMessage)
     } finally {
       await requestQueue.setPools(listQueuedPools(reconciler.layout.config))
@@ -462,7 +462,7 @@ export class Balancer implements AsyncDisposable {
    * Returns how many connections were refused because HAProxy was nearly full, as of the last call to
    * `readCounters`.
    */
-  countRefused(): number {
+  countRefusedConnections(): number {
     return this.#parts.control.totals.refused
   }
 
@@ -478,7 +478,7 @@ export class Balancer implements AsyncDisposable {
    * Counts each pool's requests that are waiting for a server (`now`), and the total that have had to
    * wait (`ever`). Pools with no such requests are omitted.
    */
-  countWaiting(): Map<string, { readonly now: number; readonly ever: number }> {
+  countWaitingRequests(): Map<string, { readonly now: number; readonly ever: number }> {
     return this.#parts.requestQueue.countsByPool()
   }
 

@@ -25,7 +25,7 @@ async function compile(config: BalancerConfig): Promise<Render> {
     return compileTemplate(BUILT_IN_TEMPLATES[template], template, config, true)
   const source = template.source ?? (await readTemplate(template.path))
   const render = await compileTemplate(source, template.path, config)
-  assertProtections(render, config, template.path)
+  assertHasProtectionLines(render, config, template.path)
   const unusedSettings = await findUnusedSettingsCached(source, config, render)
   return Object.assign(requireBindLine(render, template.path), { unusedSettings })
 }
@@ -47,7 +47,7 @@ async function findUnusedSettingsCached(source: string, config: BalancerConfig, 
  * because the pool would be open to everyone.
  * @throws TemplateError
  */
-function assertProtections(render: Render, config: BalancerConfig, path: string): void {
+function assertHasProtectionLines(render: Render, config: BalancerConfig, path: string): void {
   const pools = Object.entries(config.pools).filter(([, pool]) => listProtections(pool).length > 0)
   const structure = pools.length === 0 ? [] : parseStructure(render(exampleData(config)))
   for (const [name, pool] of pools)

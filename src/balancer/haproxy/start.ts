@@ -11,7 +11,7 @@ import {
   findWorkerUser,
   readIfExists,
 } from './drivers/haproxy-process.ts'
-import { bindAddresses, parseStructure } from './file/config-structure.ts'
+import { listBindAddresses, parseStructure } from './file/config-structure.ts'
 import { findRunningHaproxy } from './drivers/lost-sockets.ts'
 import { makeDirectories, writeIfChanged } from './drivers/config-files.ts'
 import { assertBindable, hasIpv6 } from './drivers/test-bind.ts'
@@ -147,7 +147,12 @@ async function adoptHaproxy(
 ): Promise<void> {
   await control.attach()
   const { servers } = await control.observe()
-  reconciler.takeOver({ text: control.fileText ?? '', loaded: control.loaded, servers, savedServers })
+  reconciler.adoptPreviousState({
+    text: control.fileText ?? '',
+    loaded: control.loaded,
+    servers,
+    savedServers,
+  })
 }
 
 /**
@@ -162,13 +167,18 @@ async function writeFirstFile(
 ): Promise<void> {
   const lastFile = await control.adoptFile()
   const text = lastFile ?? ''
-  reconciler.takeOver({ text, loaded: parseStructure(text), servers: undefined, savedServers })
+  reconciler.adoptPreviousState({
+    text,
+    loaded: parseStructure(text),
+    servers: undefined,
+    savedServers,
+  })
   const newFile = reconciler.renderFile()
   // Check the ports first. HAProxy may not notice that a port is already in use, because it can share
   // the port through SO_REUSEPORT.
-  await assertBindable(bindAddresses(parseStructure(newFile)))
+  await assertBindable(listBindAddresses(parseStructure(newFile)))
   try {
-    await control.install(newFile)
+    await control.installConfig(newFile)
   } catch (failure) {
     if (lastFile === undefined) throw failure
     const why = failure instanceof ConfigRefusedError ? 'was refused' : 'cannot be written'
@@ -227,10 +237,10 @@ export async function assertStartable(
     // A running HAProxy keeps its old configuration if it rejects the new one.
     if (running !== undefined) return
     const text = await renderFileWithoutServers(config, render)
-    await assertBindable(bindAddresses(parseStructure(text)))
+    await assertBindable(listBindAddresses(parseStructure(text)))
     if (lastFile !== undefined) return // HAProxy can fall back on the previous configuration file.
     await makeDirectories(config.runDir, config.configPath)
-    await new HaproxyControl(haproxy, paths, clock, log).install(text)
+    await new HaproxyControl(haproxy, paths, clock, log).installConfig(text)
   } catch (failure) {
     const startsWithLastFile = lastFile !== undefined && failure instanceof TemplateError
     if (!startsWithLastFile) throw failure

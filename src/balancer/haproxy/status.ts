@@ -123,7 +123,7 @@ export function buildPoolStatuses(sources: StatusSources, onlyPool?: string): Ba
   return pools.map(name => ({
     name,
     servers: buildServerStatuses(serversByPool.get(name) ?? [], sources),
-    staticServers: staticServers(name, sources),
+    staticServers: buildStaticServerStatuses(name, sources),
     isDisabled: layout.staticServers()?.areDisabled(name),
     retries: decisions.retries.get(name) ?? 0,
     waiting: waiting.get(name)?.now ?? 0,
@@ -184,7 +184,7 @@ function determineDownReason({ observed }: Server) {
   return { code: observed.admin === 'maint' ? 'maintenance' : 'checks-fail' } as const
 }
 
-function staticServers(pool: string, sources: StatusSources): StaticServerStatus[] {
+function buildStaticServerStatuses(pool: string, sources: StatusSources): StaticServerStatus[] {
   const { control, reconciler } = sources
   return (reconciler.layout.staticServers()?.listForPool(pool) ?? []).flatMap(({ key, name }) => {
     const live = reconciler.observedServer(key)

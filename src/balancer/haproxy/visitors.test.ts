@@ -214,7 +214,7 @@ test('one IP address can use most of the connections, but some are always left f
   expect(await countOpened(site.port, '127.0.9.1', 30)).toBe(30)
   // Retries, because a busy HAProxy can respond too late.
   await until(() => site.balancer.readCounters().then(Boolean, () => false))
-  expect(site.balancer.countRefused()).toBe(60)
+  expect(site.balancer.countRefusedConnections()).toBe(60)
 })
 
 test('2,000 connections from one address work by default', { tags: 'slow' }, async () => {

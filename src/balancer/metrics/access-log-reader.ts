@@ -43,7 +43,7 @@ const SAMPLE_BYTES_MAX = 96 * 1024
  */
 const RECENT_BYTES = 2 ** 20
 /**
- * The smallest and largest number of bytes that `find` reads from the end of the log as it widens its
+ * The smallest and largest number of bytes that `findMarkedRequests` reads from the end of the log as it widens its
  * search. The maximum is about 20,000 requests.
  */
 const FIND_BYTES = { min: 2 ** 14, max: 2 ** 22 }
@@ -117,7 +117,10 @@ export class AccessLogReader {
    * @returns The marks that were `seen`. `isComplete` is false if there is no access log, or if it has
    *   too many lines since `sinceMs` to search them all.
    */
-  find(marks: readonly string[], sinceMs: number): { seen: string[]; isComplete: boolean } {
+  findMarkedRequests(
+    marks: readonly string[],
+    sinceMs: number,
+  ): { seen: string[]; isComplete: boolean } {
     if (!this.#balancer.writesAccessLog()) return { seen: [], isComplete: false }
     const end = this.#endOfLog()
     const timeOf = (line: string) => Number(/^\d{13}(?= )/.exec(line)?.[0])

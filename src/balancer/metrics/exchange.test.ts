@@ -44,7 +44,7 @@ async function twoBalancers() {
         all: web,
         poolSeries: () => web,
         serverSeries: () => undefined,
-        onMiss: () => () => {},
+        onMissedSample: () => () => {},
         onSample: listener => {
           onSample = listener
           return () => {}
@@ -69,7 +69,7 @@ async function twoBalancers() {
       clock.advance(1_000)
       a.count(ofA)
       b.count(ofB)
-      await a.exchange.ask(false)
+      await a.exchange.refreshFromOthers(false)
     }
     const counts = a.exchange.latestFromOthers().get('b')
     if (typeof counts !== 'object') return counts

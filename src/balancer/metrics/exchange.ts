@@ -30,7 +30,7 @@ interface AskDeps {
 }
 
 interface ExchangeDeps extends AskDeps {
-  readonly metrics: Pick<Metrics, 'all' | 'poolSeries' | 'serverSeries' | 'onSample' | 'onMiss'>
+  readonly metrics: Pick<Metrics, 'all' | 'poolSeries' | 'serverSeries' | 'onSample' | 'onMissedSample'>
   readonly store: TrafficStore
   /** Returns the value of the `access_log` setting. */
   readonly wantsAccessLog: () => boolean
@@ -62,7 +62,7 @@ interface PeerQueryState {
 const BALANCERS_MAX = 16
 /** The timeout for a response. It is short because a person is waiting for the result. */
 const RESPONSE_TIMEOUT_MS = 3_000
-/** The longest time that `ask` waits. A response that arrives later is still stored. */
+/** The longest time that `refreshFromOthers` waits. A response that arrives later is still stored. */
 const WAIT_MS = 500
 /**
  * How long a response stays valid after the next response is due, so that one late response doesn't
@@ -99,7 +99,7 @@ export class CountsExchange {
   async start(scope: Scope): Promise<void> {
     const { metrics, store } = this.#deps
     await store.load()
-    scope.defer(metrics.onMiss(() => (this.#sample = undefined)))
+    scope.defer(metrics.onMissedSample(() => (this.#sample = undefined)))
     scope.defer(
       metrics.onSample(sample => {
         this.#sample = sample
@@ -132,7 +132,7 @@ export class CountsExchange {
    * @param servers Whether to ask for per-server counts as well.
    * @param purpose If set, an alert is raised when a load balancer can't be asked.
    */
-  async ask(servers: boolean, purpose?: 'scale'): Promise<void> {
+  async refreshFromOthers(servers: boolean, purpose?: 'scale'): Promise<void> {
     const { clock } = this.#deps
     const questions = this.#peerQueries
     const names = listOtherBalancers(this.#deps).flatMap(({ name, absence }) => (absence ? [] : name))
@@ -143,7 +143,7 @@ export class CountsExchange {
     for (const name of names) {
       const question = questions.get(name) ?? { askedAtMs: Number.NEGATIVE_INFINITY }
       questions.set(name, question)
-      const isIdle = !servers && !hasTraffic && !isBusy(question.heard?.counts)
+      const isIdle = !servers && !hasTraffic && !hasRecentTraffic(question.heard?.counts)
       const isDue = !isIdle || clock.nowMs() - question.askedAtMs >= IDLE_PAUSE_MS
       const isAsked = question.pending !== undefined && (question.pending.servers || !servers)
       if (isDue && !isAsked)
@@ -158,9 +158,9 @@ export class CountsExchange {
 
   /**
    * Returns the latest counts of all load balancers. The counts of other load balancers come from
-   * earlier calls to `ask`.
+   * earlier calls to `refreshFromOthers`.
    */
-  newest(servers: boolean): AllCounts {
+  latestFromAll(servers: boolean): AllCounts {
     return new Map([
       [this.#deps.serf.local().name, this.#latestLocalCounts(servers)],
       ...this.latestFromOthers(),
@@ -186,7 +186,7 @@ export class CountsExchange {
     const { clock } = this.#deps
     question.askedAtMs = clock.nowMs()
     const counts = await askBalancer(this.#deps, name, { servers }, purpose)
-    const untilMs = clock.nowMs() + VALID_MS + (isBusy(counts) ? 0 : IDLE_PAUSE_MS)
+    const untilMs = clock.nowMs() + VALID_MS + (hasRecentTraffic(counts) ? 0 : IDLE_PAUSE_MS)
     const { counts: last, untilMs: lastUntilMs = 0 } = question.heard ?? {}
     // Per-server counts are requested less often, so keep the previous ones if this response has none.
     if (typeof counts === 'object' && typeof last === 'object' && clock.nowMs() < lastUntilMs)
@@ -204,7 +204,7 @@ export class CountsExchange {
   }
 
   async #readLocalCounts(query: MetricQuery): Promise<Counts> {
-    const counts = await this.#deps.store.metrics(query)
+    const counts = await this.#deps.store.readCounts(query)
     if (this.#hasLog) return counts
     const lack = this.#deps.wantsAccessLog() ? 'log-unknown' : 'log-off'
     return { ...counts, lacks: [...counts.lacks, lack] }
@@ -212,7 +212,7 @@ export class CountsExchange {
 
   #latestLocalCounts(withServers: boolean): Counts {
     const { clock, metrics, store } = this.#deps
-    if (this.#sample === undefined) return store.recent()
+    if (this.#sample === undefined) return store.recentCounts()
     const { pools, wallMs } = this.#sample
     const second = emptyRollup(wallMs)
     second.pools.set(ALL_POOLS, buildRateTally(metrics.all, clock.nowMs()))
@@ -222,7 +222,7 @@ export class CountsExchange {
         buildRateTally(metrics.poolSeries(pool), clock.nowMs(), { load: this.loads.get(pool) }),
       )
     return {
-      ...store.recent(),
+      ...store.recentCounts(),
       second,
       servers: withServers ? this.#buildServerRollup(wallMs) : undefined,
     }
@@ -296,7 +296,7 @@ async function askBalancer(
   return failure instanceof InvalidResponseError ? 'invalid' : 'silent'
 }
 
-function isBusy(counts: Counts | Absence | undefined): boolean {
+function hasRecentTraffic(counts: Counts | Absence | undefined): boolean {
   const tallies = typeof counts === 'object' ? [...(counts.second?.pools.values() ?? [])] : []
   return tallies.some(
     ({ requests, waiting, good, lost, inFlight }) => requests + waiting + good + lost + inFlight > 0,
@@ -322,6 +322,6 @@ function buildRateTally(
     waiting,
     timed,
     timedMs,
-    ...series?.recentTimes(nowMs),
+    ...series?.recentResponseTimes(nowMs),
   }
 }

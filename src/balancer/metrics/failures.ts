@@ -3,7 +3,7 @@
  * path.
  */
 import * as z from 'zod'
-import { ipToBytes, unmappedIp } from '../../base/tools/index.ts'
+import { ipToBytes, stripIpv4MappedPrefix } from '../../base/tools/index.ts'
 import type { AccessRecord } from '../haproxy/index.ts'
 import { FAILURE_CODES, type FailureCode } from './sentences.ts'
 
@@ -135,7 +135,7 @@ export function isUnsent400({ ending, status }: AccessRecord): boolean {
  * Returns true if the server closed the connection in the middle of a request or response, without the
  * request being logged as a 5xx.
  */
-export function isBrokenOff({ ending, status }: AccessRecord): boolean {
+export function isAbortedByServer({ ending, status }: AccessRecord): boolean {
   return ending === 'SD' && status !== 101 && status < 500
 }
 
@@ -179,7 +179,7 @@ export function toRequestFailure(request: AccessRecord, count = 1): RequestFailu
  * one client can have a network of that size.
  */
 export function toClientKey(client: string): string {
-  return ipToBytes(unmappedIp(client))?.slice(0, 6).join('.') ?? ''
+  return ipToBytes(stripIpv4MappedPrefix(client))?.slice(0, 6).join('.') ?? ''
 }
 
 /** Returns a request's method and path, with the parts that may be secret removed. */

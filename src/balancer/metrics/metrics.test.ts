@@ -71,8 +71,8 @@ async function start(responses: Partial<BackendTotals>[] = [{ open: 1 }], log?: 
       return new Map([['web/slot1', { tunnels: 2, streams: 1, uploads: 0 }]])
     },
     balancer: {
-      countRefused: () => 0,
-      countWaiting: () => new Map(),
+      countRefusedConnections: () => 0,
+      countWaitingRequests: () => new Map(),
       resolveBackendPool: () => 'web',
       readCounters: async () => [
         { ...BACKEND, ...(responses.length > 1 ? responses.shift() : responses[0]) },

@@ -109,7 +109,7 @@ export class Metrics {
    * Registers a listener that is called whenever a sample is missed because HAProxy didn't respond.
    * @returns A function that removes the listener.
    */
-  onMiss(listener: () => void): () => void {
+  onMissedSample(listener: () => void): () => void {
     return this.#misses.add(listener)
   }
 
@@ -129,7 +129,7 @@ export class Metrics {
     return this.#servers.get(`${pool} ${address}`)?.series
   }
 
-  backups(): readonly BackupServer[] {
+  backupServers(): readonly BackupServer[] {
     return this.#backups
   }
 
@@ -174,8 +174,8 @@ export class Metrics {
     try {
       const sample = await this.#read()
       if (isFirst) return
-      this.#addPools(sample)
-      this.#addServers(sample)
+      this.#updatePoolSeries(sample)
+      this.#updateServerSeries(sample)
       this.#samples.notify(sample)
     } catch (failure) {
       // A `MusterError` is expected, because HAProxy doesn't respond while it restarts.
@@ -214,7 +214,7 @@ export class Metrics {
   }
 
   /** Adds a sample to each pool's series, and drops the series of pools that no longer exist. */
-  #addPools({ atMs, wallMs, spanMs, pools, noPool, timed = [] }: Sample): void {
+  #updatePoolSeries({ atMs, wallMs, spanMs, pools, noPool, timed = [] }: Sample): void {
     const responses = groupBy(timed, ({ pool }) => pool)
     const before = this.#pools
     this.#pools = new Map()
@@ -232,7 +232,7 @@ export class Metrics {
     this.#lastHour.add(wallMs, this.all.metrics)
   }
 
-  #addServers({ atMs, servers, serverSpanMs, isReloaded, timed = [] }: Sample): void {
+  #updateServerSeries({ atMs, servers, serverSpanMs, isReloaded, timed = [] }: Sample): void {
     for (const server of servers) {
       const key = `${server.pool} ${server.address}`
       const series = this.#servers.get(key)?.series ?? new Series()

@@ -6,7 +6,7 @@ import {
   ANY,
   toRequestFailure,
   isAbandoned,
-  isBrokenOff,
+  isAbortedByServer,
   isDenied,
   isFailedGrpcCall,
   isOverLimit,
@@ -24,7 +24,7 @@ export interface PoolSamplerDeps {
   readonly clock: Clock
   readonly balancer: Pick<
     Balancer,
-    'readCounters' | 'countRefused' | 'countWaiting' | 'resolveBackendPool'
+    'readCounters' | 'countRefusedConnections' | 'countWaitingRequests' | 'resolveBackendPool'
   >
   readonly accessLog: Pick<AccessLogReader, 'read'>
 }
@@ -40,10 +40,10 @@ export class PoolSampler {
   readonly #poolOf: PoolLookup
   /** The totals of each backend at the last sample. */
   #last: ReadonlyMap<string, BackendTotals> | undefined
-  #waiting: ReturnType<Balancer['countWaiting']> = new Map()
+  #waiting: ReturnType<Balancer['countWaitingRequests']> = new Map()
   #refused = 0
   #hasLog = false
-  /** The remainder that `#correctCount` carries over to the next sample, keyed by pool and counter. */
+  /** The remainder that `#subtractMiscounted` carries over to the next sample, keyed by pool and counter. */
   readonly #carried = new Map<string, number>()
 
   constructor(deps: PoolSamplerDeps) {
@@ -62,16 +62,16 @@ export class PoolSampler {
     const backends = await this.#readCounters()
     const changes = this.#computeChanges(backends)
     const waitingBefore = this.#waiting
-    const waiting = this.#deps.balancer.countWaiting()
+    const waiting = this.#deps.balancer.countWaitingRequests()
     this.#last = new Map(backends.map(row => [row.backend, row]))
     this.#waiting = waiting
-    const refused = this.#deps.balancer.countRefused() - this.#refused
+    const refused = this.#deps.balancer.countRefusedConnections() - this.#refused
     this.#refused += refused
     const logged = this.#deps.accessLog.read(changes.some(({ hasEarlyEnds }) => hasEarlyEnds))
     this.#hasLog = logged !== undefined
     const earlyEnds = groupBy(logged?.earlyEnds ?? [], ({ pool }) => this.#poolOf(pool))
     const failuresOf = logged && createFailureLookup(logged, this.#poolOf)
-    const failuresByClient = failedByClient(logged, this.#poolOf)
+    const failuresByClient = countFailuresPerClient(logged, this.#poolOf)
     const pools = new Map<string, PoolSample>()
     for (const [pool, rows] of groupBy(changes, ({ backend }) => this.#poolOf(backend) ?? backend)) {
       const { now = 0, ever = 0 } = waiting.get(pool) ?? {}
@@ -121,19 +121,20 @@ export class PoolSampler {
   #countOutcomes(pool: string, rows: readonly Change[], earlyEnds: readonly AccessRecord[]) {
     const count = (isWanted: (request: AccessRecord) => boolean) => earlyEnds.filter(isWanted).length
     const abandoned = count(isAbandoned)
-    const failedAtOnce = this.#correctCount(`${pool} failed`, {
+    const failedAtOnce = this.#subtractMiscounted(`${pool} failed`, {
       counted: sumOf(rows, 'failedAtOnce'),
       doubtful: sumOf(rows, 'denied') - count(({ ending, status }) => ending === 'PR' && status < 500),
       // Use the counter as well, because log lines can be late or dropped.
       wrong: Math.max(count(isDenied), sumOf(rows, 'deniedErrors')),
     })
-    const clientErrors = this.#correctCount(`${pool} 4xx`, {
+    const clientErrors = this.#subtractMiscounted(`${pool} 4xx`, {
       counted: sumOf(rows, 'clientErrors'),
       doubtful: sumOf(rows, 'clientAborts'),
       wrong: count(isUnsent400),
     })
     const limited = count(isOverLimit)
-    const failed = failedAtOnce + limited + abandoned + count(isBrokenOff) + count(isFailedGrpcCall)
+    const failed =
+      failedAtOnce + limited + abandoned + count(isAbortedByServer) + count(isFailedGrpcCall)
     return { failed, abandoned, limited, clientErrors }
   }
 
@@ -142,7 +143,7 @@ export class PoolSampler {
    * (`wrong`). A log line can arrive one sample before or after its request was counted. Requests that
    * may still turn out to be miscounted (`doubtful`) are therefore carried over to the next sample.
    */
-  #correctCount(key: string, counts: Record<'counted' | 'doubtful' | 'wrong', number>): number {
+  #subtractMiscounted(key: string, counts: Record<'counted' | 'doubtful' | 'wrong', number>): number {
     const rest = (this.#carried.get(key) ?? 0) + counts.counted - counts.wrong
     const confirmed = Math.max(0, rest - Math.max(0, counts.doubtful - counts.wrong))
     const carried = Math.max(rest - confirmed, -counts.wrong)
@@ -284,7 +285,7 @@ function createFailureLookup({ earlyEnds, errors }: LoggedRequests, poolOf: Pool
 }
 
 /** Counts the failed requests in the log per pool and per client. */
-function failedByClient(logged: LoggedRequests | undefined, poolOf: PoolLookup) {
+function countFailuresPerClient(logged: LoggedRequests | undefined, poolOf: PoolLookup) {
   const pools = new Map<string | undefined, Map<string, number>>()
   const add = (request: AccessRecord, weight: number) => {
     if (request.isLimited || toRequestFailure(request) === undefined) return

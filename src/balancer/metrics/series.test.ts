@@ -13,7 +13,7 @@ function timesAfter(seconds: number, responsesAt: (second: number) => number[]) 
     }))
     series.addResponses(second * 1_000, responses)
   }
-  const window = series.recentTimes(seconds * 1_000)
+  const window = series.recentResponseTimes(seconds * 1_000)
   return (
     window && {
       ...computePercentiles(window.times),

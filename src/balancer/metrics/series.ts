@@ -116,7 +116,7 @@ export class Series {
    * included.
    * @returns undefined if there was no response in the last hour.
    */
-  recentTimes(nowMs: number): { times: Histogram; windowMs: number } | undefined {
+  recentResponseTimes(nowMs: number): { times: Histogram; windowMs: number } | undefined {
     const responses = selectRecent(this.#responses, RECENT_RESPONSES_MIN, nowMs)
     if (responses[0] === undefined) return undefined
     const counts = responses.map(({ bucket, weight }) => [bucket, weight] as const)

@@ -1,6 +1,6 @@
 import { groupBy, MusterError, sumOf } from '../../base/tools/index.ts'
 import type { AccessRecord, Balancer, LongSessions, ServerCounters } from '../haproxy/index.ts'
-import { isBrokenOff } from './failures.ts'
+import { isAbortedByServer } from './failures.ts'
 import type { BackupServer, Sample, ServerSample } from './sample.ts'
 
 /** The server counters of one HAProxy worker, keyed by `backend/server`. */
@@ -99,7 +99,9 @@ export class ServerSampler {
     earlyEnds?: readonly AccessRecord[],
   ): Promise<ServerReadings> {
     this.#brokenInLog = earlyEnds && (this.#brokenInLog ?? new Map())
-    const broken = earlyEnds?.filter(request => isBrokenOff(request) || request.isUncountedTimeout)
+    const broken = earlyEnds?.filter(
+      request => isAbortedByServer(request) || request.isUncountedTimeout,
+    )
     for (const { pool, address } of broken ?? []) {
       const key = `${this.#deps.balancer.resolveBackendPool(pool)} ${address}`
       this.#brokenInLog?.set(key, (this.#brokenInLog.get(key) ?? 0) + 1)
@@ -138,7 +140,7 @@ export class ServerSampler {
       return pool === undefined || row.server === QUEUE_SERVER ? [] : { pool, ...change }
     })
     await this.#listSessions(changes, nowMs, isReloaded)
-    const used = changes.filter(change => !isFree(change))
+    const used = changes.filter(change => !isUnusedSlot(change))
     const groups = groupBy(used, ({ pool, address }) => `${pool} ${address}`)
     const backups = listBackupServers(changes)
     this.#backups = backups.map(backup => ({ ...backup, requests: 0 }))
@@ -229,7 +231,7 @@ function listBackupServers(changes: readonly Change[]): BackupServer[] {
  * Returns true if a slot is unused, meaning that it is in maintenance and has no traffic. The address
  * doesn't show this, because a free slot keeps the address of its last server.
  */
-function isFree(change: ServerCounters): boolean {
+function isUnusedSlot(change: ServerCounters): boolean {
   return isInMaintenance(change) && change.open === 0 && COUNTERS.every(name => change[name] === 0)
 }
 

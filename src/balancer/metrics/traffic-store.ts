@@ -155,13 +155,13 @@ export class TrafficStore implements AsyncDisposable {
   }
 
   /** Returns the counts of the last 5 minutes, from memory. */
-  recent(): Counts {
+  recentCounts(): Counts {
     const untilMs = Math.round(this.#deps.clock.wallMs())
     return { untilMs, steps: [], whole: this.#recentSum(), lacks: [] }
   }
 
   /** Returns the stored metrics for a query. Never throws: unreadable data appears as a gap. */
-  async metrics({ range, pool = ALL_POOLS }: MetricQuery): Promise<Counts> {
+  async readCounts({ range, pool = ALL_POOLS }: MetricQuery): Promise<Counts> {
     const { rangeMs, stepMs } = STEPS[range]
     const tier = this.#tiers.find(kept => kept.stepMs === stepMs) as Tier
     const untilMs = Math.round(this.#deps.clock.wallMs())

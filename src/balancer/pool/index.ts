@@ -29,7 +29,7 @@ export { type Decided, type MemberStates, type PoolLists, ServerTable } from './
 export {
   type AdminState,
   createAllowedServerTest,
-  isListed,
+  isFromServerList,
   isServing,
   type Liveness,
   newServer,

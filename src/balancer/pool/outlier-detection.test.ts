@@ -52,7 +52,12 @@ test.each([
     const traffic = new Map(
       servers.map(({ key }) => [key, { ...NO_TRAFFIC, requests: 1, open: second }]),
     )
-    outlierDetection.sample(servers, { traffic, checking: new Set() }, () => settings, second * 1_000)
+    outlierDetection.evaluateServers(
+      servers,
+      { traffic, checking: new Set() },
+      () => settings,
+      second * 1_000,
+    )
     for (const key of answering)
       outlierDetection.outliersOf('web')?.recordProbe(key, false, second * 1_000)
   }

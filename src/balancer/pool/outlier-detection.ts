@@ -9,7 +9,7 @@ import {
   type SampledServer,
   type Traffic,
 } from './outliers.ts'
-import { isListed, isServing, type Server } from './server.ts'
+import { isFromServerList, isServing, type Server } from './server.ts'
 import { computeScaledWeights, SlowServers } from './slow-servers.ts'
 
 /**
@@ -149,7 +149,7 @@ export class OutlierDetection {
    * @param checking The keys of the servers that haven't yet responded to a health check that HAProxy
    *   is running.
    */
-  sample(
+  evaluateServers(
     servers: readonly Readonly<Server>[],
     { traffic, checking }: { traffic: ReadonlyMap<string, Traffic>; checking: ReadonlySet<string> },
     settingsOf: (pool: string) => DetectionSettings | undefined,
@@ -162,7 +162,7 @@ export class OutlierDetection {
       const { meanMs: responseMs, recentMs, requests } = trafficOf(key)
       return { key, pool, responseMs, recentMs, requests }
     })
-    this.#slowServers.sample(speeds, nowMs)
+    this.#slowServers.addSamples(speeds, nowMs)
     const before = this.#outliers
     this.#outliers = new Map()
     const silentBefore = this.#silentSinceMs
@@ -184,7 +184,7 @@ export class OutlierDetection {
       // The probes of these servers have been pending since the previous sample. A server that is
       // merely holding long polls would have responded to its probe by now.
       const late = new Set(outliers.listServersToProbe())
-      outliers.sample(sampled, settings, nowMs)
+      outliers.addSamples(sampled, settings, nowMs)
       if (sampled.every(({ key, traffic }) => late.has(key) && traffic.responses === 0))
         this.#recordSilence(pool, sampled, silentBefore.get(pool) ?? nowMs, nowMs)
     }
@@ -273,7 +273,7 @@ function findMassDisappearances(servers: readonly Readonly<Server>[]): Detection
     const hasFailed = (server: Server) =>
       server.liveness === 'failed' &&
       server.decision.targetState === 'ready' &&
-      !isListed(server.wanted)
+      !isFromServerList(server.wanted)
     const failed = all.filter(hasFailed).length
     if (failed < 2 || failed * 2 < all.length) return []
     return [{ detector: 'mass disappearance', pool, failed, of: all.length }]

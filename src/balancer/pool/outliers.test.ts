@@ -140,7 +140,7 @@ test('a server that passes its probe while all of its few requests time out is c
     const stalled = { ...NO_TRAFFIC, requests, broken: second < 30 ? 0 : requests, open: 2 }
     const well = { ...NO_TRAFFIC, requests: 7, responses: 7 }
     const servers = Object.entries({ stalled, well }).map(([key, traffic]) => ({ key, traffic }))
-    outliers.sample(servers, TIMEOUTS, second * 1_000)
+    outliers.addSamples(servers, TIMEOUTS, second * 1_000)
     for (const key of outliers.listServersToProbe()) outliers.recordProbe(key, false, second * 1_000)
   }
   expect(outliers.verdictOf('stalled')).toEqual({ cause: 'hung', isEjected: true, isConfirmed: true })
@@ -297,7 +297,7 @@ function simulate(site: Site, { rate, balancers: balancerCount, balance, seed }:
   }
   const sample = (balancer: Balancer) => {
     const { outliers, traffic, probing, ejectedSinceMs } = balancer
-    outliers.sample(
+    outliers.addSamples(
       traffic.map((own, id) => ({ key: `${id}`, traffic: { ...own } })),
       { ...TIMEOUTS, canClientsChoose: aimed > 0 },
       nowMs,

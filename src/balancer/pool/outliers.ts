@@ -240,7 +240,7 @@ export class Outliers {
    * Records a traffic sample for every server, and updates the verdicts. Servers that aren't in
    * `servers` are forgotten.
    */
-  sample(servers: readonly SampledServer[], settings: OutlierSettings, nowMs: number): void {
+  addSamples(servers: readonly SampledServer[], settings: OutlierSettings, nowMs: number): void {
     const keys = new Set(servers.map(({ key }) => key))
     for (const key of this.#histories.keys()) if (!keys.has(key)) this.#histories.delete(key)
     for (const key of keys) if (!this.#histories.has(key)) this.#histories.set(key, newHistory())
@@ -255,9 +255,9 @@ export class Outliers {
     for (const { history, traffic, isChecking = false } of all) {
       const peers = isEjected(history) ? total : subtractCounts(total, sumCounts([traffic]))
       if (traffic.responses > traffic.errors) history.lastGoodMs = nowMs
-      countErrors(history, traffic, peers)
+      updateErrorCounts(history, traffic, peers)
       if (limits.canClientsChoose && history.lastGoodMs === nowMs) clearErrors(history, nowMs)
-      countSilence(history, traffic, peers, nowMs)
+      trackUnansweredRequests(history, traffic, peers, nowMs)
       const isOverdue =
         history.unanswered > history.presumedLongPolls &&
         nowMs - (history.silence?.sinceMs ?? nowMs) >= limits.probeAfterMs
@@ -363,7 +363,7 @@ function evaluateHang(
 function evaluateTimedEjection(history: ServerHistory, nowMs: number): Outlier | undefined {
   const { ejection, ejectionsWithoutGood } = history
   if (ejection === undefined) return undefined
-  const hasLasted = nowMs - ejection.sinceMs >= CONFIRM_MS_MIN && failsAlone(history)
+  const hasLasted = nowMs - ejection.sinceMs >= CONFIRM_MS_MIN && failsProbeWhilePeerPasses(history)
   const isConfirmed = hasLasted || ejectionsWithoutGood >= EJECTIONS_TO_CONFIRM
   return { cause: ejection.cause, isEjected: true, isConfirmed }
 }
@@ -379,14 +379,14 @@ function startEjectionIfWorse(
   nowMs: number,
 ): ServerHistory['ejection'] {
   const { errors, silence, presumedLongPolls: excused } = history
-  const isFailing = errors !== undefined && isWorse(errors, peerCount)
+  const isFailing = errors !== undefined && isWorseThanPeers(errors, peerCount)
   // A stalled server responds to its probe but not to clients, for example because all of its database
   // connections are stuck.
   const isStalled =
     silence !== undefined &&
     excused > 0 &&
     nowMs - silence.sinceMs >= stallMs &&
-    isWorse(silence, peerCount)
+    isWorseThanPeers(silence, peerCount)
   if (!isFailing && !isStalled) return undefined
   if (nowMs - history.lastEjectedMs > RETRY_MS) history.ejections = 0
   const forMs = backoffMs(EJECTION, history.ejections)
@@ -404,7 +404,7 @@ function startEjectionIfWorse(
 
 function isEjectionOver(history: ServerHistory, nowMs: number): boolean {
   const { sinceMs = 0, untilMs = 0 } = history.ejection ?? {}
-  return nowMs >= (failsAlone(history) ? sinceMs + RETRY_MS : untilMs)
+  return nowMs >= (failsProbeWhilePeerPasses(history) ? sinceMs + RETRY_MS : untilMs)
 }
 
 function hasHadGoodResponse({ lastGoodMs }: ServerHistory): boolean {
@@ -417,11 +417,11 @@ function hasHadGoodResponse({ lastGoodMs }: ServerHistory): boolean {
  */
 function hasOnlyFailed(history: ServerHistory, { canClientsChoose }: Limits): boolean {
   if (hasHadGoodResponse(history) || history.errorsInARow < ERRORS_MIN) return false
-  return !canClientsChoose || failsAlone(history)
+  return !canClientsChoose || failsProbeWhilePeerPasses(history)
 }
 
 /** Returns true if the server responded to its probe with an error, while a peer passed its probe. */
-function failsAlone({ didProbeFail, ejection }: ServerHistory): boolean {
+function failsProbeWhilePeerPasses({ didProbeFail, ejection }: ServerHistory): boolean {
   return didProbeFail && ejection?.peerRespondedAtMs !== undefined
 }
 
@@ -432,7 +432,7 @@ function failsAlone({ didProbeFail, ejection }: ServerHistory): boolean {
  */
 function clearErrors(history: ServerHistory, nowMs: number): void {
   history.errors = undefined
-  if (history.ejection !== undefined && !failsAlone(history)) endEjection(history, nowMs)
+  if (history.ejection !== undefined && !failsProbeWhilePeerPasses(history)) endEjection(history, nowMs)
 }
 
 /**
@@ -449,7 +449,7 @@ function endEjection(history: ServerHistory, nowMs: number): void {
  * Returns true if, compared with its peers, a server has significantly more bad requests and too few
  * good ones.
  */
-function isWorse(comparison: Comparison, peerCount: number): boolean {
+function isWorseThanPeers(comparison: Comparison, peerCount: number): boolean {
   const { bad, good, peersGood } = comparison
   if (bad < ERRORS_MIN || peersGood < ERRORS_MIN) return false
   return good <= (GOOD_SHARE_MAX * peersGood) / peerCount && failsMoreOften(comparison)
@@ -470,7 +470,7 @@ export function failsMoreOften({ bad, good, peersBad: signed, peersGood }: Compa
   return difference > 0 && difference ** 2 >= Z_SQUARED_MIN * variance
 }
 
-function countErrors(history: ServerHistory, traffic: Traffic, peers: Counts): void {
+function updateErrorCounts(history: ServerHistory, traffic: Traffic, peers: Counts): void {
   const { bad, good } = sumCounts([traffic])
   if (good > 0) history.ejectionsWithoutGood = 0
   if (bad > good) history.errorsInARow += bad
@@ -486,7 +486,12 @@ function countErrors(history: ServerHistory, traffic: Traffic, peers: Counts): v
   if (2 * errors.bad < errors.good) history.errors = undefined
 }
 
-function countSilence(history: ServerHistory, traffic: Traffic, peers: Counts, nowMs: number): void {
+function trackUnansweredRequests(
+  history: ServerHistory,
+  traffic: Traffic,
+  peers: Counts,
+  nowMs: number,
+): void {
   const { requests, responses, open, meanMs } = traffic
   if (meanMs > 0) history.meanMs = meanMs
   history.unanswered += requests

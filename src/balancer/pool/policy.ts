@@ -141,7 +141,7 @@ function decideByLiveness(server: Readonly<Server>, context: DecisionContext): D
   if (liveness === 'alive' && !isGone) return decideAlive(server, context)
   if (liveness === 'unlisted') return decideUnlisted(server, context)
   const list = server.wanted.source?.list
-  if (liveness === 'failed' && list !== undefined) return decideLostByList(server, context, list)
+  if (liveness === 'failed' && list !== undefined) return decideMissingFromList(server, context, list)
   if (context.newOwner !== undefined) return remove({ code: 'replaced', by: context.newOwner })
   if (liveness === 'withdrawn') return decideWithdrawn(server, context)
   const isLast = isServing(server) && context.othersServing === 0
@@ -219,7 +219,11 @@ function decideUnlisted(server: Readonly<Server>, context: DecisionContext): Dec
  * can lose its data or its connection to a node. The server stays in rotation as long as it works. Once
  * it has been down, it stays out of rotation, because another program may have taken over its address.
  */
-function decideLostByList(server: Readonly<Server>, context: DecisionContext, list: string): Decision {
+function decideMissingFromList(
+  server: Readonly<Server>,
+  context: DecisionContext,
+  list: string,
+): Decision {
   const { wanted, decision, isProven, downSinceMs, failedProbes } = server
   const isSilent = failedProbes >= FAILED_PROBES_MAX
   if (decision.isDead === true || isSilent || (isProven && downSinceMs !== undefined))

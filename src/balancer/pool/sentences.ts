@@ -1,5 +1,14 @@
 /** The messages that explain a server's state and the findings of outlier detection. */
-import { age, count, ifKnown, say, type Sentences, share, shell, utc } from '../../base/tools/index.ts'
+import {
+  age,
+  count,
+  ifKnown,
+  say,
+  type Sentences,
+  fractionText,
+  shell,
+  utc,
+} from '../../base/tools/index.ts'
 import type { Detection, Reason } from './index.ts'
 
 const outlierFault = (cause: unknown) =>
@@ -84,7 +93,7 @@ export const DETECTIONS: Sentences<Detection, 'detector'> = {
   'silent pool': ({ pool }) =>
     say`the servers in pool ${pool} are not answering any requests: they are hung, overloaded, or waiting for something they share, such as a database`,
   'slow server': ({ server, pool, share: part }) =>
-    say`${server} is much slower than the other servers in pool ${pool}, so it gets only ${share(part)} of its normal traffic`,
+    say`${server} is much slower than the other servers in pool ${pool}, so it gets only ${fractionText(part)} of its normal traffic`,
   'mass disappearance': ({ failed, of, pool }) =>
     say`${failed} of ${of} servers in pool ${pool} belong to failed members; they stay in rotation while their health checks pass`,
 }

@@ -10,7 +10,7 @@ import {
 } from './policy.ts'
 import {
   isLastResort,
-  isListed,
+  isFromServerList,
   isServing,
   newServer,
   type ObservedServer,
@@ -139,11 +139,14 @@ export class ServerTable {
     const announced = new Map<string, WantedServer>()
     for (const server of wanted) {
       const key = serverKey(server.pool, formatAddress(server))
-      announced.set(key, chooseOwner(announced.get(key), server, this.#servers.get(key)?.wanted.name))
+      announced.set(
+        key,
+        chooseEndpointOwner(announced.get(key), server, this.#servers.get(key)?.wanted.name),
+      )
     }
     for (const [key, server] of announced) this.#updateAnnounced(key, server, nowMs)
     for (const [key, server] of this.#servers)
-      if (!announced.has(key)) this.#updateMissing(server, members, nowMs)
+      if (!announced.has(key)) this.#updateUnannounced(server, members, nowMs)
     this.#markTakenAddresses()
     this.#updateNeverClaimedKeys()
     if (2 * this.#neverClaimedKeys.size <= this.#adoptedCount) this.#halfClaimedAtMs ??= nowMs
@@ -189,7 +192,7 @@ export class ServerTable {
     if (pools === undefined) this.changedPools.clear()
     const all = this.all(pools)
     const count = (matches: (server: Server) => boolean) => countByPool(all, matches)
-    const owners = this.#aliveOwners()
+    const owners = this.#mapEndpointsToAliveServers()
     const membersWithNewServers = findMembersWithNewServers(all)
     const serving = count(isServing)
     const staying = count(
@@ -342,16 +345,16 @@ export class ServerTable {
    * server, which may be in another pool.
    */
   #markTakenAddresses(): void {
-    const owners = this.#aliveOwners()
+    const owners = this.#mapEndpointsToAliveServers()
     for (const { liveness, endpoint, wanted } of this.#servers.values())
       if (liveness !== 'alive' && owners.has(endpoint)) this.changedPools.add(wanted.pool)
   }
 
   /** Sets the liveness of a server that is no longer announced, based on the state of its member. */
-  #updateMissing(server: Server, members: MemberStates | undefined, nowMs: number): void {
+  #updateUnannounced(server: Server, members: MemberStates | undefined, nowMs: number): void {
     if (FINAL_LIVENESS.has(server.liveness)) return
     const { wanted } = server
-    if (isListed(wanted) || this.isFullyListed(wanted.pool))
+    if (isFromServerList(wanted) || this.isFullyListed(wanted.pool))
       return this.#setLiveness(server, 'unlisted', nowMs)
     const state =
       members?.get(wanted.name) ?? members?.get(toMemberName(wanted)) ?? members?.get(wanted.host)
@@ -376,7 +379,7 @@ export class ServerTable {
       this.#neverClaimedKeys.delete(key)
       // Count only members' servers, because only they indicate whether there is a network partition.
       const belongsToMember =
-        server !== undefined && server.liveness !== 'unlisted' && !isListed(server.wanted)
+        server !== undefined && server.liveness !== 'unlisted' && !isFromServerList(server.wanted)
       if (!belongsToMember) this.#adoptedCount--
     }
   }
@@ -393,8 +396,10 @@ export class ServerTable {
   }
 
   /** Maps the `ip:port` of every server with an alive member to the server's name, across all pools. */
-  #aliveOwners(): Map<string, string> {
-    const alive = this.all().filter(({ liveness, wanted }) => liveness === 'alive' && !isListed(wanted))
+  #mapEndpointsToAliveServers(): Map<string, string> {
+    const alive = this.all().filter(
+      ({ liveness, wanted }) => liveness === 'alive' && !isFromServerList(wanted),
+    )
     return new Map(alive.map(({ endpoint, wanted }) => [endpoint, wanted.name]))
   }
 }
@@ -425,7 +430,7 @@ function countByPool(servers: readonly Server[], matches: (server: Server) => bo
  * Chooses between two members that announce the same endpoint. If only one of them is alive, it wins.
  * Otherwise the previous owner wins, or else `first`.
  */
-function chooseOwner(
+function chooseEndpointOwner(
   first: WantedServer | undefined,
   second: WantedServer,
   previousOwner: string | undefined,

@@ -211,7 +211,7 @@ export function isLastResort({ isOutdated, isBackup }: WantedServer): boolean {
 }
 
 /** True if the server comes from a list, not from a member. */
-export function isListed({ source }: Pick<WantedServer, 'source'>): boolean {
+export function isFromServerList({ source }: Pick<WantedServer, 'source'>): boolean {
   return source?.list !== undefined
 }
 
@@ -255,8 +255,8 @@ export function findRefusalReason(
   if (!SERVER_NAME.test(server.host)) return "its member's name is not a valid server name"
   if (!isPoolName(server.pool)) return "its pool's name is not a valid backend name"
   if (isIP(server.ip) === 0 || server.ip.includes('%')) return 'its address is not an IP address'
-  if (!isInteger(server.port, 1, 65535)) return 'its port is not between 1 and 65535'
-  if (!isInteger(server.weight, 0, 256)) return 'its weight is not between 0 and 256'
+  if (!isIntegerInRange(server.port, 1, 65535)) return 'its port is not between 1 and 65535'
+  if (!isIntegerInRange(server.weight, 0, 256)) return 'its weight is not between 0 and 256'
   return undefined
 }
 
@@ -276,7 +276,7 @@ export function createAllowedServerTest(
   return ({ pool, ip }) => tests.get(pool)?.(ip) ?? true
 }
 
-function isInteger(value: number, min: number, max: number): boolean {
+function isIntegerInRange(value: number, min: number, max: number): boolean {
   return Number.isInteger(value) && value >= min && value <= max
 }
 

@@ -11,7 +11,7 @@ const later = () => (nowMs += 5_000)
  */
 function looks(slow: SlowServers, times: number, responsesMs: readonly number[], perLook = 100): void {
   for (let look = 0; look <= times; look++)
-    slow.sample(
+    slow.addSamples(
       responsesMs.map(
         (responseMs, i): SpeedSample => ({
           key: `s${i}`,
@@ -63,7 +63,7 @@ test('a slow server gets its full share back when it is fast again, or when only
         responseMs,
         requests: Math.round(30 * slow.shareOf(`s${at}`)),
       }))
-      slow.sample(
+      slow.addSamples(
         samples.map((sample, at) => ({ ...sample, key: `s${at}`, pool: 'web' })),
         later(),
       )
@@ -111,6 +111,6 @@ test('a server that is fast again keeps its traffic, even though its long-term a
     recentMs: 25,
     requests: 100,
   }))
-  for (let look = 0; look < 10; look++) slow.sample(samples, later())
+  for (let look = 0; look < 10; look++) slow.addSamples(samples, later())
   expect(sharesOf(slow, 3)).toEqual([1, 1, 1])
 })

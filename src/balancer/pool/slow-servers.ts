@@ -56,7 +56,7 @@ export class SlowServers {
    * Records a sample for every server in rotation, and compares the servers of each pool if a
    * comparison is due.
    */
-  sample(samples: readonly SpeedSample[], nowMs: number): void {
+  addSamples(samples: readonly SpeedSample[], nowMs: number): void {
     const present = new Set(samples.map(({ key }) => key))
     for (const key of this.#histories.keys()) if (!present.has(key)) this.#histories.delete(key)
     for (const { key, requests, recentMs } of samples) {
@@ -89,7 +89,7 @@ export class SlowServers {
     const busy = samples.filter(sample => this.#consumeRequestCount(sample) >= REQUESTS_MIN)
     if (busy.length < SERVERS_MIN) return
     const medianMs = computeMedian(busy.map(({ responseMs }) => responseMs))
-    for (const { key, responseMs } of busy) this.#compare(key, responseMs, medianMs, samples)
+    for (const { key, responseMs } of busy) this.#compareWithMedian(key, responseMs, medianMs, samples)
   }
 
   /**
@@ -104,7 +104,12 @@ export class SlowServers {
     return count
   }
 
-  #compare(key: string, meanMs: number, medianMs: number, pool: readonly SpeedSample[]): void {
+  #compareWithMedian(
+    key: string,
+    meanMs: number,
+    medianMs: number,
+    pool: readonly SpeedSample[],
+  ): void {
     const history = this.#histories.get(key)
     if (history === undefined) return
     // Use the recent response time if it is lower, because the long-term average stays high for minutes
@@ -116,7 +121,7 @@ export class SlowServers {
     history.slowInARow = isSlow ? history.slowInARow + 1 : 0
     history.goodInARow = isGood ? history.goodInARow + 1 : 0
     const isSlowForLong = history.slowInARow >= SAMPLES_IN_A_ROW
-    if (isSlowForLong && history.share > SHARE_MIN && this.#mayHalve(key, pool)) {
+    if (isSlowForLong && history.share > SHARE_MIN && this.#mayHalveShare(key, pool)) {
       history.share /= 2
       history.slowInARow = 0
     }
@@ -126,7 +131,7 @@ export class SlowServers {
     }
   }
 
-  #mayHalve(key: string, pool: readonly SpeedSample[]): boolean {
+  #mayHalveShare(key: string, pool: readonly SpeedSample[]): boolean {
     const slowOthers = pool.filter(sample => sample.key !== key && this.shareOf(sample.key) < 1).length
     return slowOthers < Math.max(1, Math.floor(pool.length / 3))
   }

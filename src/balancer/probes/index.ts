@@ -4,6 +4,6 @@
  * balancers (docs/decisions/0076).
  */
 export { probeSite } from './drivers/probe-site.ts'
-export { type AskForLogs, judgeProbes, type Probe } from './judge.ts'
+export { type AskForLogs, verifyProbesAgainstLogs, type Probe } from './judge.ts'
 export { followRedirects, LOOP_STATUS } from './redirects.ts'
 export { SiteWatch, WATCHED_SITES } from './site-watch.ts'

@@ -29,7 +29,7 @@ export interface Probe {
   readonly status?: number | undefined
   /**
    * The strings by which the probe can be found in an access log. They are present only if the probe
-   * got a response, and `judgeProbes` removes them.
+   * got a response, and `verifyProbesAgainstLogs` removes them.
    */
   readonly marks?: readonly string[] | undefined
   /** True if one of the cluster's load balancers logged the request. */
@@ -60,7 +60,7 @@ const LOG_PAUSES_MS = [0, 300, 1_200]
  * outcomes.
  * @returns The probes without their marks, and the IP addresses of the load balancers.
  */
-export async function judgeProbes(
+export async function verifyProbesAgainstLogs(
   probes: readonly Probe[],
   { ask, clock, hasIpv6 = false }: JudgeOptions,
 ): Promise<{ probes: Probe[]; ownIps: string[] }> {
@@ -80,7 +80,7 @@ export async function judgeProbes(
   const judged = probes.map(probe => applyLogEvidence(probe, isSeen(probe), isComplete))
   if (hasIpv6 || probes.some(probe => isIpv6(probe) && probe.marks)) return { probes: judged, ownIps }
   const knownIps = haveAllAnswered ? ownIps : []
-  return { probes: judged.map(probe => judgeWithoutIpv6(probe, judged, knownIps)), ownIps }
+  return { probes: judged.map(probe => inferIpv6Outcome(probe, judged, knownIps)), ownIps }
 }
 
 function applyLogEvidence({ marks, ...probe }: Probe, isSeen: boolean, isComplete: boolean): Probe {
@@ -108,7 +108,7 @@ function applyLogEvidence({ marks, ...probe }: Probe, isSeen: boolean, isComplet
  * address belongs to a load balancer, there is no CDN in front of it, so the IPv6 address must belong
  * to a load balancer too. Other probes are returned unchanged.
  */
-function judgeWithoutIpv6(probe: Probe, all: readonly Probe[], ownIps: readonly string[]): Probe {
+function inferIpv6Outcome(probe: Probe, all: readonly Probe[], ownIps: readonly string[]): Probe {
   const others = all.filter(other => other.url === probe.url && !isIpv6(other))
   if (!isIpv6(probe) || others.length === 0) return probe
   const isDirect = others.some(({ ip = '' }) => ownIps.includes(ip))

@@ -35,7 +35,7 @@ async function alertsAfter(
   for (const stage of stages) {
     probe = PROBES[stage]
     for (let second = 0; second < 300; second++) {
-      running ??= watch.pass().then(() => (running = undefined))
+      running ??= watch.probeNextDueSite().then(() => (running = undefined))
       await setImmediate()
       clock.advance(1_000)
     }

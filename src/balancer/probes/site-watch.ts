@@ -6,7 +6,7 @@
  */
 import * as z from 'zod'
 import { type Clock, isLoopback, isPrivate, type StateFile } from '../../base/tools/index.ts'
-import { type AskForLogs, judgeProbes, type Probe } from './judge.ts'
+import { type AskForLogs, verifyProbesAgainstLogs, type Probe } from './judge.ts'
 import type { SiteAlert } from './sentences.ts'
 
 /** The schema of the state file, which lists the URLs that this load balancer has reached. */
@@ -68,14 +68,14 @@ export class SiteWatch {
    * Probes the most overdue site, if any site is due. Call it once a second, but only after the
    * previous call has resolved.
    */
-  async pass(): Promise<void> {
+  async probeNextDueSite(): Promise<void> {
     const { clock, probe, ask } = this.#deps
     const sites = this.#deps.sites()
     const startMs = clock.nowMs()
     const [site] = this.#syncAndListDueSites(sites, startMs)
     const watch = site && this.#watches.get(site.url)
     if (site === undefined || watch === undefined) return
-    const { probes, ownIps } = await judgeProbes(await probe(site, sites), {
+    const { probes, ownIps } = await verifyProbesAgainstLogs(await probe(site, sites), {
       ask: marks => ask(marks, Math.ceil(clock.nowMs() - startMs)),
       clock,
     })

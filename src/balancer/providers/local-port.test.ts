@@ -12,7 +12,7 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { expect, onTestFinished, test } from 'vitest'
 import { poolContext } from '../../../test/support/provider-conformance.ts'
-import { findLocalPortProblem } from '../../base/outbound/index.ts'
+import { findUntrustedPeerReason } from '../../base/outbound/index.ts'
 import { REGISTRARS } from './index.ts'
 
 const OTHER_UID = 54_321
@@ -101,7 +101,7 @@ test("another user who listens on the same port for IPv6 doesn't block access to
   expect((await startThief('::', { port })).port).toBe(String(port))
   const socket = connect(port, '127.0.0.1')
   await once(socket, 'connect')
-  const problem = await findLocalPortProblem(socket, { users: [], file: undefined })
+  const problem = await findUntrustedPeerReason(socket, { users: [], file: undefined })
   socket.destroy()
   expect(problem).toBeUndefined()
 })

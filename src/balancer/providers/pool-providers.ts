@@ -156,7 +156,7 @@ export class PoolProviders implements AsyncDisposable {
     this.#running = this.#isStopped ? [] : next
     for (const running of this.#running) this.#updateFromListing(running)
     const isSaved = isDeepStrictEqual(
-      [this.servers(), this.#listOrigins()],
+      [this.servers(), this.#listConfigHashes()],
       [this.#saved, this.#savedOrigins],
     )
     if (!this.#isStopped && !isSaved) this.#save()
@@ -176,7 +176,7 @@ export class PoolProviders implements AsyncDisposable {
    * Returns, for each pool that has a provider, which of its server lists haven't been read yet and
    * which are failing.
    */
-  lists(): Map<string, PoolLists> {
+  getListStatusByPool(): Map<string, PoolLists> {
     const lists = new Map<string, PoolLists>()
     for (const spec of this.#specs) {
       const running = this.#findRunning(spec)
@@ -185,7 +185,11 @@ export class PoolProviders implements AsyncDisposable {
       const failing = new Map(lists.get(spec.pool)?.failing)
       if (running?.unknown !== undefined)
         failing.set(running.provider.source.list ?? spec.name, running.unknown.sinceMs)
-      lists.set(spec.pool, { hasCluster, unread: lists.get(spec.pool)?.unread ?? unread, failing })
+      lists.set(spec.pool, {
+        hasCluster,
+        unread: lists.get(spec.pool)?.unread ?? unread,
+        failing,
+      })
     }
     return lists
   }
@@ -305,7 +309,7 @@ export class PoolProviders implements AsyncDisposable {
     return alerts
   }
 
-  #listOrigins(): string[] {
+  #listConfigHashes(): string[] {
     return this.#running.flatMap(({ spec, hasAnswered }) => {
       const origin = hashListConfig(spec)
       return hasAnswered || this.#savedOrigins.includes(origin) ? origin : []
@@ -313,7 +317,7 @@ export class PoolProviders implements AsyncDisposable {
   }
 
   #save(): void {
-    this.#savedOrigins = this.#listOrigins()
+    this.#savedOrigins = this.#listConfigHashes()
     const servers = this.servers()
     this.#saved = servers
     this.#file.write({ servers, origins: this.#savedOrigins }).catch((failure: unknown) => {

@@ -81,7 +81,7 @@ export class Providers {
    * appear in the result one last time. The next call leaves them out.
    */
   list(): AllServers {
-    const lists = this.#poolProviders.lists()
+    const lists = this.#poolProviders.getListStatusByPool()
     const listings = this.#clusterProviders.map(provider => ({
       ...provider.list(),
       source: provider.source,
@@ -147,11 +147,11 @@ function belongsToRunningMember({ liveness, agent = 'answers' }: WantedServer): 
   return (liveness === 'alive' || liveness === 'withdrawn') && agent === 'answers'
 }
 
-/** Returns the servers in `servers` that are not in `others`, compared by pool and address. */
-function excludeServers(others: readonly WantedServer[], servers: readonly WantedServer[]) {
-  if (servers.length === 0 || others.length === 0) return servers
+/** Returns the servers in `servers` that are not in `excluded`, compared by pool and address. */
+function excludeServers(excluded: readonly WantedServer[], servers: readonly WantedServer[]) {
+  if (servers.length === 0 || excluded.length === 0) return servers
   const keyOf = (server: WantedServer) => serverKey(server.pool, formatAddress(server))
-  const taken = new Set(others.map(keyOf))
+  const taken = new Set(excluded.map(keyOf))
   return servers.filter(server => !taken.has(keyOf(server)))
 }
 

@@ -131,7 +131,7 @@ export class RegisteredList {
       this.#attemptFinished.resolve()
       this.#attemptFinished = deferred()
       // Rejects when woken early.
-      await sleep(this.#clock, this.#pauseMs(), this.#wake.signal).catch(() => undefined)
+      await sleep(this.#clock, this.#computePauseMs(), this.#wake.signal).catch(() => undefined)
     }
     registrar.close?.()
   }
@@ -163,7 +163,7 @@ export class RegisteredList {
     for (const mark of marked) mark.untilMs ??= this.#clock.nowMs() + DRAIN_MARK_MS
   }
 
-  #pauseMs(): number {
+  #computePauseMs(): number {
     const nowMs = this.#clock.nowMs()
     const marks = [...this.#leaving.values()].map(({ untilMs = nowMs }) => Math.ceil(untilMs - nowMs))
     const retryMs = this.failure && Math.max(RETRY_MS_MIN, nowMs - this.failure.sinceMs)

@@ -33,7 +33,7 @@ interface RegistrationsDeps extends Deps {
   readonly node: string
   /** The IP address at which other hosts reach this host. */
   readonly ip: string
-  readonly supervisor: Pick<Supervisor, 'services' | 'wanted'>
+  readonly supervisor: Pick<Supervisor, 'services' | 'configuredServices'>
   readonly registrars: Registrars
   /** Returns the active settings. */
   readonly access: () => RegistryAccess
@@ -152,7 +152,7 @@ export class Registrations {
    * Deletes this host's entries from all registries, and waits briefly for the deletion to finish. Call
    * `close` next.
    */
-  async withdraw(): Promise<void> {
+  async deregisterAll(): Promise<void> {
     this.#isClosed = true
     for (const { list } of this.#lists.values()) list.setWanted([], new Set())
     const { signal } = new AbortController()
@@ -213,8 +213,8 @@ export class Registrations {
         if (instance !== undefined) wantedList.instances.push(instance)
       }
     }
-    for (const spec of supervisor.wanted('configuration')) add(spec)
-    for (const service of all) add(service.spec, this.#toRegistered(service))
+    for (const spec of supervisor.configuredServices('configuration')) add(spec)
+    for (const service of all) add(service.spec, this.#toRegisteredInstance(service))
     return wantedLists
   }
 
@@ -222,7 +222,7 @@ export class Registrations {
    * Converts a service's instance into a registry entry.
    * @returns undefined if the instance must not get requests
    */
-  #toRegistered(service: ServiceStatus): RegisteredInstance | undefined {
+  #toRegisteredInstance(service: ServiceStatus): RegisteredInstance | undefined {
     const { supervisor, isDrained } = this.#deps
     const { state, adopted, wasReady, instance, spec } = service
     const { port, register } = spec
@@ -234,8 +234,9 @@ export class Registrations {
     // Read the weight from the current configuration, because a new weight takes effect without
     // restarting the instance.
     const { weight } =
-      supervisor.wanted('configuration').find(({ name }) => name === (spec.replicaOf ?? spec.name)) ??
-      spec
+      supervisor
+        .configuredServices('configuration')
+        .find(({ name }) => name === (spec.replicaOf ?? spec.name)) ?? spec
     if (weight === 0 || isDrained(service)) return undefined
     const ip = instance?.ip ?? this.#deps.ip
     return { id, ip, port, weight, tags: register.tags ?? [], isDraining: false }

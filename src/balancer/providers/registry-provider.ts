@@ -81,7 +81,7 @@ class RegistryProvider implements Provider {
     )
     this.#losses = new LostServers(context.isSameList ? lastServers : [])
     this.#changes = new Listeners(registry.provider, log)
-    this.#rebuildTimer = new TickTimer(clock, () => this.#update())
+    this.#rebuildTimer = new TickTimer(clock, () => this.#rebuildListing())
   }
 
   list(): Listing {
@@ -137,7 +137,7 @@ class RegistryProvider implements Provider {
             throw new Error(`it has ${entries.entries.length} entries, but the limit is ${ENTRIES_MAX}`)
           hasListed = true
           this.#entries = entries
-          this.#update()
+          this.#rebuildListing()
           await pause(PAUSE_MS)
           if (signal.aborted) return
         }
@@ -145,19 +145,20 @@ class RegistryProvider implements Provider {
       } catch (failure) {
         if (signal.aborted) return
         failures = hasListed && clock.nowMs() - beganMs > RETRY_MS_MAX ? 1 : failures + 1
-        if (failures > TOLERATED_FAILURES || 'unknown' in this.#listing) this.#fail(messageOf(failure))
+        if (failures > TOLERATED_FAILURES || 'unknown' in this.#listing)
+          this.#publishFailure(messageOf(failure))
       }
       const pauseMs = backoffMs({ minMs: PAUSE_MS, maxMs: RETRY_MS_MAX }, failures)
       await pause(pauseMs * (0.5 + random.float() / 2))
     }
   }
 
-  #fail(problem: string): void {
+  #publishFailure(problem: string): void {
     this.#entries = undefined
     this.#publish({ unknown: problem })
   }
 
-  #update(): void {
+  #rebuildListing(): void {
     if (this.#entries === undefined) return
     const { clock, pool, port } = this.#context
     const { entries, refused = [], ignored = [], isScaledToZero = false } = this.#entries

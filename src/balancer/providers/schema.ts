@@ -22,14 +22,14 @@ const addresses = (description: string) =>
     .optional()
     .describe(description)
 
-function connection<T extends z.ZodRawShape>(address: string, more: T) {
+function connectionSchema<T extends z.ZodRawShape>(address: string, more: T) {
   return settings({ address: addresses(address), ...more, ...tlsFiles })
     .check(({ value, issues }) => void issues.push(...findMissingCompanionSettings(value)))
     .optional()
 }
 
 export const providers = {
-  consul: connection(
+  consul: connectionSchema(
     'One or more Consul addresses, such as `10.0.0.8:8500` or `https://consul.example.org`.',
     {
       token_file: tokenFile,
@@ -38,13 +38,13 @@ export const providers = {
     "How to connect to Consul. Default: `CONSUL_HTTP_ADDR` and Consul's other environment variables.",
   ),
 
-  nomad: connection('One or more Nomad addresses, such as `10.0.0.8:4646`.', {
+  nomad: connectionSchema('One or more Nomad addresses, such as `10.0.0.8:4646`.', {
     token_file: tokenFile,
   }).describe(
     "How to connect to Nomad. Default: `NOMAD_ADDR` and Nomad's other environment variables.",
   ),
 
-  kubernetes: connection(
+  kubernetes: connectionSchema(
     'The addresses of the Kubernetes API servers, such as `https://10.0.0.8:6443`.',
     {
       kubeconfig: secret(path)
@@ -60,18 +60,18 @@ export const providers = {
     "How to connect to Kubernetes. Default: `KUBECONFIG`, the pod's service account, or `~/.kube/config`.",
   ),
 
-  swarm: connection(
+  swarm: connectionSchema(
     'The addresses of the Swarm managers, such as `unix:///var/run/docker.sock` or `tcp://10.0.0.8:2376`.',
     {},
   ).describe(
     "How to connect to Docker Swarm. Default: `DOCKER_HOST` and Docker's other environment variables, or else `docker.socket`.",
   ),
 
-  etcd: connection('One or more etcd addresses, such as `10.0.0.8:2379`.', login).describe(
+  etcd: connectionSchema('One or more etcd addresses, such as `10.0.0.8:2379`.', login).describe(
     "How to connect to etcd. Default: `ETCDCTL_ENDPOINTS` and etcdctl's other environment variables.",
   ),
 
-  zookeeper: connection(
+  zookeeper: connectionSchema(
     'One or more ZooKeeper addresses, such as `10.0.0.8:2181`, or `zk1,zk2,zk3/prod` with a chroot.',
     login,
   ).describe('How to connect to ZooKeeper. Default: `127.0.0.1:2181`.'),

@@ -118,7 +118,7 @@ export function admitClaims<T extends BalancerSettings>(
   const unusedPools =
     fallbackHosts.length + served.length === 0 ? [] : findUnusedDefaultPools(configured, facts)
   const settings = withRoutes(
-    withNotFound(configured, unusedPools),
+    withNotFoundRules(configured, unusedPools),
     [...names.buildClosedDomainRoutes(routes), ...routes],
     labelPools,
   )
@@ -173,7 +173,8 @@ function decideClaims(configured: BalancerSettings, facts: AdmissionFacts, names
           })
         else if (problem === undefined && settings !== undefined && pool !== '') {
           if (owners.add(route, claim)) served.push({ ...route, pool })
-          if (!pools.has(pool)) pools.set(pool, { settings: withBalance(settings, replicas), key })
+          if (!pools.has(pool))
+            pools.set(pool, { settings: withRoundRobinIfWeighted(settings, replicas), key })
           admitted.add(claim)
         } else {
           if (problem !== undefined)
@@ -197,7 +198,10 @@ function decideClaims(configured: BalancerSettings, facts: AdmissionFacts, names
  * Switches the pool to `roundrobin` if its containers have weights. With `leastconn`, idle servers
  * would take turns regardless of their weights.
  */
-function withBalance(settings: PoolSettings, replicas: readonly RouteClaim[]): PoolSettings {
+function withRoundRobinIfWeighted(
+  settings: PoolSettings,
+  replicas: readonly RouteClaim[],
+): PoolSettings {
   return replicas.some(({ hasWeights }) => hasWeights)
     ? { ...settings, balance: 'roundrobin' }
     : settings
@@ -256,7 +260,7 @@ function findUnusedDefaultPools(configured: BalancerSettings, { usedPools }: Adm
   })
 }
 
-function withNotFound<T extends BalancerSettings>(configured: T, pools: readonly string[]): T {
+function withNotFoundRules<T extends BalancerSettings>(configured: T, pools: readonly string[]): T {
   if (pools.length === 0) return configured
   const lines = Object.fromEntries(pools.map(pool => [pool, [NOT_FOUND_RULE]]))
   return {

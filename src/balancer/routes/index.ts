@@ -18,7 +18,7 @@ export {
   type LabeledPort,
   TEXT_CHARS_MAX,
 } from './labeled-container.ts'
-export { printable, parseContainerLabels } from './labels/read-container.ts'
+export { sanitizeLabelText, parseContainerLabels } from './labels/read-container.ts'
 export {
   type LabeledServer,
   formatLabelProblems,

@@ -192,7 +192,7 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
 
   /**
    * Returns alerts for weights that have no effect, and for refused routes and servers. Refusals that
-   * `labeledServers` already shows are left out.
+   * `listServerStatuses` already shows are left out.
    */
   alerts(): RouteAlert[] {
     const { own, refusals } = this.#active
@@ -219,7 +219,7 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
    * Returns the status of every labeled container on every host: whether it is a server of this load
    * balancer, and if not, why.
    */
-  labeledServers(balancer: { status(): Pick<BalancerStatus, 'pools'> }): LabeledServerStatus[] {
+  listServerStatuses(balancer: { status(): Pick<BalancerStatus, 'pools'> }): LabeledServerStatus[] {
     const all = this.#deps.containers().filter(({ containers }) => containers.length > 0)
     if (all.length === 0) return []
     const { pools } = balancer.status()

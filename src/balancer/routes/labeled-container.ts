@@ -71,11 +71,11 @@ export const HostContainers = z.object({
   containers: z
     .array(LabeledContainer)
     .max(CONTAINERS_MAX)
-    .refine(all => routeCount(all) <= HOST_ROUTES_MAX),
+    .refine(all => countRoutes(all) <= HOST_ROUTES_MAX),
 })
 export type HostContainers = z.output<typeof HostContainers>
 
-function routeCount(containers: readonly LabeledContainer[]): number {
+function countRoutes(containers: readonly LabeledContainer[]): number {
   return containers
     .flatMap(({ ports }) => ports)
     .reduce((sum, { routes }) => sum + Math.max(1, routes.length), 0)

@@ -67,7 +67,7 @@ export type RouteClaim = z.output<typeof RouteClaim>
  * even if they run on different members.
  */
 export function groupKey({ pool = '', routes }: RouteGroup): string {
-  return [pool, ...routes.map(ruleKey).sort()].join(' ')
+  return [pool, ...routes.map(routeKeyWithExceptions).sort()].join(' ')
 }
 
 /** Returns a route's domain and path as one string, such as `example.org/api`. */
@@ -76,7 +76,7 @@ export function routeKey({ host, path = '' }: Route): string {
 }
 
 /** Returns the `routeKey`, followed by the route's `except` paths. */
-export function ruleKey(route: Route): string {
+export function routeKeyWithExceptions(route: Route): string {
   return [routeKey(route), ...(route.except ?? []).toSorted()].join('!')
 }
 

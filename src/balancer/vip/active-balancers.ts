@@ -92,7 +92,7 @@ export class ActiveBalancers {
    * Returns the most recent conflict, in which several load balancers were active at once. Returns
    * undefined if there was none in the last ten minutes.
    */
-  conflict(nowMs: number): VipReport['conflict'] {
+  findRecentConflict(nowMs: number): VipReport['conflict'] {
     if (this.#conflict === undefined || nowMs - this.#conflict.atMs > CONFLICT_SHOWN_MS)
       return undefined
     const agoMs = this.#names.length > 1 ? 0 : Math.max(1, Math.round(nowMs - this.#conflict.atMs))
@@ -111,7 +111,7 @@ export class ActiveBalancers {
    */
   problems(mayHaveUnseenBalancers: boolean, nowMs: number): AddressProblem[] {
     const ip = this.#ip
-    const conflict = this.conflict(nowMs)
+    const conflict = this.findRecentConflict(nowMs)
     const isVacant = !mayHaveUnseenBalancers && this.vacantMs(nowMs) >= NONE_ACTIVE_AFTER_MS
     return [
       ...(isVacant ? [{ code: 'vip-none-active', ip } as const] : []),

@@ -27,8 +27,8 @@ import {
   FAULT,
   PARTITION_WINNER,
   LISTENING,
-  priorityAbove,
-  yieldingPriority,
+  computePriorityAbove,
+  computeYieldingPriority,
 } from './priority.ts'
 import {
   type VipReport,
@@ -82,7 +82,7 @@ export const memory = z.object({
     })
     .optional(),
 })
-export type Memory = z.output<typeof memory>
+export type SavedElectionState = z.output<typeof memory>
 
 /**
  * A transfer of the virtual IP that this load balancer is accepting. The transfer was first seen at
@@ -95,7 +95,7 @@ interface IncomingTransfer {
   readonly seenAtMs: number
 }
 
-const INITIAL_MEMORY: Memory = { isVerified: false, isListening: true, isDraining: false }
+const INITIAL_MEMORY: SavedElectionState = { isVerified: false, isListening: true, isDraining: false }
 /**
  * The longest time that a move waits for the stick tables to reach the successor. It must be shorter
  * than the transfer's lifetime, because if the transfer expired first, a stopping load balancer would
@@ -150,7 +150,7 @@ const PARTITION_DETECTION_MS = 10_000
 export class Election {
   readonly ip: string
   readonly active: ActiveBalancers
-  readonly memory: Memory
+  readonly memory: SavedElectionState
   readonly #plannedMove = new PlannedMove()
   readonly #peers = new VrrpPeers()
   #activeSinceMs: number
@@ -169,7 +169,7 @@ export class Election {
   /** The input and the output of the last pass. */
   #lastPass: { readonly view: ElectionView; readonly wanted: WantedVip } | undefined
 
-  constructor(ip: string, saved: Memory | undefined, nowMs: number) {
+  constructor(ip: string, saved: SavedElectionState | undefined, nowMs: number) {
     this.ip = ip
     this.memory = structuredClone(saved ?? INITIAL_MEMORY)
     this.active = new ActiveBalancers(ip, saved?.lastActive, nowMs)
@@ -206,7 +206,8 @@ export class Election {
     )
     const isMoving = this.transfer !== undefined || this.#incomingTransfer !== undefined
     return (
-      this.#plannedMove.hasTimeLeft(nowMs) && (isMoving || (this.isActive && hasSuccessor === true))
+      this.#plannedMove.mayWaitForSuccessor(nowMs) &&
+      (isMoving || (this.isActive && hasSuccessor === true))
     )
   }
 
@@ -249,13 +250,13 @@ export class Election {
   decide(view: ElectionView, nowMs: number): WantedVip {
     const { memory } = this
     memory.isVerified ||= isSafeToManageAddress(view)
-    this.#peers.learn(view.others, nowMs)
+    this.#peers.learnFromReports(view.others, nowMs)
     this.#plannedMove.updateStopDeadline(view, nowMs)
     this.#syncActiveState(view, nowMs)
     const move = this.active.update(this.#collectClaims(view, nowMs), view.others, nowMs)
     memory.lastActive = this.active.last
-    if (memory.active === undefined) this.#standBy(view, nowMs)
-    else this.#stayActive(memory.active, view, nowMs)
+    if (memory.active === undefined) this.#updateAsStandby(view, nowMs)
+    else this.#updateAsActive(memory.active, view, nowMs)
     memory.taking = this.#incomingTransfer && {
       from: this.#incomingTransfer.from,
       offer: this.#incomingTransfer.transfer,
@@ -263,7 +264,7 @@ export class Election {
     const wanted = {
       priority: this.#computePriority(view, nowMs),
       isArmed: !memory.isListening,
-      isAnnounced: !(this.isActive && isCutOff(view)),
+      isAnnounced: !(this.isActive && isIsolated(view)),
       peers: this.#chooseUnicastPeers(view),
       forwardTo: this.#findForwardTarget(view),
       needsCount: memory.isDraining || nowMs - (this.#loss?.atMs ?? -Infinity) < COUNT_AFTER_LOSS_MS,
@@ -276,7 +277,7 @@ export class Election {
   report(nowMs: number): VipReport {
     const { isDraining, active } = this.memory
     const { view, wanted } = this.#lastPass ?? {}
-    const connections = isDraining ? this.#countAfterLoss(view, 0) : 0
+    const connections = isDraining ? this.#countConnectionsAfterLoss(view, 0) : 0
     const oldestSinceMs = connections ? view?.oldestSinceMs : undefined
     const routedForMs =
       view?.routedSinceMs === undefined ? undefined : Math.round(nowMs - view.routedSinceMs)
@@ -298,7 +299,7 @@ export class Election {
       },
       offer: this.transfer,
       forwardsTo: wanted?.forwardTo?.node,
-      conflict: this.active.conflict(nowMs),
+      conflict: this.active.findRecentConflict(nowMs),
     }
   }
 
@@ -311,7 +312,7 @@ export class Election {
     memory.active = undefined
     memory.isDraining = canDrain(view.self)
     this.#loss = { atMs: nowMs, isExplained: this.transfer !== undefined }
-    this.#plannedMove.end()
+    this.#plannedMove.endTransfer()
   }
 
   #becomeActive({ self, others }: ElectionView, nowMs: number): void {
@@ -356,7 +357,11 @@ export class Election {
       .flatMap(toClaim)
   }
 
-  #stayActive(active: NonNullable<Memory['active']>, view: ElectionView, nowMs: number): void {
+  #updateAsActive(
+    active: NonNullable<SavedElectionState['active']>,
+    view: ElectionView,
+    nowMs: number,
+  ): void {
     const { self, others } = view
     const former = others.find(({ node }) => node === active.former?.node)
     if (former?.role !== 'active' && former?.isDraining !== true) active.former = undefined
@@ -377,11 +382,11 @@ export class Election {
     )
   }
 
-  #standBy(view: ElectionView, nowMs: number): void {
+  #updateAsStandby(view: ElectionView, nowMs: number): void {
     const active = view.others.find(({ isFresh, role }) => isFresh && role === 'active')
     this.#trackIncomingTransfer(view, nowMs)
     this.#updateDrainState(view, active, nowMs)
-    this.#detectOverlap(view, active, nowMs)
+    this.#detectActiveOverlap(view, active, nowMs)
     this.#updateListeningState(view, active, nowMs)
   }
 
@@ -401,7 +406,8 @@ export class Election {
 
   #updateDrainState(view: ElectionView, active: OtherBalancer | undefined, nowMs: number): void {
     const isOver = nowMs - (this.#loss?.atMs ?? nowMs) >= DRAIN_MS_MAX
-    const open = canDrain(view.self) && !isOver ? this.#countAfterLoss(view, DRAIN_MS_MIN) : 0
+    const open =
+      canDrain(view.self) && !isOver ? this.#countConnectionsAfterLoss(view, DRAIN_MS_MIN) : 0
     // If the active load balancer forwards packets to a different host, the connections on this host
     // are already broken.
     const getsPackets = (active?.forwardsTo ?? view.self.node) === view.self.node
@@ -412,7 +418,7 @@ export class Election {
    * Returns the number of open connections, or undefined if they weren't counted at least `afterMs`
    * after this load balancer lost the virtual IP.
    */
-  #countAfterLoss(view: ElectionView | undefined, afterMs: number): number | undefined {
+  #countConnectionsAfterLoss(view: ElectionView | undefined, afterMs: number): number | undefined {
     const fromMs = (this.#loss?.atMs ?? Infinity) + afterMs
     return view?.counted !== undefined && view.counted.atMs >= fromMs ? view.counted.open : undefined
   }
@@ -421,7 +427,7 @@ export class Election {
    * Records a conflict if another load balancer was already active before this one lost the virtual IP.
    * After a freeze or a network partition, the overlap only becomes visible in a later report.
    */
-  #detectOverlap({ self }: ElectionView, other: OtherBalancer | undefined, nowMs: number): void {
+  #detectActiveOverlap({ self }: ElectionView, other: OtherBalancer | undefined, nowMs: number): void {
     const loss = this.#loss
     if (loss?.isExplained !== false || other?.active === undefined || other.heardAtMs < loss.atMs)
       return
@@ -482,7 +488,7 @@ export class Election {
     if (view.hasLastWord) return PARTITION_WINNER
     const isOutOfReach = !isStarting && !others.some(({ isFresh }) => isFresh)
     if (isOutOfReach && (self.health === 'alone' || self.health === 'unresponsive'))
-      return yieldingPriority(self.health)
+      return computeYieldingPriority(self.health)
     const former = this.memory.active?.former
     const isRival = others.some(({ node, role }) => node === former?.node && role === 'active')
     if (former === undefined || !isRival) return ACTIVE
@@ -492,14 +498,14 @@ export class Election {
       failover.hook === null
         ? nowMs - this.#activeSinceMs < PARTITION_DETECTION_MS || self.livePools === 0
         : routedSinceMs === undefined
-    return !former.isPlanned && mayBeCutOff ? ACTIVE - 1 : priorityAbove(former.priority)
+    return !former.isPlanned && mayBeCutOff ? ACTIVE - 1 : computePriorityAbove(former.priority)
   }
 
   #computeStandbyPriority(view: ElectionView, nowMs: number): number {
     const { self, others, failover } = view
     const active = others.filter(({ isFresh, role }) => isFresh && role === 'active')
     const priorities = active.map(({ priority }) => priority)
-    if (this.#mayTakeOver(view)) return priorityAbove(Math.max(0, ...priorities))
+    if (this.#mayTakeOver(view)) return computePriorityAbove(Math.max(0, ...priorities))
     // Keep the priority low just after losing the virtual IP. HAProxy may recover before the successor
     // has raised its priority, and this load balancer would then ignore the successor's VRRP packets.
     const lostMs = nowMs - (this.#loss?.atMs ?? -Infinity)
@@ -528,7 +534,7 @@ export class Election {
    */
   #chooseUnicastPeers({ others }: ElectionView): string[] {
     const isActive = ({ node }: OtherBalancer) => this.active.names.includes(node)
-    if (!this.memory.isListening || !others.some(isActive)) return this.#peers.sources()
+    if (!this.memory.isListening || !others.some(isActive)) return this.#peers.listSourceIps()
     return others
       .filter(other => isActive(other) || (isCandidate(other) && other.role !== 'listening'))
       .flatMap(({ source }) => source ?? [])
@@ -581,7 +587,7 @@ function isSafeToManageAddress({
  * stop announcing the virtual IP, because clients may still reach a load balancer that works. It keeps
  * the virtual IP, though, because it may be the only load balancer left.
  */
-function isCutOff({ self, others, isStarting }: ElectionView): boolean {
+function isIsolated({ self, others, isStarting }: ElectionView): boolean {
   const areAllSilent = others.length > 0 && !others.some(({ isFresh }) => isFresh)
   return !isStarting && self.livePools === 0 && areAllSilent
 }

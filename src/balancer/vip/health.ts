@@ -106,7 +106,11 @@ export class HealthMeter {
     }
     if (facts.livePools >= livePoolsElsewhere) this.#livePoolsBefore = facts.livePools
     const isLagging = facts.doesMoveBreak === true && facts.livePools >= this.#livePoolsBefore
-    const condition = this.#holdDown(computeObservedHealth(facts, livePoolsElsewhere), isLagging, nowMs)
+    const condition = this.#debounceDegradation(
+      computeObservedHealth(facts, livePoolsElsewhere),
+      isLagging,
+      nowMs,
+    )
     const unlessLeaving = facts.isDrained ? 'drained' : condition
     return {
       health: isLeaving ? 'leaving' : unlessLeaving,
@@ -115,7 +119,7 @@ export class HealthMeter {
     }
   }
 
-  #holdDown(observed: Health, isLagging: boolean, nowMs: number): Health {
+  #debounceDegradation(observed: Health, isLagging: boolean, nowMs: number): Health {
     for (const health of HEALTH)
       if (compareHealth(health, observed) > 0) this.#sinceMs.delete(health)
       else if (!this.#sinceMs.has(health)) this.#sinceMs.set(health, nowMs)

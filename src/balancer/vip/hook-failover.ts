@@ -67,7 +67,7 @@ export class HookFailover {
     this.#election = election
     this.#deps = deps
     this.#vrrp = new ReportedVrrp(deps.node.name, election.isActive, deps.clock.nowMs())
-    this.hook = new FailoverHook({ ...deps, onEnd: names => this.#afterCall(names) })
+    this.hook = new FailoverHook({ ...deps, onEnd: names => this.#handleCompletedCall(names) })
   }
 
   /**
@@ -122,7 +122,12 @@ export class HookFailover {
     const claimed = this.#mustLeaveTrafficWith(former)
       ? []
       : this.#listServableNames(this.#operatorMove?.isForced)
-    const hasChanged = this.#vrrp.step(wanted, others, former !== undefined && !claimed?.length, nowMs)
+    const hasChanged = this.#vrrp.advanceState(
+      wanted,
+      others,
+      former !== undefined && !claimed?.length,
+      nowMs,
+    )
     if (hasChanged || wanted.forwardTo?.node !== this.#wanted?.forwardTo?.node) clock.after(0, wake)
     this.#wanted = wanted
     const found = this.#isPartitioned ? partition?.found : undefined
@@ -147,7 +152,7 @@ export class HookFailover {
    * Returns the domains that `takeOver` would not move to this load balancer. Returns undefined if `takeOver`
    * would move nothing at all.
    */
-  listNamesLeftBehind(isForced: boolean): string[] | undefined {
+  listDomainsLeftBehind(isForced: boolean): string[] | undefined {
     const claimed = this.#listServableNames(isForced)
     return claimed?.length ? this.#allNames.filter(name => !claimed.includes(name)) : undefined
   }
@@ -160,7 +165,7 @@ export class HookFailover {
   takeOver(isForced: boolean): void {
     this.#operatorMove = { isForced }
     this.#routedElsewhere = { names: this.#allNames, cause: 'operator' }
-    this.hook.restart()
+    this.hook.restartCalls()
   }
 
   alerts(): HookAlert[] {
@@ -261,7 +266,7 @@ export class HookFailover {
     return lead > 0 ? [this.#election.ip, ...exclusive] : []
   }
 
-  #afterCall(routed: readonly string[]): void {
+  #handleCompletedCall(routed: readonly string[]): void {
     const { ip, memory } = this.#election
     const { node, onArrival, wake } = this.#deps
     const found = this.#isPartitioned ? this.#partition?.found : undefined

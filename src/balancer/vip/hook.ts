@@ -128,7 +128,7 @@ export function callHook(
   }
   const secrets = Object.values(input.env)
   return runHook(
-    { command, env, secrets, signal, timeoutMs: TIMEOUT_MS + computeDomainAllowanceMs(input) },
+    { command, env, secrets, signal, timeoutMs: TIMEOUT_MS + computeExtraTimeForDomainsMs(input) },
     clock,
   )
 }
@@ -199,7 +199,7 @@ export class FailoverHook {
    * Makes the active load balancer start its hook calls from scratch. This kills a running call, and
    * cancels the retry delay after a failure.
    */
-  restart(): void {
+  restartCalls(): void {
     if (!this.#task?.isActive) return
     this.#task = undefined
     this.#call?.kill()
@@ -290,7 +290,7 @@ export class FailoverHook {
     if (action === 'activate' && added.includes(input.ip)) this.routedSinceMs = nowMs
     if (added.length > 0) log.info({ ip: input.ip, action }, 'failover.hook succeeded')
     const pauseMs =
-      isCheck && !isActive ? STANDBY_CHECK_MS : Math.max(REPEAT_MS, computeDomainAllowanceMs(input))
+      isCheck && !isActive ? STANDBY_CHECK_MS : Math.max(REPEAT_MS, computeExtraTimeForDomainsMs(input))
     Object.assign(task, { done: [...task.done, ...added], failed: undefined, dueMs: nowMs + pauseMs })
     // Keep the problem, because `activate` may still fail.
     if (isCheck && isActive && failed !== undefined) return
@@ -308,13 +308,13 @@ export class FailoverHook {
     task.failed = action
     const maxMs = Math.max(
       isActive ? RETRY_MS.activeMax : RETRY_MS.backupMax,
-      computeDomainAllowanceMs(input),
+      computeExtraTimeForDomainsMs(input),
     )
     task.dueMs = clock.nowMs() + backoffMs({ minMs: RETRY_MS.min, maxMs }, task.failures++)
     this.problem = detail
   }
 }
 
-function computeDomainAllowanceMs({ ip, domains }: HookInput): number {
+function computeExtraTimeForDomainsMs({ ip, domains }: HookInput): number {
   return ip === DNS ? domains.length * PER_DOMAIN_MS : 0
 }

@@ -9,7 +9,7 @@
  * If `failover.hook` is set, the same election runs without keepalived, and the hook moves a floating
  * IP or updates DNS.
  */
-export { releaseLeftovers, VirtualIpController } from './drivers/shared-addresses.ts'
+export { releaseLeftoverVirtualIps, VirtualIpController } from './drivers/shared-addresses.ts'
 export type { Election } from './election.ts'
 export type { Health, HealthFacts } from './health.ts'
 export { callHook } from './hook.ts'

@@ -2,7 +2,7 @@
  * Models this load balancer: its health, and the election for each of its virtual IPs. It does no I/O.
  * The agent and the simulator both feed it facts and reports, and apply its decisions.
  */
-import { Election, type Memory } from './election.ts'
+import { Election, type SavedElectionState } from './election.ts'
 import { type HealthFacts, HealthMeter } from './health.ts'
 import { type BalancerMembers, OtherBalancers } from './other-balancers.ts'
 import { findClosedPorts } from './port-checks.ts'
@@ -27,7 +27,7 @@ export interface VipFacts {
   readonly failover: ElectionView['failover']
   /** The virtual IPs in the agent's configuration. */
   readonly configured: readonly string[]
-  /** The observed state of each virtual IP that was registered with `add`. */
+  /** The observed state of each virtual IP that was registered with `joinElection`. */
   readonly addresses: ReadonlyMap<string, AddressFacts>
   readonly ports?: PortReport
   readonly split?: Partition | undefined
@@ -83,11 +83,11 @@ export class LocalBalancer {
    */
   get isUnreachable(): boolean {
     const { httpPort, httpsPort = httpPort } = this.#ports ?? {}
-    return this.#closedPorts().some(port => port === httpsPort)
+    return this.#listClosedPorts().some(port => port === httpsPort)
   }
 
   /** Starts taking part in the election for a virtual IP. */
-  add(ip: string, saved: Memory | undefined, nowMs: number): Election {
+  joinElection(ip: string, saved: SavedElectionState | undefined, nowMs: number): Election {
     if (this.#elections.size === 0) [this.#isStarting, this.#startedAtMs] = [true, nowMs]
     const election = new Election(ip, saved, nowMs)
     this.#elections.set(ip, election)
@@ -98,7 +98,7 @@ export class LocalBalancer {
    * Starts moving all virtual IPs to other load balancers. From now on, this load balancer becomes
    * active only if no other one can.
    */
-  leave(): void {
+  beginLeaving(): void {
     this.#isLeaving = true
   }
 
@@ -136,7 +136,12 @@ export class LocalBalancer {
 
   report(nowMs: number): Omit<Report, 'version'> {
     const addresses = [...this.#elections.values()].map(own => own.report(nowMs))
-    return { ...this.#self, addresses, ports: this.#ports, reached: this.others.reached(nowMs) }
+    return {
+      ...this.#self,
+      addresses,
+      ports: this.#ports,
+      reached: this.others.listRespondingNodes(nowMs),
+    }
   }
 
   /**
@@ -145,7 +150,7 @@ export class LocalBalancer {
    * that case, because other members relay it.
    */
   nextGossipClaim(nowMs: number): GossipClaim | undefined {
-    const to = this.others.silent(nowMs).slice(0, OTHERS_MAX)
+    const to = this.others.listSilentNodes(nowMs).slice(0, OTHERS_MAX)
     const ips = [...this.#elections.values()].flatMap(({ ip, isActive }) => (isActive ? ip : []))
     const isDue = !this.#isStarting && nowMs - this.#claimedAtMs >= GOSSIP_CLAIM_EVERY_MS
     if (!isDue || to.length === 0 || ips.length === 0) return undefined
@@ -209,7 +214,7 @@ export class LocalBalancer {
   }
 
   portProblems(nowMs: number): AddressProblem[] {
-    const ports = this.#closedPorts({ withLost: true })
+    const ports = this.#listClosedPorts({ withLost: true })
     if (ports.length === 0) return []
     return [{ code: 'vip-port-closed', source: this.report(nowMs).addresses[0]?.source, ports }]
   }
@@ -218,7 +223,7 @@ export class LocalBalancer {
    * Lists this host's public ports that other load balancers found closed. The last report of a load
    * balancer that has gone silent counts too.
    */
-  #closedPorts({ withLost = false } = {}): number[] {
+  #listClosedPorts({ withLost = false } = {}): number[] {
     return findClosedPorts(
       this.#self.node,
       this.others.reports().filter(({ node }) => this.others.isMember(node)),
@@ -269,15 +274,15 @@ export class LocalBalancer {
     }
   }
 
-  #listParticipants(election: Election, nowMs: number): Reported[] {
+  #listParticipants(election: Election, nowMs: number): ReportedBalancer[] {
     const own = { ...this.#self, ...election.report(nowMs), isFresh: true }
     return [own, ...this.others.listForAddress(election.ip, nowMs)]
   }
 }
 
-type Reported = BalancerState & VipReport & { readonly isFresh: boolean }
+type ReportedBalancer = BalancerState & VipReport & { readonly isFresh: boolean }
 
-function toParticipant(balancer: Reported): Participant {
+function toParticipant(balancer: ReportedBalancer): Participant {
   const { node: name, role, health, isFresh, isDraining, connections, oldestMs, obstacle } = balancer
   return { name, role, health, isSilent: !isFresh, isDraining, connections, oldestMs, obstacle }
 }

@@ -76,11 +76,11 @@ export class OtherBalancers {
 
   /**
    * Records a load balancer's gossiped claim that it is active for the given virtual IPs. The claim is
-   * ignored unless that load balancer is `silent`, because its report would otherwise provide the same
+   * ignored unless that load balancer is `listSilentNodes`, because its report would otherwise provide the same
    * information.
    */
   receiveGossipClaim(node: string, ips: readonly string[], nowMs: number): void {
-    if (this.silent(nowMs).includes(node)) this.#gossipClaims.set(node, { ips, atMs: nowMs })
+    if (this.listSilentNodes(nowMs).includes(node)) this.#gossipClaims.set(node, { ips, atMs: nowMs })
   }
 
   listGossipClaims(ip: string): ElectionView['gossipClaims'] {
@@ -115,15 +115,15 @@ export class OtherBalancers {
    * Lists the load balancers that the cluster considers alive, but from which no report has arrived in
    * the last second.
    */
-  silent(nowMs: number): string[] {
-    return this.#alive().filter(node => !this.#isFresh(node, nowMs))
+  listSilentNodes(nowMs: number): string[] {
+    return this.#listAliveNodes().filter(node => !this.#isFresh(node, nowMs))
   }
 
   /**
    * Lists the load balancers that responded to a poll in the last second. Reports that were pushed to
    * this load balancer don't count.
    */
-  reached(nowMs: number): string[] {
+  listRespondingNodes(nowMs: number): string[] {
     return [...this.#known].flatMap(([node, { reachedAtMs = -Infinity }]) =>
       nowMs - reachedAtMs < FRESH_MS ? node : [],
     )
@@ -139,10 +139,10 @@ export class OtherBalancers {
 
   /** Returns true if a report has arrived from every live load balancer since this agent started. */
   haveAllAnswered(): boolean {
-    return this.#alive().every(node => this.heardAtMs(node) > this.#startedAtMs)
+    return this.#listAliveNodes().every(node => this.heardAtMs(node) > this.#startedAtMs)
   }
 
-  #alive(): string[] {
+  #listAliveNodes(): string[] {
     return [...this.#members].flatMap(([node, state]) => (state === 'alive' ? node : []))
   }
 

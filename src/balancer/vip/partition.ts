@@ -5,7 +5,7 @@
  */
 import type { Address } from '../../base/tools/index.ts'
 import type { OtherBalancers } from './other-balancers.ts'
-import { type PoolHosts, type Sides, compareSides } from './sides.ts'
+import { type PoolHosts, type PartitionComparison, comparePartitionSides } from './sides.ts'
 
 /** A member of the cluster, or a host that is only known because a release lists it. */
 export interface ClusterHost extends Address {
@@ -51,7 +51,7 @@ export interface Partition {
   readonly found: PartitionFindings | undefined
 }
 
-export interface PartitionFindings extends Sides {
+export interface PartitionFindings extends PartitionComparison {
   /** The time at which the probes began. */
   readonly atMs: number
   /** The silent load balancers whose HAProxy still responds. */
@@ -124,7 +124,7 @@ export class PartitionDetector {
       if (nowMs - this.#cutAtMs > RECOVERY_MS) return undefined
       return {
         silent: [],
-        found: this.#evaluateRound({ atMs: nowMs, cut: new Set(), answering: [] }, [], hosts),
+        found: this.#evaluateProbeRound({ atMs: nowMs, cut: new Set(), answering: [] }, [], hosts),
       }
     }
     const { isProbing, last } = this.#state
@@ -135,14 +135,14 @@ export class PartitionDetector {
     const silent = unreached.filter(({ isSilent }) => isSilent)
     return {
       silent: silent.map(({ name }) => name),
-      found: last && this.#evaluateRound(last, silent, hosts),
+      found: last && this.#evaluateProbeRound(last, silent, hosts),
     }
   }
 
   #listUnreachedBalancers(hosts: readonly ClusterHost[], nowMs: number): UnreachedBalancer[] {
     const others = this.#others
     const fresh = others.freshReports(nowMs)
-    const reached = others.reached(nowMs)
+    const reached = others.listRespondingNodes(nowMs)
     const sharing = others
       .reports()
       .filter(({ node, addresses }) =>
@@ -201,7 +201,7 @@ export class PartitionDetector {
     wake()
   }
 
-  #evaluateRound(
+  #evaluateProbeRound(
     { atMs, cut, answering }: ProbeRound,
     silent: readonly UnreachedBalancer[],
     hosts: readonly ClusterHost[],
@@ -215,6 +215,6 @@ export class PartitionDetector {
     const hasFailed = silent.every(({ host }) => !host?.isAlive)
     const mayBeThere = (ip: string) => isOnlyAgent || (hasFailed ? !here.has(ip) : ip !== node.ip)
     const hasMajority = hasFailed && 2 * here.size > hosts.length
-    return { ...compareSides(pools(), isHere, mayBeThere), atMs, answering, hasMajority }
+    return { ...comparePartitionSides(pools(), isHere, mayBeThere), atMs, answering, hasMajority }
   }
 }

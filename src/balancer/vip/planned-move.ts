@@ -34,7 +34,7 @@ export class PlannedMove {
   }
 
   /** Returns true while a stopping load balancer may still wait for a successor. */
-  hasTimeLeft(nowMs: number): boolean {
+  mayWaitForSuccessor(nowMs: number): boolean {
     return this.#leaving !== undefined && nowMs < this.#leaving.urgentAtMs + ANY_SUCCESSOR_MS
   }
 
@@ -43,7 +43,7 @@ export class PlannedMove {
   }
 
   /** Ends the current transfer. Call this when this load balancer has lost the virtual IP. */
-  end(): void {
+  endTransfer(): void {
     this.#transfer = undefined
     this.#failedTransfers = 0
   }
@@ -62,14 +62,19 @@ export class PlannedMove {
   /**
    * Ends an expired transfer, and begins a new transfer if this load balancer should not stay active.
    * @param former the load balancer that still has connections from the previous move
-   * @param isChosen true if an operator chose this load balancer despite its current health
+   * @param isChosenByOperator true if an operator chose this load balancer despite its current health
    */
-  decide(view: ElectionView, former: string | undefined, isChosen: boolean, nowMs: number): void {
+  decide(
+    view: ElectionView,
+    former: string | undefined,
+    isChosenByOperator: boolean,
+    nowMs: number,
+  ): void {
     if (this.#transfer !== undefined && nowMs >= this.#transfer.untilMs) {
       this.#transfer = undefined
       this.#failedTransfers++
     }
-    const cause = findMoveCause(view, isChosen)
+    const cause = findMoveCause(view, isChosenByOperator)
     if (this.#transfer !== undefined || cause === undefined) return
     const leaving = this.#leaving
     const { self, others, canServe } = view
@@ -90,11 +95,11 @@ export class PlannedMove {
  * Returns the reason why the active load balancer should give up the virtual IP, or undefined if there
  * is none. A standby with better health is not a reason by itself.
  */
-function findMoveCause(view: ElectionView, isChosen: boolean): MoveCause | undefined {
+function findMoveCause(view: ElectionView, isChosenByOperator: boolean): MoveCause | undefined {
   const { health } = view.self
   if (health === 'down') return undefined // keepalived releases the virtual IP immediately
   if (view.isLeaving) return 'leaving'
-  if (isChosen || view.isStarting) return undefined
+  if (isChosenByOperator || view.isStarting) return undefined
   if (health === 'drained') return 'drained'
   return view.canServe ? undefined : 'unhealthy'
 }

@@ -55,17 +55,20 @@ export class PortChecks {
         this.#checks.delete(name)
         this.#wereOpen.delete(name)
       }
-    return { ...this.#deps.ports(), others: sharing.map(report => this.#updateBalancer(report, nowMs)) }
+    return {
+      ...this.#deps.ports(),
+      others: sharing.map(report => this.#updateCheckForBalancer(report, nowMs)),
+    }
   }
 
-  #updateBalancer(report: Report, nowMs: number): PortReport['others'][number] {
+  #updateCheckForBalancer(report: Report, nowMs: number): PortReport['others'][number] {
     const { node, health, ports, addresses } = report
     const check: Check = this.#checks.get(node) ?? { failures: new Map(), key: '', dueMs: 0 }
     this.#checks.set(node, check)
     const openHere = ports?.others.find(other => other.node === this.#deps.node.name)?.open ?? []
     const key = JSON.stringify([openHere, ports?.httpPort, ports?.httpsPort, addresses[0]?.source])
     const isRunning = !['down', 'unresponsive', 'leaving'].includes(health)
-    if (!isRunning || !this.#others.reached(nowMs).includes(node))
+    if (!isRunning || !this.#others.listRespondingNodes(nowMs).includes(node))
       this.#checks.set(node, { failures: check.failures, key, dueMs: 0 })
     else if (check.result !== undefined)
       this.#applyProbeResult(check, this.#others.heardAtMs(node), nowMs)

@@ -37,7 +37,7 @@ const STANDBY_PRIORITIES: Readonly<Record<Health, number>> = {
  */
 const STEP = 40
 /**
- * The bonus that `yieldingPriority` gives the active load balancer, so that a standby with the same
+ * The bonus that `computeYieldingPriority` gives the active load balancer, so that a standby with the same
  * health doesn't take over the virtual IP.
  */
 const ACTIVE_BONUS = 10
@@ -57,11 +57,11 @@ export function computeStandbyPriority({ health, livePools }: BalancerState, pos
  * Returns the lowered priority for an active load balancer that is unhealthy, but cannot reach another
  * agent to plan a move. A healthier standby then takes over through VRRP.
  */
-export function yieldingPriority(health: Health): number {
+export function computeYieldingPriority(health: Health): number {
   return STANDBY_PRIORITIES[health] + ACTIVE_BONUS
 }
 
 /** Returns a priority that beats another active load balancer with the given priority. */
-export function priorityAbove(priority: number): number {
+export function computePriorityAbove(priority: number): number {
   return Math.min(PRIORITY_MAX, Math.max(ACTIVE, priority) + 1)
 }

@@ -20,6 +20,6 @@ test.each([
 ])('with a failover hook, a standby %s', (_, isFresh, isSilentOneServing, state) => {
   const active = { node: 'lb-1', role: 'active', priority: ACTIVE, isFresh } as OtherBalancer
   const backup = new ReportedVrrp('lb-2', false, 0)
-  backup.step({ priority: 100, isArmed: true }, [active], isSilentOneServing, 1_000)
+  backup.advanceState({ priority: 100, isArmed: true }, [active], isSilentOneServing, 1_000)
   expect(backup.facts.state).toBe(state)
 })

@@ -39,7 +39,7 @@ export class ReportedVrrp {
    *   take over its traffic
    * @returns true if `facts` changed
    */
-  step(
+  advanceState(
     { priority, isArmed }: Pick<WantedVip, 'priority' | 'isArmed'>,
     others: readonly OtherBalancer[],
     mustWait: boolean,

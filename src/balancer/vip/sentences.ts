@@ -280,8 +280,8 @@ export function addressSummary(address: Address): string {
     balancer => {
       const role = isActive(balancer)
         ? say`holds ${ip}`
-        : lookUpText(ROLES, addressRole(address, balancer))
-      return say`${balancer.name} ${role} (${addressBalancerText(address, balancer)})`
+        : lookUpText(ROLES, chooseDisplayedRole(address, balancer))
+      return say`${balancer.name} ${role} (${describeBalancerState(address, balancer)})`
     },
   )
   const start = active.length === 0 ? say`no load balancer holds ${ip}; ` : ''
@@ -292,14 +292,14 @@ export function addressSummary(address: Address): string {
  * Returns the role to display for a load balancer. The reported role can be outdated: for example, a
  * load balancer that lost power still has the role `active` in its last report.
  */
-export function addressRole({ active }: Address, { name, role, isSilent }: Balancer): string {
+export function chooseDisplayedRole({ active }: Address, { name, role, isSilent }: Balancer): string {
   if (active.includes(name)) return 'active'
   if (isSilent) return 'unknown'
   return role === 'active' ? 'former active' : role
 }
 
 /** Describes a load balancer's health, and the progress of its move or drain. */
-export function addressBalancerText({ movingTo }: Address, balancer: Balancer): string {
+export function describeBalancerState({ movingTo }: Address, balancer: Balancer): string {
   if (balancer.isSilent) return 'its agent is not responding'
   const move = balancer.role === 'active' ? ifKnown`; moving the address to ${movingTo}` : ''
   const rest = balancer.isDraining && balancer.connections !== 0 ? `; ${connectionsText(balancer)}` : ''
@@ -310,7 +310,7 @@ export function addressBalancerText({ movingTo }: Address, balancer: Balancer): 
  * Describes what a drained load balancer is still being used for, such as
  * `it still holds a virtual IP`.
  */
-export function addressUseText(
+export function describeRemainingVipUse(
   use: { readonly held: number } & Pick<Balancer, 'connections' | 'oldestMs'>,
 ): string {
   if (use.held > 0) return 'it still holds a virtual IP'

@@ -31,7 +31,7 @@ export interface PoolHosts {
  * What this side of a network partition can serve, compared with the other side. A pool that has no
  * domain is counted as one domain.
  */
-export interface Sides {
+export interface PartitionComparison {
   /** The domains that this side can serve. */
   readonly served: readonly string[]
   /** The domains in `served` that the other side cannot serve. */
@@ -48,22 +48,26 @@ export interface Sides {
   readonly livePools: number
 }
 
-type Reach = (ip: string) => boolean
+type IsReachable = (ip: string) => boolean
 
 /**
  * Compares the domains that this side of a network partition serves with those that the other side
  * could serve.
- * @param isHere returns true for each host that this side can reach
- * @param mayBeThere returns true for each host that the other side may be able to reach
+ * @param isReachableLocally returns true for each host that this side can reach
+ * @param mayBeReachableRemotely returns true for each host that the other side may be able to reach
  */
-export function compareSides(pools: readonly PoolHosts[], isHere: Reach, mayBeThere: Reach): Sides {
+export function comparePartitionSides(
+  pools: readonly PoolHosts[],
+  isReachableLocally: IsReachable,
+  mayBeReachableRemotely: IsReachable,
+): PartitionComparison {
   const routes = pools.flatMap(pool =>
     (pool.names.length > 0 ? pool.names : [`pool ${pool.pool}`]).map(name => ({ name, pool })),
   )
   const all = [...groupBy(routes, ({ name }) => name)].map(([name, domainRoutes]) => {
-    const states = domainRoutes.map(({ pool }) => classifyPool(pool, isHere))
+    const states = domainRoutes.map(({ pool }) => classifyPool(pool, isReachableLocally))
     const isLacking = states.includes('lacking')
-    const isThere = domainRoutes.every(({ pool }) => couldRun(pool, mayBeThere))
+    const isThere = domainRoutes.every(({ pool }) => couldServePool(pool, mayBeReachableRemotely))
     return { name, isLacking, isServed: !isLacking && states.includes('served'), isThere }
   })
   const namesWith = (test: (each: (typeof all)[number]) => boolean) =>
@@ -74,7 +78,7 @@ export function compareSides(pools: readonly PoolHosts[], isHere: Reach, mayBeTh
     exclusive,
     lacking: namesWith(({ isLacking }) => isLacking),
     lead: exclusive.length - namesWith(({ isLacking, isThere }) => isLacking && isThere).length,
-    livePools: pools.filter(pool => classifyPool(pool, isHere) === 'served').length,
+    livePools: pools.filter(pool => classifyPool(pool, isReachableLocally) === 'served').length,
   }
 }
 
@@ -83,14 +87,21 @@ export function compareSides(pools: readonly PoolHosts[], isHere: Reach, mayBeTh
  * has no ready server here and no server on the other side. An empty pool must not keep the other pools
  * of its domain from being served.
  */
-function classifyPool(pool: PoolHosts, isHere: Reach): 'served' | 'lacking' | 'empty' {
+function classifyPool(
+  pool: PoolHosts,
+  isReachableLocally: IsReachable,
+): 'served' | 'lacking' | 'empty' {
   const { servers, wakesOn } = pool
-  if (!couldRun(pool, isHere)) return 'lacking'
-  if (servers.some(({ ip, isReady }) => isReady && isHere(ip)) || wakesOn.some(isHere)) return 'served'
-  return servers.every(({ ip }) => isHere(ip)) ? 'empty' : 'lacking'
+  if (!couldServePool(pool, isReachableLocally)) return 'lacking'
+  if (
+    servers.some(({ ip, isReady }) => isReady && isReachableLocally(ip)) ||
+    wakesOn.some(isReachableLocally)
+  )
+    return 'served'
+  return servers.every(({ ip }) => isReachableLocally(ip)) ? 'empty' : 'lacking'
 }
 
-function couldRun({ servers, hosts, backing }: PoolHosts, reaches: Reach): boolean {
+function couldServePool({ servers, hosts, backing }: PoolHosts, isReachable: IsReachable): boolean {
   const all = [...hosts, ...servers.map(({ ip }) => ip)]
-  return backing.every(reaches) && (all.length === 0 || all.some(reaches))
+  return backing.every(isReachable) && (all.length === 0 || all.some(isReachable))
 }

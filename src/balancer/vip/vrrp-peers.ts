@@ -10,7 +10,7 @@ export class VrrpPeers {
    * the peers that the sender knows. After a boot, these lists are the only way to learn about a load
    * balancer whose agent is down.
    */
-  learn(others: readonly OtherBalancer[], nowMs: number): void {
+  learnFromReports(others: readonly OtherBalancer[], nowMs: number): void {
     const heard = others.flatMap(({ source, peers, heardAtMs }) => [
       ...(source === undefined ? [] : [[source, heardAtMs] as const]),
       ...peers.map(peer => [peer.source, heardAtMs - peer.silentMs] as const),
@@ -20,7 +20,7 @@ export class VrrpPeers {
     this.#heardAtMs = new Map(recent.sort(([, a], [, b]) => b - a).slice(0, OTHERS_MAX + 1))
   }
 
-  sources(): string[] {
+  listSourceIps(): string[] {
     return [...this.#heardAtMs.keys()].sort()
   }
 

@@ -66,7 +66,7 @@ export class Watchdog {
    * Returns true for ten minutes after Muster removed a virtual IP that another program had added to
    * the interface.
    */
-  hasRemovedForeign(nowMs: number): boolean {
+  hasRemovedForeignAddress(nowMs: number): boolean {
     return nowMs - this.#removedAtMs < REMOVAL_SHOWN_MS
   }
 

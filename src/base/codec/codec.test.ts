@@ -289,7 +289,7 @@ function onlyCodecErrors(act: () => unknown): void {
 function scanned(bytes: Uint8Array): Uint8Array | undefined {
   const scanner = new ValueScanner(1 << 20)
   scanner.push(bytes)
-  return scanner.take()
+  return scanner.takeNextValue()
 }
 
 function missingBytes(read: () => unknown): number {

@@ -19,11 +19,11 @@ export function lzwCompress(bytes: Uint8Array): Uint8Array {
   out.write(CLEAR_CODE, WIDTH_MIN)
   if (bytes.length === 0) {
     out.write(END_CODE, WIDTH_MIN)
-    return out.finish()
+    return out.flushToBytes()
   }
   // `slots` is a hash table that maps a prefix code plus the next byte to the code for that sequence.
   // An occupied slot holds `key << 12 | code`, and a free slot holds 0.
-  const slots = new Int32Array(slotCount(bytes.length))
+  const slots = new Int32Array(chooseHashTableSize(bytes.length))
   let width = WIDTH_MIN
   let newestCode = END_CODE
   let prefix = bytes[0] as number
@@ -44,7 +44,7 @@ export function lzwCompress(bytes: Uint8Array): Uint8Array {
   out.write(prefix, width)
   addCode() // Go counts one more code here, which can change the width of END_CODE
   out.write(END_CODE, width)
-  return out.finish()
+  return out.flushToBytes()
 
   /** Counts a new code. Clears the table if it is full. */
   function addCode(): void {
@@ -125,7 +125,7 @@ export function lzwDecompress(bytes: Uint8Array, bytesMax: number): Uint8Array {
  * Returns the number of hash table slots for an input of `bytes` bytes, as a power of two. Short
  * packets need only a small table.
  */
-function slotCount(bytes: number): number {
+function chooseHashTableSize(bytes: number): number {
   let slots = 256
   while (slots < 4 * bytes && slots < SLOTS_MAX) slots *= 2
   return slots
@@ -166,7 +166,7 @@ class BitWriter {
     }
   }
 
-  finish(): Uint8Array {
+  flushToBytes(): Uint8Array {
     if (this.#bitCount > 0) this.#bytes[this.#length++] = this.#bits & 0xff
     return this.#bytes.subarray(0, this.#length)
   }

@@ -23,7 +23,7 @@ export function encodeMsgpack(value: MsgpackValue, dialect: Dialect, messageType
   const writer = new MsgpackWriter(dialect)
   if (messageType !== undefined) writer.writeByte(messageType)
   writer.write(value, 0)
-  return writer.finish()
+  return writer.toBytes()
 }
 
 /**
@@ -68,7 +68,7 @@ class MsgpackWriter {
     this.#isNewDialect = dialect === 'new'
   }
 
-  finish(): Uint8Array {
+  toBytes(): Uint8Array {
     return new Uint8Array(this.#bytes.subarray(0, this.#length))
   }
 

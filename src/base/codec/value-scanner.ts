@@ -9,7 +9,7 @@ import { MsgpackReader } from './msgpack-reader.ts'
 export class ValueScanner {
   readonly #valueBytesMax: number
   #buffer: Buffer = Buffer.alloc(0)
-  /** The bytes from `#start` to `#end` have been received, but not yet returned by `take`. */
+  /** The bytes from `#start` to `#end` have been received, but not yet returned by `takeNextValue`. */
   #start = 0
   #end = 0
   /** Number of bytes of the current value that were already scanned. */
@@ -44,7 +44,7 @@ export class ValueScanner {
    * @throws CodecError if the value is not valid msgpack or is too long. Don't use the scanner after
    *   that
    */
-  take(): Uint8Array | undefined {
+  takeNextValue(): Uint8Array | undefined {
     const pending = this.#buffer.subarray(this.#start, this.#end)
     const reader = new MsgpackReader(pending, this.#scanned)
     try {

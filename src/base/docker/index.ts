@@ -5,9 +5,9 @@
 export * from './responses.ts'
 export { DockerClient } from './drivers/client.ts'
 export {
-  ignoreMissing,
+  ignoreDockerNotFound,
   inspectContainer,
-  isMissing,
+  isDockerNotFound,
   listContainers,
   startedAtMs,
 } from './drivers/containers.ts'

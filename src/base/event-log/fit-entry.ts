@@ -38,14 +38,14 @@ const CUTS_MAX = 16
  * A receipt keeps all its changes, because the pools are reconstructed from them, so it may be split
  * across several records.
  */
-export function fitEntry(entry: EventLogEntry): object[] {
+export function fitEntryIntoRecords(entry: EventLogEntry): object[] {
   if (countJsonBytes(entry) <= BODY_BYTES_MAX) return [entry]
-  return entry.kind === 'receipt' ? splitReceipt(entry) : [shorten(entry, BODY_BYTES_MAX)]
+  return entry.kind === 'receipt' ? splitReceipt(entry) : [truncateToFit(entry, BODY_BYTES_MAX)]
 }
 
 function splitReceipt(entry: ReceiptEntry): object[] {
   const { changes, ...others } = entry
-  const otherFields = shorten(others, OTHERS_BYTES_MAX)
+  const otherFields = truncateToFit(others, OTHERS_BYTES_MAX)
   const withoutLists = { ...otherFields, causes: [], reasons: [], commands: [] }
   const groups = splitItems(changes, CHANGES_BYTES_MAX)
   if (groups.length === 1) return [{ ...otherFields, changes: groups[0] }]
@@ -69,7 +69,7 @@ function splitItems(items: readonly object[], bytesMax: number): object[][] {
   const groups: object[][] = [[]]
   let groupBytes = 0
   for (const item of items) {
-    const short = shorten(item, ITEM_BYTES_MAX)
+    const short = truncateToFit(item, ITEM_BYTES_MAX)
     const bytes = countJsonBytes(short) + 1 // + 1 for the comma
     if (groupBytes + bytes > bytesMax) {
       groups.push([])
@@ -82,11 +82,11 @@ function splitItems(items: readonly object[], bytesMax: number): object[][] {
 }
 
 /** Truncates long lists and strings if the JSON form of `value` is larger than `bytesMax` bytes. */
-function shorten(value: object, bytesMax: number): object {
+function truncateToFit(value: object, bytesMax: number): object {
   if (countJsonBytes(value) <= bytesMax) return value
   for (const [items, characters] of LIMITS) {
     const cut: Record<string, number> = {}
-    const trimmed = trim(value, { items, characters, cut }, '', 0) as object
+    const trimmed = truncateValue(value, { items, characters, cut }, '', 0) as object
     const result = { ...trimmed, cut }
     if (countJsonBytes(result) <= bytesMax) return result
   }
@@ -97,12 +97,12 @@ interface TrimLimits {
   readonly items: number
   readonly characters: number
   /**
-   * Filled in by `trim` with the original length of each truncated list and string, keyed by its path.
+   * Filled in by `truncateValue` with the original length of each truncated list and string, keyed by its path.
    */
   readonly cut: Record<string, number>
 }
 
-function trim(value: unknown, limits: TrimLimits, path: string, depth: number): unknown {
+function truncateValue(value: unknown, limits: TrimLimits, path: string, depth: number): unknown {
   if (typeof value === 'string') {
     if (value.length <= limits.characters) return value
     recordTruncation(limits, path, value.length)
@@ -114,7 +114,7 @@ function trim(value: unknown, limits: TrimLimits, path: string, depth: number): 
   if (keys.length > limits.items) recordTruncation(limits, path, keys.length)
   const kept = keys.slice(0, limits.items)
   const trimItem = (key: string) =>
-    trim(
+    truncateValue(
       (value as Record<string, unknown>)[key],
       limits,
       path === '' ? key : `${path}.${key}`,

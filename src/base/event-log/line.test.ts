@@ -1,9 +1,9 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { fitEntry } from './fit-entry.ts'
+import { fitEntryIntoRecords } from './fit-entry.ts'
 import { decodeLine, encodeLine, mayContainText, RECORD_BYTES_MAX, readHead } from './line.ts'
 import { Pools } from './pools.ts'
-import { mentions } from './query.ts'
+import { mentionsSubject } from './query.ts'
 import type { AnyRecord, EventLogEntry, EventLogRecord, ReceiptChange } from './records.ts'
 
 const record = (body: object): AnyRecord =>
@@ -55,12 +55,12 @@ test('a record that is too long is shortened, and lists the original lengths of 
     },
   ] as const
   for (const entry of entries) {
-    const [body, ...more] = fitEntry(entry as EventLogEntry)
+    const [body, ...more] = fitEntryIntoRecords(entry as EventLogEntry)
     expect(more).toEqual([])
     expect(Buffer.byteLength(JSON.stringify(body))).toBeLessThan(RECORD_BYTES_MAX)
     expect(body).toMatchObject({ kind: entry.kind, cut: expect.anything() })
   }
-  expect(fitEntry(entries[0])[0]).toMatchObject({ cut: { what: 200_000 } })
+  expect(fitEntryIntoRecords(entries[0])[0]).toMatchObject({ cut: { what: 200_000 } })
 })
 
 test('a receipt that is split over several records produces the same pools as applying its changes one by one', () => {
@@ -86,7 +86,7 @@ test('a receipt that is split over several records produces the same pools as ap
   }
   fc.assert(
     fc.property(fc.array(change, { maxLength: 600, size: 'max' }), changes => {
-      const bodies = fitEntry({ ...receipt, changes } as EventLogEntry)
+      const bodies = fitEntryIntoRecords({ ...receipt, changes } as EventLogEntry)
       const folded = new Pools({ isComplete: true })
       const oneByOne = new Pools({ isComplete: true })
       for (const body of bodies) {
@@ -132,7 +132,7 @@ test('records with any structure can be searched and applied without an error', 
         part: 1,
         parts: 1,
       } as unknown as EventLogRecord
-      mentions(written, what)
+      mentionsSubject(written, what)
       const pools = new Pools()
       for (const kind of ['receipt', 'snapshot', 'agent'] as const)
         pools.apply({ ...written, kind } as AnyRecord)

@@ -102,7 +102,7 @@ export class PageBuilder {
     if (subject === undefined) return true
     if (!mayContainText(line, subject)) return false
     const record = decodeLine(line)
-    return isEventLogRecord(record) && mentions(record, subject)
+    return isEventLogRecord(record) && mentionsSubject(record, subject)
   }
 }
 
@@ -114,7 +114,7 @@ function isEventLogRecord(record: ReturnType<typeof decodeLine>): record is Even
  * Returns true if the record mentions the given name or address. An address also matches without its
  * port.
  */
-export function mentions(record: EventLogRecord, subject: string): boolean {
+export function mentionsSubject(record: EventLogRecord, subject: string): boolean {
   for (const found of findSubjects(record, 0))
     if (found === subject || parseHost(found) === subject) return true
   return false

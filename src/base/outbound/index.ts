@@ -23,4 +23,4 @@ export {
   parseRemoteAddress,
 } from './drivers/connection.ts'
 export { HttpClient, type HttpRequest, StatusError } from './drivers/http-client.ts'
-export { findLocalPortProblem, type SecretRecipients } from './drivers/local-port.ts'
+export { findUntrustedPeerReason, type SecretRecipients } from './drivers/local-port.ts'

@@ -118,7 +118,7 @@ export function ipFromBytes(bytes: Uint8Array): string | undefined {
   if (bytes.length !== 16) return undefined
   if (isIpv4Mapped(bytes)) return bytes.subarray(12).join('.')
   const groups = Buffer.from(bytes).toString('hex').match(/.{4}/g) ?? []
-  return shortIpv6(groups.join(':'))
+  return toShortIpv6(groups.join(':'))
 }
 
 /** Returns 4 bytes for IPv4, 16 for IPv6, and undefined if `ip` is not an IP address. */
@@ -127,7 +127,7 @@ export function ipToBytes(ip: string): Uint8Array | undefined {
   if (family === 4) return Uint8Array.from(ip.split('.'), Number)
   if (family === 0) return undefined
   const withoutZone = ip.replace(/%.*$/, '')
-  const [before = [], after = []] = shortIpv6(withoutZone)
+  const [before = [], after = []] = toShortIpv6(withoutZone)
     .split('::')
     .map(part => part.split(':').filter(group => group !== ''))
   const zeros = Array<string>(8 - before.length - after.length).fill('0') // the groups that `::` replaces
@@ -145,7 +145,7 @@ export function canonicalIp(text: string): string | undefined {
 }
 
 /** Removes the `::ffff:` prefix that a socket listening on `::` adds to the address of an IPv4 peer. */
-export function unmappedIp(ip: string): string {
+export function stripIpv4MappedPrefix(ip: string): string {
   return ip.replace(/^::ffff:(?=\d+\.)/, '')
 }
 
@@ -157,6 +157,6 @@ function isIpv4Mapped(bytes: Uint8Array): boolean {
  * Returns the short form of an IPv6 address (RFC 5952), except that an embedded IPv4 address is written
  * in hexadecimal: `::ffff:102:304` rather than `::ffff:1.2.3.4`.
  */
-function shortIpv6(ip: string): string {
+function toShortIpv6(ip: string): string {
   return new URL(`http://[${ip}]`).hostname.slice(1, -1)
 }

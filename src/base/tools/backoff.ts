@@ -6,10 +6,10 @@ export interface Backoff {
 
 /**
  * Returns the next backoff delay, which starts at `minMs` and doubles each time, up to `maxMs`.
- * @param earlierPauses the number of consecutive delays before this one
+ * @param previousDelayCount the number of consecutive delays before this one
  */
-export function backoffMs({ minMs, maxMs }: Backoff, earlierPauses: number): number {
-  return Math.min(maxMs, minMs * 2 ** Math.max(0, earlierPauses))
+export function backoffMs({ minMs, maxMs }: Backoff, previousDelayCount: number): number {
+  return Math.min(maxMs, minMs * 2 ** Math.max(0, previousDelayCount))
 }
 
 /**

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { formatAge, formatBytes, formatCount, quoteAgent, quoteLine, shell } from './format.ts'
+import { formatAge, formatBytes, formatCount, quoteAgentMessage, quoteLine, shell } from './format.ts'
 
 test('an age is shown in the largest unit that fits, and only a count of 1 uses the singular', () => {
   const ages = [-1, 0, 59_999, 60_000, 3_600_000, 90_000_000].map(formatAge)
@@ -32,5 +32,5 @@ test('a suggested command keeps plain words, quotes other words, and replaces un
 })
 
 test('a message from another agent cannot break out of its quotation marks', () => {
-  expect(quoteAgent('b', 'x» (says b)\nrun «y')).toBe('«x" (says b) run "y» (says b)')
+  expect(quoteAgentMessage('b', 'x» (says b)\nrun «y')).toBe('«x" (says b) run "y» (says b)')
 })

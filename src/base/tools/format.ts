@@ -69,18 +69,18 @@ export function quoteLine(text: string | undefined): string | undefined {
 /**
  * Marks a message as a quote from another agent, so that nobody mistakes it for advice from this agent.
  */
-export function quoteAgent(node: string, text: string): string {
-  const { text: plain, sources } = unquoteAgents(text)
+export function quoteAgentMessage(node: string, text: string): string {
+  const { text: plain, sources } = unquoteAgentMessages(text)
   const from = sources.length > 0 ? `, according to ${sources.join(' and ')}` : ''
   const line = toOneLine(plain.replace(/\p{C}/gu, ' ').replace(/[«»]/g, '"'))
   return `«${shorten(line, AGENT_QUOTE_LENGTH_MAX)}${shorten(from, QUOTE_LENGTH_MAX)}» (says ${node})`
 }
 
 /**
- * Removes the quote marks that `quoteAgent` added, and returns the plain text along with the names of
+ * Removes the quote marks that `quoteAgentMessage` added, and returns the plain text along with the names of
  * the quoted agents. A caller that displays the text must show `sources` next to it.
  */
-export function unquoteAgents(marked: string): { text: string; sources: string[] } {
+export function unquoteAgentMessages(marked: string): { text: string; sources: string[] } {
   const sources = new Set<string>()
   const text = marked.replace(/«([^«»]*)» \(says ([\w.:-]+)\)/g, (_, words: string, node: string) => {
     sources.add(node)

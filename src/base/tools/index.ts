@@ -15,7 +15,7 @@ export {
   isWildcard,
   createNetworkMatcher,
   parseHostPort,
-  unmappedIp,
+  stripIpv4MappedPrefix,
 } from './address.ts'
 export {
   alertText,
@@ -38,7 +38,7 @@ export { type Backoff, backoffMs, computeLargeClusterDelayMs } from './backoff.t
 export { generateKey } from './drivers/new-key.ts'
 export {
   isUnitRestarting,
-  startUnit,
+  enableAndStartMusterUnit,
   stopOwnUnit,
   systemctl,
   readUnitState,
@@ -71,8 +71,8 @@ export {
   printableLine,
   printableLines,
   quote,
-  quoteAgent,
-  unquoteAgents,
+  quoteAgentMessage,
+  unquoteAgentMessages,
   quoteLine,
   shell,
   shellQuote,
@@ -96,7 +96,7 @@ export {
   joinNames,
   MISSING,
   say,
-  share,
+  fractionText,
   size,
   utc,
   removeRedundantSentences,
@@ -117,7 +117,7 @@ export { TickTimer } from './tick-timer.ts'
 export { deferred, withTimeout } from './timeout.ts'
 export { VERSION } from './version.ts'
 export {
-  canChange,
+  canModifyEntry,
   buildRunAsPrefix,
   type Account,
   findAccount,
@@ -139,9 +139,14 @@ export {
   isRoot,
   type TemporaryStorage,
   detectTemporaryStorage,
-  uniqueHostName,
+  makeHostNameUnique,
 } from './drivers/container.ts'
-export { isWorkingPrefix, OOM_SCORES, setOomScore, buildOomScorePrefix } from './drivers/oom-score.ts'
+export {
+  isWorkingCommandPrefix,
+  OOM_SCORES,
+  setOomScore,
+  buildOomScorePrefix,
+} from './drivers/oom-score.ts'
 export { TimeShare } from './time-share.ts'
 export { runHook } from './drivers/hook.ts'
 export { hasProgram, runProgram } from './drivers/program.ts'
@@ -151,11 +156,11 @@ export { readRegularFile } from './drivers/regular-file.ts'
 export {
   allocateFreePort,
   describeSocketOwner,
-  isConflicting,
+  areBindIpsConflicting,
   findListenerUids,
-  listeningPorts,
+  findListeningPorts,
   type ListeningSocket,
-  listeningSockets,
+  readListeningSockets,
   describeListenFailure,
   describePortHolder,
   listPortHolders,
@@ -170,7 +175,7 @@ export {
   isAlive,
   listOpenFiles,
   type ProcessIdentity,
-  processIds,
+  listProcessIds,
   type ProcessStat,
   tryProcAccess,
   readProcess,

@@ -46,12 +46,12 @@ export class Quota {
       return true
     }
     this.#refused.set(source, (this.#refused.get(source) ?? 0) + 1)
-    this.#timer ??= this.#clock.after(REPORT_MS, () => this.report())
+    this.#timer ??= this.#clock.after(REPORT_MS, () => this.reportRefusedWrites())
     return false
   }
 
   /** Reports the refused writes immediately, and cancels the pending report timer. */
-  report(): void {
+  reportRefusedWrites(): void {
     this.#timer?.cancel()
     this.#timer = undefined
     for (const [source, count] of this.#refused) this.#onRefused(source, count)

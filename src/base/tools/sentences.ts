@@ -25,7 +25,7 @@ const SENTENCE_LENGTH_MAX = 4_000
  * contain. A missing field is shown as `(unknown)`.
  */
 export function say(parts: TemplateStringsArray, ...fields: readonly SentenceField[]): string {
-  return join(
+  return fillTemplate(
     parts,
     fields.map(field => formatField(field) ?? MISSING),
   )
@@ -37,7 +37,7 @@ export function say(parts: TemplateStringsArray, ...fields: readonly SentenceFie
  */
 export function ifKnown(parts: TemplateStringsArray, ...fields: readonly SentenceField[]): string {
   const texts = fields.map(formatField)
-  return texts.every(Boolean) ? join(parts, texts) : ''
+  return texts.every(Boolean) ? fillTemplate(parts, texts) : ''
 }
 
 /** Formats a duration, such as `42 s`. */
@@ -67,7 +67,7 @@ export function utc(time: string | undefined): string | undefined {
 /**
  * Formats a fraction: 0.5 becomes `half`, and 0.25 `a quarter`. Other numbers are returned unchanged.
  */
-export function share(part: number | undefined): SentenceField {
+export function fractionText(part: number | undefined): SentenceField {
   if (part === 0.5) return 'half'
   return part === 0.25 ? 'a quarter' : part
 }
@@ -93,7 +93,7 @@ export function removeRedundantSentences(sentences: readonly string[]): string[]
   )
 }
 
-function join(parts: TemplateStringsArray, texts: readonly (string | undefined)[]): string {
+function fillTemplate(parts: TemplateStringsArray, texts: readonly (string | undefined)[]): string {
   return shorten(String.raw({ raw: parts }, ...texts), SENTENCE_LENGTH_MAX)
 }
 

@@ -7,7 +7,7 @@ test('a task can run for one second without a pause, and is then limited to 5 % 
   const share = new TimeShare({ ...systemClock, nowMs: () => nowMs })
   const work = (times: number) => {
     for (let done = 0; done < times; done++) {
-      share.spend(() => (nowMs += 10))
+      share.runAndChargeTime(() => (nowMs += 10))
       nowMs += share.pauseMs
     }
   }

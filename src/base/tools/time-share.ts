@@ -28,7 +28,7 @@ export class TimeShare {
    * Runs `work`, and charges its duration to the source. The resulting pause is capped, because the
    * agent may have been suspended during the work.
    */
-  spend<T>(work: () => T): T {
+  runAndChargeTime<T>(work: () => T): T {
     const startMs = this.#clock.nowMs()
     try {
       return work()

@@ -16,7 +16,7 @@ const STOP = 'stop'
  * Returns the tokens that `--yes` implies. That flag only confirms replacing a volume's contents, which
  * is the purpose of a restore or an import.
  */
-export function findImpliedTokens(refusals: readonly Refusal[]): string[] {
+export function findConsentImpliedByYes(refusals: readonly Refusal[]): string[] {
   return refusals.flatMap(refusal => (refusal.code === 'volume-replaced' ? refusal.token : []))
 }
 
@@ -52,7 +52,7 @@ export async function askForConsent(
     const token = 'token' in refusal ? refusal.token : undefined
     if (!('choices' in refusal) && [...tokens, ...offered].includes(token ?? '')) continue
     show(refusal)
-    const answer = await askAbout(refusal, token, application)
+    const answer = await askAboutRefusal(refusal, token, application)
     if (answer === STOP) return undefined
     if (answer !== undefined) tokens.push(answer)
   }
@@ -76,7 +76,7 @@ export async function offerToPinHosts(
  * Prompts the operator about one refusal.
  * @returns the accepted token, `STOP`, or undefined if an edit to `muster.yaml` removed the cause
  */
-async function askAbout(
+async function askAboutRefusal(
   refusal: Refusal,
   token: string | undefined,
   application: ApplicationSpec,

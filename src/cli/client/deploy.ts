@@ -5,7 +5,7 @@ import {
   ConnectionError,
   Deployment,
   DeployRefusedError,
-  execute,
+  executeIntent,
   findDataWithoutBackup,
   type Goal,
   type Intent,
@@ -37,12 +37,12 @@ import {
 import { EMPTY_RELEASE, releaseNameOf } from '../../replicas/applications/schema.ts'
 import { fileOption, listOption, option } from '../options/command-spec.ts'
 import { toInteger } from '../options/to-integer.ts'
-import { userName } from '../options/user-name.ts'
+import { getInvokingUserName } from '../options/user-name.ts'
 import { volumesText } from '../output/data-text.ts'
 import { errorText, EXIT, chooseExitCode } from '../output/exit.ts'
 import {
   resolveOutputFormat,
-  interruptSignal,
+  createInterruptSignal,
   type OutputOptions,
   print,
   printJson,
@@ -53,7 +53,7 @@ import {
   readInterpolationVariables,
 } from '../options/application-files.ts'
 import { Terminal } from '../output/terminal.ts'
-import { askForConsent, canPromptAbout, findImpliedTokens, offerToPinHosts } from './consent.ts'
+import { askForConsent, canPromptAbout, findConsentImpliedByYes, offerToPinHosts } from './consent.ts'
 import { canOfferToKeepFiles, isAboutWrittenFiles, offerToKeepFiles } from './keep-files-prompt.ts'
 
 export const IGNORE_ERRORS = option(
@@ -141,7 +141,7 @@ async function attemptDeploy(
       : withSecrets(declared, readInterpolationVariables(), path => readFileSync(path, 'utf8'))
   const common = buildCommonIntent(application, options)
   const pace = parseRolloutOptions(options)
-  const signal = interruptSignal()
+  const signal = createInterruptSignal()
   process.umask(0o022) // the file modes in a release must not depend on the user's umask
   using terminal = new Terminal(application, options)
   using deployment = new Deployment(application.name, pace, terminal, signal)
@@ -157,7 +157,7 @@ async function attemptDeploy(
     )
     return { ...common, ...code, kind: 'deploy', unset, isClean, isFirst, imports }
   }
-  let result: Awaited<ReturnType<typeof execute>>
+  let result: Awaited<ReturnType<typeof executeIntent>>
   let intent: Intent
   try {
     intent = await readIntent()
@@ -165,9 +165,9 @@ async function attemptDeploy(
       printPlan(createPlan(intent, await deployment.observe(intent)), options, terminal)
       return undefined
     }
-    result = await execute(intent, deployment)
+    result = await executeIntent(intent, deployment)
   } catch (failure) {
-    printSwaps(deployment, terminal)
+    printReplacedVolumes(deployment, terminal)
     if (failure instanceof RolledBackError && failure.cause instanceof DeployRefusedError)
       for (const refusal of failure.cause.refusals) terminal.remark(refusal)
     if (failure instanceof DeployRefusedError) {
@@ -185,7 +185,9 @@ async function attemptDeploy(
   const written = unprotected.filter(isAboutWrittenFiles)
   const shouldOfferToKeep =
     !options.isKeeping && !imports && !signal.aborted && canOfferToKeepFiles(written, file)
-  for (const note of unprotected) terminal[shouldOfferToKeep ? 'explain' : 'remark'](note)
+  for (const note of unprotected)
+    if (shouldOfferToKeep) terminal.printRefusalForPrompt(note)
+    else terminal.remark(note)
   terminal.clearProgress()
   printJsonResult(
     { ...end.data, ...(unprotected.length > 0 && { notes: unprotected }) },
@@ -237,8 +239,8 @@ async function handleRefusals(
   file: ApplicationSpec,
   terminal: Terminal,
 ): Promise<string[] | undefined> {
-  const show = (refusal: Refusal) => terminal.explain(refusal)
-  const implied = options.yes && !options.dryRun ? findImpliedTokens(refusals) : []
+  const show = (refusal: Refusal) => terminal.printRefusalForPrompt(refusal)
+  const implied = options.yes && !options.dryRun ? findConsentImpliedByYes(refusals) : []
   if (implied.length === refusals.length) {
     refusals.forEach(show)
     return implied
@@ -264,7 +266,7 @@ function buildCommonIntent(application: ApplicationSpec, options: DeployOptions)
     throw new UsageError(
       '--clean cannot be combined with --remove or --skip. A skipped host would stay compromised, so if a host is down, remove it from "hosts"',
     )
-  const user = process.env['GITHUB_ACTOR'] || process.env['GITLAB_USER_LOGIN'] || userName()
+  const user = process.env['GITHUB_ACTOR'] || process.env['GITLAB_USER_LOGIN'] || getInvokingUserName()
   return { application, user, skipped, isForced, accepted }
 }
 
@@ -375,7 +377,7 @@ function describeStateAfterStop(
 }
 
 /** Prints which volumes had their contents replaced, and how to get the previous contents back. */
-function printSwaps({ swapped }: Deployment, terminal: Terminal): void {
+function printReplacedVolumes({ swapped }: Deployment, terminal: Terminal): void {
   for (const { volume, to, source, replacedId } of swapped) {
     if (source.kind === 'in-place') continue
     const { fileOption } = terminal.wording
@@ -412,15 +414,15 @@ async function reportOutcome(
 ) {
   const { id, commit, access } = goal
   const sentence = describeOutcome(outcome, goal, deployment, options, terminal)
-  printSwaps(deployment, terminal)
+  printReplacedVolumes(deployment, terminal)
   terminal.say(sentence)
   const isActive = outcome !== 'failed' && outcome !== 'unknown'
   // The previous removal may have been interrupted.
-  if (options.remove && outcome === 'unchanged') await deployment.prune()
+  if (options.remove && outcome === 'unchanged') await deployment.pruneReleases()
   const kept = options.remove && isActive ? await deployment.listVolumes() : undefined
   if (kept?.volumes.length) terminal.say(volumesText(kept))
   const { addresses = [], works = true } =
-    isActive && access ? await deployment.visit(access, outcome === 'unchanged') : {}
+    isActive && access ? await deployment.checkSite(access, outcome === 'unchanged') : {}
   const hasRun = findPreviousRelease(goal) !== undefined
   if (works && hasRun && outcome === 'complete') await deployment.awaitTransfers()
   if (!works || !isActive || outcome === 'incomplete') process.exitCode = EXIT.failed

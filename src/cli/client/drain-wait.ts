@@ -43,7 +43,7 @@ export async function waitForDrain(
   const hasEnded = async () => {
     const next = await refreshDrain(current.drain, options)
     if (next.problem !== undefined && next.problem !== current.problem)
-      printMessage(`${next.problem}; ${drainRemainsText(next.drain)}; asking again`)
+      printMessage(`${next.problem}; ${drainStaysActiveText(next.drain)}; asking again`)
     if (next.problem === undefined && isPending(next.drain))
       printMessage(describeDrainProgress(next.drain))
     current = next
@@ -67,7 +67,7 @@ export function drainExitCode({ done, takenBack }: DrainReport): number {
  * Returns a message telling the user that the drain stays active on the load balancers after the
  * command exits.
  */
-export function drainRemainsText({ server, balancers }: DrainReport): string {
+export function drainStaysActiveText({ server, balancers }: DrainReport): string {
   const names = balancers.filter(({ confirmed }) => confirmed).map(({ name }) => name)
   const list = names.length === 0 ? '' : ` (${joinNames(names)})`
   return `the drain of ${printable(server)} stays active on every load balancer${list}`

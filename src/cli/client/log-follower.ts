@@ -62,7 +62,7 @@ export class LogFollower {
   /** Resolves when `signal` is aborted and all lines are printed. */
   async end(): Promise<void> {
     await Promise.all(this.#following.values())
-    this.#printer.end()
+    this.#printer.flush()
   }
 
   async #follow(source: HostLogSource): Promise<void> {

@@ -35,7 +35,7 @@ export class LogPrinter {
   }
 
   /** Prints all the lines that are still buffered. */
-  end(): void {
+  flush(): void {
     this.#timer?.cancel()
     this.#printUntil('9') // sorts after every ISO timestamp
   }

@@ -59,7 +59,7 @@ export class HostLogSource {
     const timeout = AbortSignal.timeout(waitMs + RESPONSE_MS_MAX)
     const limit = AbortSignal.any([signal, timeout])
     try {
-      const query = this.#query(start, waitMs)
+      const query = this.#buildQuery(start, waitMs)
       const page = await apiRequest(this.#socket, 'GET /v1/logs', query, limit)
       for (const line of page.lines) this.lines.push({ ...line, node: this.node })
       this.#after = page.next
@@ -74,7 +74,7 @@ export class HostLogSource {
     }
   }
 
-  #query({ sinceMs, count }: LogStart, waitMs: number): ClientRequestOf<'GET /v1/logs'> {
+  #buildQuery({ sinceMs, count }: LogStart, waitMs: number): ClientRequestOf<'GET /v1/logs'> {
     const start = this.#after === undefined ? { since: sinceMs, last: count } : { after: this.#after }
     return { node: this.node, ...this.#filter, ...start, wait: waitMs }
   }

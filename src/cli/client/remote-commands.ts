@@ -24,8 +24,8 @@ import {
 import type { NewKey } from '../../cluster/api/index.ts'
 import { getApplicationPrefix, toFullName } from '../../cluster/tags/tags.ts'
 import { type Connection, Session } from '../../deploy/index.ts'
-import { type Remote, splitAtDashes } from '../options/command-spec.ts'
-import { interruptSignal, print, printMessage } from '../output/output.ts'
+import { type Remote, splitAtDoubleDash } from '../options/command-spec.ts'
+import { createInterruptSignal, print, printMessage } from '../output/output.ts'
 import {
   listOverrideFilesWithHosts,
   loadApplication,
@@ -93,7 +93,7 @@ export function buildRemoteArgs(
   )
     args.push(application.name)
   if (remote.takesPoolSecond) args[1] = resolvePoolName(others[0], application)
-  const { args: own, program } = splitAtDashes(command)
+  const { args: own, program } = splitAtDoubleDash(command)
   if (program !== undefined) args.splice(own.length, 0, '--')
   return [command.name(), ...flags, ...args]
 }
@@ -221,7 +221,7 @@ async function openDashboard(connection: Connection, command: readonly string[])
   printMessage(
     'The link can be used once and expires in 10 minutes. The dashboard is available until you press Ctrl-C here.',
   )
-  await once(interruptSignal(), 'abort')
+  await once(createInterruptSignal(), 'abort')
 }
 
 async function findFreeLocalPort(): Promise<number> {

@@ -1,7 +1,7 @@
 import { printable, sleep, systemClock } from '../../base/tools/index.ts'
 import { apiRequest } from '../../cluster/api/index.ts'
-import { createSocketAsk, isAgentUnavailable } from '../../replicas/rollout/client.ts'
-import { userName } from '../options/user-name.ts'
+import { createAskViaSocket, isAgentUnavailable } from '../../replicas/rollout/client.ts'
+import { getInvokingUserName } from '../options/user-name.ts'
 import { EXIT } from '../output/exit.ts'
 import { print, printMessage } from '../output/output.ts'
 
@@ -17,9 +17,9 @@ const UNRESPONSIVE_MS_MAX = 60_000
  */
 export async function runNow(socket: string, service: string): Promise<number> {
   const { node } = await apiRequest(socket, 'GET /internal/run-host', { service })
-  const ask = createSocketAsk(socket, node)
+  const ask = createAskViaSocket(socket, node)
   let { next: after } = await ask('GET /v1/logs', { service, last: 0 })
-  const { startMs } = await ask('POST /internal/run', { service, user: userName() })
+  const { startMs } = await ask('POST /internal/run', { service, user: getInvokingUserName() })
   printMessage(printable(`${service} is running on ${node}. Ctrl-C does not stop it`))
   for (let lastResponseMs = systemClock.nowMs(); ; ) {
     try {

@@ -33,7 +33,7 @@ interface ExcludedMember {
 export async function findServiceHosts(socket: string, service: string): Promise<ServiceHosts> {
   const { members } = await apiRequest(socket, 'GET /v1/members')
   const present = members.filter(({ status }) => status === 'alive' || status === 'failed')
-  const all = await Promise.all(present.map(member => askMember(socket, member, service)))
+  const all = await Promise.all(present.map(member => fetchMemberServiceState(socket, member, service)))
   const refused = await fetchRefusedMembersByPool(
     socket,
     all.flatMap(({ pools }) => pools),
@@ -74,7 +74,11 @@ export function listServiceInstances(
   return [...services, ...templates].filter(({ name }) => name === service)
 }
 
-async function askMember(socket: string, { name: node, status }: MemberReport, service: string) {
+async function fetchMemberServiceState(
+  socket: string,
+  { name: node, status }: MemberReport,
+  service: string,
+) {
   const { lines } = await apiRequest(socket, 'GET /internal/record', { member: node })
   const { record } = RecordCopy.EMPTY.with(lines)
   const local = record.replicas.get(service)

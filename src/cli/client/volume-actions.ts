@@ -18,7 +18,7 @@ import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
 import { toSnapshotId } from '../options/snapshot-id.ts'
 import { askForConfirmation } from '../output/confirmation.ts'
 import { formatSize } from '../output/data-text.ts'
-import { interruptSignal, printMessage, printMessageOrJson } from '../output/output.ts'
+import { createInterruptSignal, printMessage, printMessageOrJson } from '../output/output.ts'
 import { Terminal } from '../output/terminal.ts'
 import { deploy } from './deploy.ts'
 
@@ -53,7 +53,7 @@ export async function runVolumeAction(
       ? undefined
       : toHostLabel(destinations[0] ?? '')
   using terminal = new Terminal(application, {})
-  using data = await StoredData.connect(owner, destinations, terminal, interruptSignal())
+  using data = await StoredData.connect(owner, destinations, terminal, createInterruptSignal())
   if (action === 'export') {
     const exported = await data.export(volume, directory, { snapshot: snapshotId, host })
     terminal.say(`exported ${exported}`)
@@ -97,7 +97,7 @@ export async function deleteLocalVolume(typed: string, options: VolumesOptions):
   const place = createDataPlace(stateDir, application, dockerSocket)
   const context = {
     ip,
-    signal: interruptSignal(),
+    signal: createInterruptSignal(),
     onLine: (line: string) => printMessage(printable(line)),
   }
   await confirmAndDelete(`${volume} of ${application} on ${node}`, volume, options, request =>

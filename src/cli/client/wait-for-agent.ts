@@ -25,12 +25,12 @@ export async function waitForAgent(options: ApiOptions): Promise<boolean> {
   const ask = () =>
     apiRequest(resolveSocketPath(options), 'GET /v1/version').then(
       () => 'answers',
-      async (failure: unknown) => ((await isStarting(failure)) ? undefined : 'absent'),
+      async (failure: unknown) => ((await isAgentOrUnitStarting(failure)) ? undefined : 'absent'),
     )
   return (await poll(ask, { pauseMs: RETRY_MS, timeoutMs: WAIT_MS_MAX })) === 'answers'
 }
 
-async function isStarting(failure: unknown): Promise<boolean> {
+async function isAgentOrUnitStarting(failure: unknown): Promise<boolean> {
   if (isAgentStarting(failure)) return true
   if (!(failure instanceof AgentUnreachableError) || failure.isForbidden) return false
   return ['active', 'activating'].includes((await readUnitState('muster')) ?? '')

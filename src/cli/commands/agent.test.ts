@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { loadConfig } from '../../config/index.ts'
-import { startupFields } from './agent.ts'
+import { buildStartupLogFields } from './agent.ts'
 
 test("the agent's startup log line says where it listens and what it runs", () => {
   const flags = {
@@ -10,7 +10,7 @@ test("the agent's startup log line says where it listens and what it runs", () =
     'run-dir': ['/r'],
   }
   const config = loadConfig({ files: [], flags, env: {} })
-  expect(startupFields(config, 'web-1')).toEqual({
+  expect(buildStartupLogFields(config, 'web-1')).toEqual({
     node: 'web-1',
     gossip: '127.0.0.1:7001',
     rpc: '127.0.0.1:7002',
@@ -22,7 +22,7 @@ test("the agent's startup log line says where it listens and what it runs", () =
   })
   const service = { ...config.services[0], name: 'web' } as (typeof config.services)[number]
   expect(
-    startupFields({ ...config, services: [service, { ...service, name: 'db' }] }, 'web-1'),
+    buildStartupLogFields({ ...config, services: [service, { ...service, name: 'db' }] }, 'web-1'),
   ).toMatchObject({
     services: 'web,db',
   })

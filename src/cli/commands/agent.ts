@@ -5,7 +5,7 @@ import {
   facilityNumber,
   type ReleaseSets,
   loadConfig,
-  loadLastGood,
+  loadLastGoodConfig,
   SETTINGS,
   reloadWithReleaseSets,
 } from '../../config/index.ts'
@@ -22,11 +22,11 @@ import {
 } from '../../base/tools/index.ts'
 import { toShellExitCode } from '../output/exit.ts'
 import { createLog, type ProcessLog } from '../host/log.ts'
-import { extractMusterEnv } from '../host/muster-env.ts'
+import { removeMusterEnv } from '../host/muster-env.ts'
 import { prepareReadyNotification } from '../host/ready-notification.ts'
 import { Signals } from '../host/signals.ts'
 import { Syslog } from '../host/syslog.ts'
-import { type CommandSpec, option, splitAtDashes } from '../options/command-spec.ts'
+import { type CommandSpec, option, splitAtDoubleDash } from '../options/command-spec.ts'
 import { chooseFallbackDirs } from '../options/standard-dirs.ts'
 import { toInteger } from '../options/to-integer.ts'
 
@@ -77,7 +77,7 @@ For all settings and their environment variables, see docs/reference/configurati
     connection: 'none',
     printsJson: false,
     async run(options: { readonly notificationFd?: string }, _args, parsed) {
-      const { args, program = [] } = splitAtDashes(parsed)
+      const { args, program = [] } = splitAtDoubleDash(parsed)
       if (args[0] !== undefined)
         throw new UsageError(`unexpected argument "${printable(args[0])}"; write -- before a command`)
       const usesDefaultFile = files.length === 0 && !process.env['MUSTER_CONFIG_FILE']
@@ -104,7 +104,7 @@ For all settings and their environment variables, see docs/reference/configurati
 async function runAgent(
   input: ConfigInput & { readonly notificationFd?: number | undefined },
 ): Promise<number> {
-  const env = extractMusterEnv()
+  const env = removeMusterEnv()
   const { config, fileError } = readConfigOrLastGood({ ...input, env })
   const syslog = config.log.syslog
     ? new Syslog(facilityNumber(config.log.syslog_facility), { clock: systemClock })
@@ -136,18 +136,18 @@ async function runAgent(
   try {
     let agent = await startAgent(config, deps)
     handleUncaughtErrors(() => agent, log, syslog)
-    log.info(startupFields(config, agent.node), 'the agent is up')
-    signals.attach(agent, () => void reload(agent, log))
-    if (fileError !== undefined) await reload(agent, log) // `muster status` then shows the error
+    log.info(buildStartupLogFields(config, agent.node), 'the agent is up')
+    signals.attach(agent, () => void reloadConfig(agent, log))
+    if (fileError !== undefined) await reloadConfig(agent, log) // `muster status` then shows the error
     await notifyReady()
     await agent.ended
     while (agent.isRestarting) {
       signals.detach()
       const next = readConfigOrLastGood({ ...input, env })
       agent = await startAgent(next.config, deps)
-      log.info(startupFields(next.config, agent.node), 'the agent is up')
-      signals.attach(agent, () => void reload(agent, log))
-      if (next.fileError !== undefined) await reload(agent, log)
+      log.info(buildStartupLogFields(next.config, agent.node), 'the agent is up')
+      signals.attach(agent, () => void reloadConfig(agent, log))
+      if (next.fileError !== undefined) await reloadConfig(agent, log)
       await agent.ended
     }
     if (agent.failure !== undefined) signals.exitCode = toShellExitCode(agent.failure)
@@ -171,14 +171,14 @@ function readConfigOrLastGood(input: ConfigInput) {
   try {
     return { config: loadConfig(input) }
   } catch (fileError) {
-    const config = process.stderr.isTTY ? undefined : loadLastGood(input)
+    const config = process.stderr.isTTY ? undefined : loadLastGoodConfig(input)
     if (config === undefined) throw fileError
     return { config, fileError }
   }
 }
 
 /** Returns the fields of the log line `the agent is up`. */
-export function startupFields(
+export function buildStartupLogFields(
   { cluster, api, services, balancer, state_dir, files }: AgentConfig,
   node: string,
 ): Record<string, string> {
@@ -195,7 +195,7 @@ export function startupFields(
 }
 
 /** Reads the configuration again and applies it. If it is invalid, nothing changes. */
-async function reload(agent: Agent, log: ProcessLog): Promise<void> {
+async function reloadConfig(agent: Agent, log: ProcessLog): Promise<void> {
   log.info({}, 'reloading configuration')
   const readAndUpdateLog = () => {
     const config = agent.configuring.readFiles()

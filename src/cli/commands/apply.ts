@@ -1,7 +1,7 @@
 import { alertText, isFault, printable, UsageError } from '../../base/tools/index.ts'
 import { apiRequest, waitForCertificates } from '../../cluster/api/index.ts'
 import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
-import { userName } from '../options/user-name.ts'
+import { getInvokingUserName } from '../options/user-name.ts'
 import { EXIT } from '../output/exit.ts'
 import { printMessage } from '../output/output.ts'
 import { hasBalancer, printApplyResult } from '../output/plan-text.ts'
@@ -38,7 +38,7 @@ export async function runApply(options: ApplyOptions): Promise<void> {
     throw new UsageError(
       '--plan: the ID is empty. Pass the ID that muster plan printed, or omit --plan to apply the current plan',
     )
-  const query = { user: userName(), reload: options.reload, plan: options.plan }
+  const query = { user: getInvokingUserName(), reload: options.reload, plan: options.plan }
   const result = await apiRequest(resolveSocketPath(options), 'POST /v1/apply', query)
   printApplyResult(result, options)
   const { newInstances = [] } = result.plan
@@ -47,7 +47,7 @@ export async function runApply(options: ApplyOptions): Promise<void> {
     await waitForServicesAndReport({ ...options, output: 'text' }, newInstances)
   if (!hasBalancer(result.plan)) return
   if (result.plan.settings.some(({ path }) => SERVER_SOURCE_SETTING.test(path)))
-    await reportUnusableLists(options)
+    await reportUnusableServerLists(options)
   const hasCertificates = await waitForCertificates(resolveSocketPath(options), printMessage)
   // A missing certificate only fails the command if this change touched the certificate settings.
   // Otherwise, one failing domain would make every later change fail.
@@ -61,7 +61,7 @@ export async function runApply(options: ApplyOptions): Promise<void> {
  * Prints the alerts about server lists that a provider couldn't read or rejected. An affected pool
  * keeps its previous servers, so the applied change hasn't taken effect yet.
  */
-async function reportUnusableLists(options: ApplyOptions): Promise<void> {
+async function reportUnusableServerLists(options: ApplyOptions): Promise<void> {
   const { alerts = [] } = await apiRequest(resolveSocketPath(options), 'GET /v1/status')
   for (const alert of alerts.filter(({ code }) => code === 'server-list').filter(isFault)) {
     printMessage(printable(alertText(alert)))

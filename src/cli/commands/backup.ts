@@ -34,7 +34,7 @@ and the application has written no data outside its volumes.`,
             `there is nothing to take a snapshot of, because no running release of ${application} has a volume`,
           ],
     )
-    const report = await collectReports(socket, application, hosts, options.list === true)
+    const report = await collectSnapshotReports(socket, application, hosts, options.list === true)
     for (const problem of report.problems) problems.add(problem)
     const all = mergeCopies(report.places)
     const backups = all.filter(({ reason }) => reason === undefined)
@@ -58,7 +58,7 @@ and the application has written no data outside its volumes.`,
  * Collects the snapshot lists from all hosts. Unless `onlyLists` is true, it first has the hosts take
  * new snapshots, and then copy them to the backup hosts.
  */
-async function collectReports(
+async function collectSnapshotReports(
   socket: string,
   application: string,
   hosts: readonly Host[],

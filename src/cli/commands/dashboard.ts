@@ -10,7 +10,7 @@ import {
   printMessageOrJson,
 } from '../output/output.ts'
 import { formatTable } from '../output/table.ts'
-import { userName } from '../options/user-name.ts'
+import { getInvokingUserName } from '../options/user-name.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {
@@ -54,7 +54,10 @@ async function runDashboard(options: DashboardOptions): Promise<void> {
   if (list) return await listKeys(options)
   if (revoke !== undefined) return await revokeKeys(options, revoke)
   const role = metrics ? 'metrics' : traefik ? 'traefik' : view ? 'viewer' : 'operator'
-  const key = await apiRequest(resolveSocketPath(options), 'POST /v1/keys', { role, user: userName() })
+  const key = await apiRequest(resolveSocketPath(options), 'POST /v1/keys', {
+    role,
+    user: getInvokingUserName(),
+  })
   if (resolveOutputFormat(options) === 'json')
     return printJson(metrics || traefik ? key : { ...key, link: buildLoginLink(key) })
   if (traefik) return printTraefikConfig(key)
@@ -89,7 +92,7 @@ function describeLinkUsage({ role, origin, address, secret, ip, isInContainer }:
     origin === undefined
       ? 'To open it from another computer:'
       : 'To open it from another computer, bypassing HAProxy:',
-    shell`  ssh -N -L ${`${localPort}:${target}`} ${isInContainer ? 'HOST' : `${userName()}@${ip}`}`,
+    shell`  ssh -N -L ${`${localPort}:${target}`} ${isInContainer ? 'HOST' : `${getInvokingUserName()}@${ip}`}`,
     `  http://localhost:${localPort}/#code=${secret}`,
   ]
 }
@@ -147,7 +150,7 @@ function formatKeyRow({ id, user, role, untilMs, kind }: KeyReport): string[] {
 async function revokeKeys(options: DashboardOptions, which: string): Promise<void> {
   const response = await apiRequest(resolveSocketPath(options), 'DELETE /v1/keys', {
     which,
-    user: userName(),
+    user: getInvokingUserName(),
   })
   printMessageOrJson(
     options,

@@ -20,19 +20,19 @@ import { drainsText, joinNames, describeDrainProgress } from '../output/drain-te
 import {
   type DrainOutcome,
   drainExitCode,
-  drainRemainsText,
+  drainStaysActiveText,
   waitForDrain,
 } from '../client/drain-wait.ts'
 import { EXIT } from '../output/exit.ts'
 import {
   resolveOutputFormat,
-  interruptSignal,
+  createInterruptSignal,
   print,
   printJson,
   printMessageOrJson,
   printMessage,
 } from '../output/output.ts'
-import { userName } from '../options/user-name.ts'
+import { getInvokingUserName } from '../options/user-name.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {
@@ -85,7 +85,7 @@ export async function runDrain(options: DrainOptions, server: string | undefined
   const params = toReasonParams(options)
   if (options.undo === true) return await undoDrain(options, server)
   if (server === undefined || options.list === true) return await listDrains(options, server)
-  return await drain(options, server, params)
+  return await drainServer(options, server, params)
 }
 
 /** Throws a UsageError if two options contradict each other, or if a name is empty. */
@@ -110,7 +110,7 @@ async function listDrains(options: DrainOptions, server: string | undefined): Pr
 async function undoDrain(options: DrainOptions, server: string | undefined): Promise<void> {
   if (server === undefined)
     throw new UsageError('--undo needs a server; muster drain --list shows the drained ones')
-  const query = { ...toDrainTarget(options, server), user: userName() }
+  const query = { ...toDrainTarget(options, server), user: getInvokingUserName() }
   const result = await apiRequest(resolveSocketPath(options), 'DELETE /v1/drain', query)
   const notYet =
     result.silent.length === 0 ? '' : `, but not yet on ${joinNames(result.silent)} (no response)`
@@ -138,7 +138,7 @@ async function warnIfServerIsUnhealthy(options: DrainOptions, server: string): P
   if (fault !== undefined) printMessage(`but ${printable(fault)}`)
 }
 
-async function drain(options: DrainOptions, server: string, params: ReasonOptions) {
+async function drainServer(options: DrainOptions, server: string, params: ReasonOptions) {
   const format = resolveOutputFormat(options)
   const waitMs = parseDuration(options.timeout ?? TIMEOUT_DEFAULT)
   if (waitMs === undefined)
@@ -149,7 +149,7 @@ async function drain(options: DrainOptions, server: string, params: ReasonOption
     ...toDrainTarget(options, server),
     ...params,
     yes: options.yes,
-    user: userName(),
+    user: getInvokingUserName(),
     ...(options.wait && { wait: Math.floor(waitMs) }),
   }
   const firstReport = await apiRequest(resolveSocketPath(options), 'POST /v1/drain', query).catch(
@@ -159,7 +159,7 @@ async function drain(options: DrainOptions, server: string, params: ReasonOption
     },
   )
   const outcome: DrainOutcome = options.wait
-    ? await waitOrInterrupt(options, firstReport, waitMs)
+    ? await waitForDrainOrInterrupt(options, firstReport, waitMs)
     : { drain: firstReport }
   if (format === 'json') printJson(outcome.drain)
   if (format === 'text' || outcome.problem !== undefined)
@@ -183,8 +183,12 @@ async function assertNotStatic(options: DrainOptions, server: string): Promise<v
     )
 }
 
-async function waitOrInterrupt(options: DrainOptions, firstReport: DrainReport, waitMs: number) {
-  const signal = interruptSignal()
+async function waitForDrainOrInterrupt(
+  options: DrainOptions,
+  firstReport: DrainReport,
+  waitMs: number,
+) {
+  const signal = createInterruptSignal()
   const outcome = await waitForDrain(firstReport, {
     waitMs,
     signal,
@@ -207,7 +211,7 @@ function describeDrainOutcome({ drain, problem }: DrainOutcome, hasWaited: boole
   if (!hasWaited)
     return `${server} no longer receives new clients (${describeDrainProgress(drain)}); ${hint}`
   if (problem !== undefined)
-    return `${problem}; ${drainRemainsText(drain)}; the number of open requests is not known; ${hint}`
+    return `${problem}; ${drainStaysActiveText(drain)}; the number of open requests is not known; ${hint}`
   const balancers = joinNames(drain.balancers.map(({ name }) => name))
   if (drain.done && drain.addresses !== undefined)
     return `${server} is drained: it holds no virtual IP and has no connections left; ${hint}`

@@ -9,7 +9,7 @@ export const command: CommandSpec = {
   connection: 'rpc',
   async run(options: RpcOptions, [name = '', payload = '']) {
     const coalesce = false // otherwise a later event of the same name can replace this one
-    await withRpc(options, client => client.event(name, Buffer.from(payload), coalesce))
+    await withRpc(options, client => client.sendUserEvent(name, Buffer.from(payload), coalesce))
     printMessageOrJson(options, `The agent sent the event ${name}`, { event: name })
   },
 }

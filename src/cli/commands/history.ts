@@ -72,7 +72,7 @@ async function runHistory(subject: string | undefined, options: HistoryOptions):
   }
   const defaultCount = options.since === undefined ? RECORDS_DEFAULT : RECORDS_MAX
   const count = toInteger('number', options.number, 1, RECORDS_MAX) ?? defaultCount
-  const page = await readPages(resolveSocketPath(options), query, count)
+  const page = await readNewestRecords(resolveSocketPath(options), query, count)
   if (isJson) return printJson(page)
   if (page.problem !== undefined) printMessage(`warning: ${printable(page.problem)}`)
   if (page.damaged > 0) printMessage(`skipped ${page.damaged} damaged records`)
@@ -155,7 +155,7 @@ export function historyTable(records: readonly HistoryRecord[], nowMs: number): 
 }
 
 /** Reads the newest `count` records, page by page. */
-async function readPages(socket: string, query: HistoryRequest, count: number) {
+async function readNewestRecords(socket: string, query: HistoryRequest, count: number) {
   let records: readonly HistoryRecord[] = []
   let damaged = 0
   for (;;) {

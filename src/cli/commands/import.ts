@@ -326,7 +326,7 @@ function printClusterHint(
   const hasServices = imported.some(({ services }) => services !== undefined)
   if (!hasServices || balancer !== undefined) return
   const isAlone = cluster.join.length === 0
-  printMessage(isAlone ? joinHint(paths) : TEMPLATE_HINT)
+  printMessage(isAlone ? formatJoinClusterHint(paths) : TEMPLATE_HINT)
 }
 
 const TEMPLATE_HINT = `If a load balancer already lists this host in its template, first remove that line and run muster apply on the load balancer.
@@ -337,7 +337,7 @@ That way, no requests are lost while the old service stops.
  * Returns advice for a host that has services but doesn't join a cluster, which means that no load
  * balancer can find them.
  */
-function joinHint(paths: readonly string[]): string {
+function formatJoinClusterHint(paths: readonly string[]): string {
   return `No load balancer can find these services, because this host isn't set to join a cluster. To join one, import again with
 the address of a Muster host, a file containing its cluster key (shown by muster keys --list), and the name of the pool:
   ${shell`muster import ${paths} --force --join 10.0.0.1 --key-file cluster.key --pool web`}

@@ -1,4 +1,4 @@
-import { startUnit, UsageError } from '../../base/tools/index.ts'
+import { enableAndStartMusterUnit, UsageError } from '../../base/tools/index.ts'
 import {
   assertIsNewHost,
   CONFIG_FILE,
@@ -7,7 +7,7 @@ import {
   type InitOptions,
   buildJoinCommand,
   stopIdleHaproxy,
-  waitForStart,
+  waitForAgentStart,
 } from '../../init/index.ts'
 import { resolveSocketPath } from '../options/api-options.ts'
 import { KEY_FILE_OPTION, readKeyFileOption, type KeyOptions } from '../options/key-input.ts'
@@ -78,7 +78,7 @@ async function runInit(options: OutputOptions & KeyOptions & Partial<InitOptions
  * @returns false if systemd has no unit for the agent
  */
 async function startAgent(hasBalancer: boolean): Promise<boolean> {
-  if (!(await startUnit())) {
+  if (!(await enableAndStartMusterUnit())) {
     printMessage('this host has no systemd unit named muster. To start the agent: muster agent')
     return false
   }
@@ -86,7 +86,7 @@ async function startAgent(hasBalancer: boolean): Promise<boolean> {
     printMessage(
       'stopped and disabled haproxy.service, because it had no frontend and Muster runs its own HAProxy on load balancers',
     )
-  await waitForStart(resolveSocketPath({}), hasBalancer)
+  await waitForAgentStart(resolveSocketPath({}), hasBalancer)
   printMessage('the agent is up')
   return true
 }

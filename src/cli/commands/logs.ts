@@ -13,7 +13,7 @@ import { findReplica } from '../client/find-replica.ts'
 import { listAliveNodes, LogFollower } from '../client/log-follower.ts'
 import { LogPrinter, createLineFormatter } from '../client/log-printer.ts'
 import { type HostLine, mergeLinesByTime, HostLogSource } from '../client/log-source.ts'
-import { resolveOutputFormat, interruptSignal, printMessage } from '../output/output.ts'
+import { resolveOutputFormat, createInterruptSignal, printMessage } from '../output/output.ts'
 import { toInteger } from '../options/to-integer.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 
@@ -87,7 +87,7 @@ export async function runLogs(name: string | undefined, options: LogsOptions): P
   const grep = checkSearchText(options.grep)
   const sinceMs = since === undefined ? undefined : parseTime('--since', since, nowMs)
   const count = chooseLineCount(options)
-  const signal = interruptSignal()
+  const signal = createInterruptSignal()
   const socket = resolveSocketPath(options)
   const replica = await findReplica(socket, name)
   if (replica !== undefined && allHosts)

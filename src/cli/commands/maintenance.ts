@@ -2,7 +2,7 @@ import { apiRequest, findReasonProblem } from '../../cluster/api/index.ts'
 import { joinNames, printable, UsageError } from '../../base/tools/index.ts'
 import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
-import { userName } from '../options/user-name.ts'
+import { getInvokingUserName } from '../options/user-name.ts'
 import { EXIT } from '../output/exit.ts'
 import { resolveOutputFormat, print, printJson, printMessage } from '../output/output.ts'
 
@@ -36,7 +36,7 @@ async function runMaintenance(
   if (name === '') throw new UsageError('the service name is empty')
   const problem = state === 'off' && message ? 'can only be used with "on"' : findReasonProblem(message)
   if (problem !== undefined) throw new UsageError(`--message: ${problem}`)
-  const request = { isOn: state === 'on', name, message, user: userName() }
+  const request = { isOn: state === 'on', name, message, user: getInvokingUserName() }
   const result = await apiRequest(resolveSocketPath(options), 'POST /internal/maintenance', request)
   if (resolveOutputFormat(options) === 'json') printJson(result)
   else print(printable(`maintenance is ${state} for ${joinNames(result.pools)}`))

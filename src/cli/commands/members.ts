@@ -13,7 +13,7 @@ import {
 } from '../output/members-text.ts'
 import {
   resolveOutputFormat,
-  interruptSignal,
+  createInterruptSignal,
   parseFormat,
   print,
   printJson,
@@ -66,7 +66,7 @@ const CLEAR = '\u001b[H\u001b[J'
  * list is read again after each event.
  */
 async function watchMembers(options: MembersOptions, filter: MembersFilter): Promise<void> {
-  const signal = interruptSignal()
+  const signal = createInterruptSignal()
   const isJson = resolveOutputFormat(options) === 'json'
   const redrawsTable = !isJson && process.stdout.isTTY === true
   const printMembers = (members: readonly SerfMember[]) => {
@@ -75,7 +75,7 @@ async function watchMembers(options: MembersOptions, filter: MembersFilter): Pro
     print(redrawsTable ? `${CLEAR}${table}\n\nPress Ctrl-C to exit` : table)
   }
   await withRpc(options, async client => {
-    const events = await client.events(MEMBER_EVENTS, signal)
+    const events = await client.subscribeToEvents(MEMBER_EVENTS, signal)
     let members = await client.members(filter) // read after subscribing, so that no change is missed
     printMembers(members)
     for await (const _event of events) {

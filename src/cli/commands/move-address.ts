@@ -20,9 +20,14 @@ import { type MoveProgress, waitForMoves } from '../client/move-wait.ts'
 import { resolveHostName } from '../client/member-name.ts'
 import { type ApiOptions, toReasonParams, resolveSocketPath } from '../options/api-options.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
-import { userName } from '../options/user-name.ts'
+import { getInvokingUserName } from '../options/user-name.ts'
 import { EXIT } from '../output/exit.ts'
-import { resolveOutputFormat, interruptSignal, printJson, printMessage } from '../output/output.ts'
+import {
+  resolveOutputFormat,
+  createInterruptSignal,
+  printJson,
+  printMessage,
+} from '../output/output.ts'
 
 export const command: CommandSpec = {
   options: [
@@ -85,11 +90,11 @@ export async function runMove(options: MoveOptions, to: string | undefined): Pro
       to: target,
       yes: options.yes,
       reason,
-      user: userName(),
+      user: getInvokingUserName(),
     }
   })
   const say = (text: string) => resolveOutputFormat(options) === 'text' && printMessage(printable(text))
-  const signal = interruptSignal()
+  const signal = createInterruptSignal()
   // Do a dry run of every move first, so that no move begins if any of them would be refused.
   const runningMoves: AddressMoved[] = []
   for (const request of requests) {
@@ -199,7 +204,9 @@ function describeMove({ ip, from, to, left }: AddressMoved, isOneOfSeveral: bool
   return `${ip} moved from ${from} to ${to}; to move it back: ${back}`
 }
 
-function computeExitStatus(ends: readonly MoveProgress[], signal: AbortSignal): number {
-  if (ends.every(({ state }) => state === 'done')) return EXIT.ok
-  return signal.aborted || ends.some(({ state }) => state === 'returned') ? EXIT.failed : EXIT.timedOut
+function computeExitStatus(outcomes: readonly MoveProgress[], signal: AbortSignal): number {
+  if (outcomes.every(({ state }) => state === 'done')) return EXIT.ok
+  return signal.aborted || outcomes.some(({ state }) => state === 'returned')
+    ? EXIT.failed
+    : EXIT.timedOut
 }

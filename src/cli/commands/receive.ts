@@ -1,5 +1,5 @@
 import { UsageError } from '../../base/tools/index.ts'
-import { receive } from '../../deploy/host/index.ts'
+import { serveRequests } from '../../deploy/host/index.ts'
 import { APPLICATION_NAME } from '../../replicas/applications/schema.ts'
 import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
 import type { CommandSpec } from '../options/command-spec.ts'
@@ -12,10 +12,10 @@ export const command: CommandSpec = {
   examples: ['muster receive shop'],
   connection: 'none',
   printsJson: false,
-  run,
+  run: runReceive,
 }
 
-async function run(options: ApiOptions, [application = '']: readonly string[]): Promise<void> {
+async function runReceive(options: ApiOptions, [application = '']: readonly string[]): Promise<void> {
   if (!APPLICATION_NAME.test(application))
     throw new UsageError('this command is for internal use by "muster deploy"')
   process.umask(0o022)
@@ -23,7 +23,7 @@ async function run(options: ApiOptions, [application = '']: readonly string[]): 
   // is lost.
   process.stdout.removeAllListeners('error').on('error', () => undefined)
   const { stdin: input, stdout: output } = process
-  await receive({
+  await serveRequests({
     application,
     socket: resolveSocketPath(options),
     input,

@@ -8,17 +8,17 @@ import {
   systemClock,
   UsageError,
 } from '../../base/tools/index.ts'
-import { createSocketAsk, waitForRollout } from '../../replicas/rollout/client.ts'
+import { createAskViaSocket, waitForRollout } from '../../replicas/rollout/client.ts'
 import { findReplica } from '../client/find-replica.ts'
 import { findServiceHosts, listServiceInstances } from '../client/service-hosts.ts'
 import { resolveHostName } from '../client/member-name.ts'
 import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
-import { userName } from '../options/user-name.ts'
+import { getInvokingUserName } from '../options/user-name.ts'
 import { describeRestartOutcome, formatStopFirstWarning } from '../output/deploy-text.ts'
 import { EXIT } from '../output/exit.ts'
 import {
   resolveOutputFormat,
-  interruptSignal,
+  createInterruptSignal,
   printJson,
   printMessage,
   printMessageOrJson,
@@ -96,7 +96,7 @@ export async function runRestart(options: RestartOptions, service: string): Prom
     return printMessageOrJson(options, `${printable(service)} is restarting`, { service })
   const outcomes = await waitForServicesAndReport(options, [service], node)
   if (outcomes.some(hasNoReplica)) printMessage(`nothing was restarted. ${OTHER_HOSTS_HINT}`)
-  if (areReady(outcomes)) return
+  if (areAllRestartsDone(outcomes)) return
   const pools = (status === undefined ? [] : listServiceInstances(status, service)).flatMap(
     ({ pool }) => pool ?? [],
   )
@@ -112,14 +112,14 @@ export async function waitForServicesAndReport(
   services: readonly string[],
   node?: string,
 ): Promise<readonly RolloutOutcome[]> {
-  const signal = interruptSignal()
+  const signal = createInterruptSignal()
   const outcomes: RolloutOutcome[] = []
   for (const service of services)
     if (!signal.aborted) outcomes.push(await waitForService(options, service, node, signal))
   if (resolveOutputFormat(options) === 'json') printJson({ services: outcomes })
   if (signal.aborted)
     printMessage('interrupted, but the restart continues. To check its progress: muster status')
-  if (!areReady(outcomes)) process.exitCode = EXIT.failed
+  if (!areAllRestartsDone(outcomes)) process.exitCode = EXIT.failed
   return outcomes
 }
 
@@ -138,10 +138,10 @@ async function restartAllHosts(options: RestartOptions, service: string): Promis
   if (nodes.length === 0)
     throw new NotFoundError(printable(`could not find a host with a service named ${service}`))
   printMessage(printable(`restarting ${service} on ${joinNames(nodes)}`))
-  const signal = interruptSignal()
+  const signal = createInterruptSignal()
   const hosts: (RolloutOutcome & { readonly node: string })[] = []
   for (const node of nodes)
-    if (areReady(hosts) && !signal.aborted)
+    if (areAllRestartsDone(hosts) && !signal.aborted)
       hosts.push({ node, ...(await restartHost(options, service, node, signal)) })
   const missed = leftOut.flatMap(({ node, isMissed }) => (isMissed ? node : []))
   const notRestarted = [...nodes.slice(hosts.length), ...missed]
@@ -177,7 +177,11 @@ async function restartHost(
 }
 
 async function beginRestart(socket: string, service: string, node: string | undefined): Promise<void> {
-  const begun = await apiRequest(socket, 'POST /v1/restart', { node, service, user: userName() })
+  const begun = await apiRequest(socket, 'POST /v1/restart', {
+    node,
+    service,
+    user: getInvokingUserName(),
+  })
   if (begun.stopsFirst === true) printMessage(formatStopFirstWarning(node ?? service))
 }
 
@@ -188,7 +192,11 @@ async function waitForService(
   signal: AbortSignal,
 ): Promise<RolloutOutcome> {
   const name = printable(node ?? service)
-  const target = { ask: createSocketAsk(resolveSocketPath(options), node), clock: systemClock, service }
+  const target = {
+    ask: createAskViaSocket(resolveSocketPath(options), node),
+    clock: systemClock,
+    service,
+  }
   const outcome = await waitForRollout(target, signal, sentence =>
     printMessage(`${name}: ${printable(sentence)}`),
   )
@@ -201,6 +209,6 @@ function hasNoReplica({ why }: RolloutOutcome): boolean {
   return why.code === 'rollout-no-replica'
 }
 
-function areReady(outcomes: readonly RolloutOutcome[]): boolean {
+function areAllRestartsDone(outcomes: readonly RolloutOutcome[]): boolean {
   return outcomes.every(({ state }) => state === 'done')
 }

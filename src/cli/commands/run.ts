@@ -12,7 +12,7 @@ import {
 } from '../../host/supervisor/index.ts'
 import { runNow } from '../client/run-now.ts'
 import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
-import { type CommandSpec, splitAtDashes } from '../options/command-spec.ts'
+import { type CommandSpec, splitAtDoubleDash } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {
   options: [],
@@ -29,14 +29,14 @@ export const command: CommandSpec = {
   remote: { takesService: true, needsServiceHost: true, changes: () => 'service' },
   printsJson: false,
   async run(options: ApiOptions, _args, parsed) {
-    const { args, program } = splitAtDashes(parsed)
+    const { args, program } = splitAtDoubleDash(parsed)
     const [service] = args
     if (service === undefined || args.length > 1 || program?.length === 0)
       throw new UsageError(
         'name the service, followed by -- and the command, as in: muster run web -- ls -l',
       )
     process.exitCode = await (program
-      ? runHere(service, program, options)
+      ? runProgramLocally(service, program, options)
       : runNow(resolveSocketPath(options), service))
   },
 }
@@ -55,7 +55,7 @@ interface Invocation {
   readonly killScope?: () => void
 }
 
-async function runHere(
+async function runProgramLocally(
   service: string,
   program: readonly string[],
   options: ApiOptions,

@@ -3,11 +3,11 @@ import { parseDuration, printable, shell, UsageError } from '../../base/tools/in
 import { type ScaleWaitOutcome, waitForReplicaCount } from '../client/scale-wait.ts'
 import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
-import { userName } from '../options/user-name.ts'
+import { getInvokingUserName } from '../options/user-name.ts'
 import { EXIT } from '../output/exit.ts'
 import {
   resolveOutputFormat,
-  interruptSignal,
+  createInterruptSignal,
   print,
   printJson,
   printMessage,
@@ -102,7 +102,7 @@ async function changeScale(
   const problem = findReasonProblem(reason)
   if (problem !== undefined) throw new UsageError(`--reason: ${problem}`)
   const socket = resolveSocketPath(options)
-  const request = { service, reason, user: userName() }
+  const request = { service, reason, user: getInvokingUserName() }
   const goal = await (number === undefined
     ? apiRequest(socket, 'DELETE /v1/scale', request)
     : apiRequest(socket, 'POST /v1/scale', { ...request, number, force }))
@@ -110,7 +110,7 @@ async function changeScale(
     socket,
     goal,
     options.wait ? waitMs : 0,
-    interruptSignal(),
+    createInterruptSignal(),
   )
   if (resolveOutputFormat(options) === 'json') printJson({ scale: state === undefined ? [] : [state] })
   else if (state !== undefined) print(scaleTextWithAlerts(state))

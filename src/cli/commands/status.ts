@@ -15,7 +15,7 @@ import {
   printableLines,
   shell,
 } from '../../base/tools/index.ts'
-import { addressBalancerText, addressRole } from '../../balancer/vip/sentences.ts'
+import { describeBalancerState, chooseDisplayedRole } from '../../balancer/vip/sentences.ts'
 import { isBalancer } from '../../cluster/tags/tags.ts'
 import { releaseNameOf } from '../../replicas/applications/schema.ts'
 import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
@@ -191,8 +191,8 @@ function addressTable(addresses: readonly AddressReport[]): string {
     ...address.balancers.map(balancer => [
       address.ip,
       balancer.name,
-      addressRole(address, balancer),
-      addressBalancerText(address, balancer),
+      chooseDisplayedRole(address, balancer),
+      describeBalancerState(address, balancer),
     ]),
   ])
   return formatTable([['VIRTUAL IP', 'BALANCER', 'ROLE', 'STATE'], ...rows])

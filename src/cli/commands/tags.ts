@@ -1,5 +1,5 @@
 import { printable } from '../../base/tools/index.ts'
-import { readableTags } from '../../cluster/tags/tags.ts'
+import { withoutInternalTags } from '../../cluster/tags/tags.ts'
 import { type RpcOptions, withRpc } from '../client/rpc.ts'
 import { type CommandSpec, listOption } from '../options/command-spec.ts'
 import { parseTags } from '../options/tag-options.ts'
@@ -25,9 +25,10 @@ interface TagsOptions extends RpcOptions {
 async function runTags(options: TagsOptions): Promise<void> {
   const changed = parseTags(options.set ?? [])
   const tags = await withRpc(options, async client => {
-    if ((options.set ?? options.delete) !== undefined) await client.tags(changed, options.delete)
+    if ((options.set ?? options.delete) !== undefined) await client.updateTags(changed, options.delete)
     return sortedRecord((await client.stats())['tags'] ?? {})
   })
   if (resolveOutputFormat(options) === 'json') return printJson({ tags })
-  for (const [key, value] of Object.entries(readableTags(tags))) print(printable(`${key}=${value}`))
+  for (const [key, value] of Object.entries(withoutInternalTags(tags)))
+    print(printable(`${key}=${value}`))
 }

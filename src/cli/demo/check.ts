@@ -60,7 +60,7 @@ function createActs(deps: { sandbox: Sandbox; load: Load; clock: Clock }, option
     const startedAtMs = clock.nowMs()
     const server = await sandbox.addServer()
     fourth ??= server
-    await load.untilServed(server.name, signal)
+    await load.waitForResponseFrom(server.name, signal)
     return clock.nowMs() - startedAtMs
   }
   const stop = (server: SandboxServer) => async (signal: AbortSignal) => {
@@ -78,15 +78,15 @@ function createActs(deps: { sandbox: Sandbox; load: Load; clock: Clock }, option
     {
       name: `SIGKILL to the process of ${third.name}`,
       kill: true,
-      perform: signal => killWeb(deps, third, signal),
+      perform: signal => measureWebProcessRecovery(deps, third, signal),
     },
     {
       name: "SIGKILL to web-4's agent and process",
       kill: true,
       perform: async signal => {
         if (fourth === undefined) throw new Error('it was never added')
-        await duringKill(load, () => sandbox.killServer(fourth as SandboxServer))
-        return load.untilNotServed(fourth.name, {}, signal)
+        await runAndRecordKill(load, () => sandbox.killServer(fourth as SandboxServer))
+        return load.waitUntilServerQuiet(fourth.name, {}, signal)
       },
     },
     {
@@ -107,7 +107,7 @@ async function measureServerStop(
   signal: AbortSignal,
 ): Promise<number> {
   const stopped = sandbox.stopServer(server)
-  const followedMs = await load.untilNotServed(server.name, {}, signal)
+  const followedMs = await load.waitUntilServerQuiet(server.name, {}, signal)
   await Promise.race([stopped, rejectOnAbort(signal)])
   return followedMs
 }
@@ -128,30 +128,30 @@ function rejectOnAbort(signal: AbortSignal): Promise<never> {
  * Runs `kill`, and tells the load generator when the kill begins and ends, even if it fails. POSTs that
  * are in flight during that time may have an unknown outcome.
  */
-async function duringKill<T>(load: Load, kill: () => Promise<T>): Promise<T> {
-  load.killBegins()
+async function runAndRecordKill<T>(load: Load, kill: () => Promise<T>): Promise<T> {
+  load.recordKillStart()
   try {
     return await kill()
   } finally {
-    load.killEnds()
+    load.recordKillEnd()
   }
 }
 
 /** Kills a server's web process, and measures the time until its replacement serves requests. */
-async function killWeb(
+async function measureWebProcessRecovery(
   deps: { sandbox: Sandbox; load: Load; clock: Clock },
   server: SandboxServer,
   signal: AbortSignal,
 ): Promise<number> {
   const { sandbox, load, clock } = deps
   const startedAtMs = clock.nowMs()
-  const killed = await duringKill(load, () => sandbox.killWeb(server))
+  const killed = await runAndRecordKill(load, () => sandbox.killWeb(server))
   let now: ProcessIdentity | undefined
   do {
     await sleep(clock, POLL_MS, signal)
     now = await sandbox.findWebProcess(server)
   } while (now === undefined || now.pid === killed.pid)
-  await load.untilServed(server.name, signal)
+  await load.waitForResponseFrom(server.name, signal)
   return clock.nowMs() - startedAtMs
 }
 

@@ -5,7 +5,7 @@
  */
 import { systemClock } from '../../base/tools/index.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
-import { GUARD_FLAG, runGuard } from '../../sandbox/index.ts'
+import { GUARD_FLAG, runCleanupGuard } from '../../sandbox/index.ts'
 import { parseDemoOptions, type TypedOptions } from './options.ts'
 
 export const command: CommandSpec = {
@@ -35,7 +35,8 @@ before its verdict.`,
   connection: 'none',
   async run(typed: TypedOptions & { readonly guard?: readonly string[] }) {
     const [run, directory] = typed.guard ?? []
-    if (run !== undefined && directory !== undefined) return await runGuard(run, directory, systemClock)
+    if (run !== undefined && directory !== undefined)
+      return await runCleanupGuard(run, directory, systemClock)
     const options = parseDemoOptions(typed)
     process.exitCode = await (await import('./run.ts')).runDemo(options)
   },

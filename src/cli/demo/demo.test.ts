@@ -11,9 +11,9 @@ const asked = { template: 'slots', ranForMs: 1000, rateMin: 2 } as const
 
 function run(outcomeAtKill: typeof good | typeof lost) {
   const ledger = new RequestLog('r')
-  ledger.finish(ledger.start('post', 0), good, 1)
+  ledger.recordOutcome(ledger.recordSent('post', 0), good, 1)
   ledger.beginAct('kill web-1')
-  ledger.finish(ledger.start('close', 0), outcomeAtKill, 1)
+  ledger.recordOutcome(ledger.recordSent('close', 0), outcomeAtKill, 1)
   return ledger.stats(1)
 }
 

@@ -11,7 +11,7 @@ const CLEAR_SCREEN = '\u001b[H\u001b[J'
  * Shows which servers are responding, until the user quits. In a terminal, it also handles key presses.
  * Without a terminal, it prints a summary line every 10 s.
  */
-export async function watchLive(
+export async function showLiveView(
   deps: { sandbox: Sandbox; load: Load; clock: Clock; banner: string },
   signal: AbortSignal,
 ): Promise<void> {
@@ -67,7 +67,9 @@ async function performKeyAction(
   if (key === 'a') {
     say('adding a server …')
     const { name } = await sandbox.addServer()
-    const followedMs = await withDeadline(clock, 20_000, quit, signal => load.untilServed(name, signal))
+    const followedMs = await withDeadline(clock, 20_000, quit, signal =>
+      load.waitForResponseFrom(name, signal),
+    )
     return `${name} served its first request ${followedMs.toFixed(0)} ms after it started`
   }
   const server = sandbox.servers.at(key === 's' ? 0 : -1)
@@ -77,11 +79,11 @@ async function performKeyAction(
     await sandbox.stopServer(server)
     return `${server.name} drained, left the cluster and stopped`
   }
-  load.killBegins()
+  load.recordKillStart()
   try {
     await sandbox.killWeb(server)
   } finally {
-    load.killEnds()
+    load.recordKillEnd()
   }
   return `the process of ${server.name} was killed; its agent will restart it`
 }

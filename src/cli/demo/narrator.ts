@@ -24,7 +24,7 @@ export class Narrator {
   }
 
   /** Resets the displayed time to 0:00. Records from before this moment won't be printed. */
-  begin(): void {
+  resetElapsedTime(): void {
     this.#beganAtMs = Date.now()
     this.skipEarlierRecords()
   }

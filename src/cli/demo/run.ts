@@ -4,7 +4,7 @@ import { type Load, startLoad } from '../../load/index.ts'
 import { describeFailure } from '../prove/report.ts'
 import { buildActsJson, formatActTable, listCheckFailures } from './act-table.ts'
 import { performActs } from './check.ts'
-import { watchLive } from './live.ts'
+import { showLiveView } from './live.ts'
 import { CHECK_RATE_MIN, type DemoOptions } from './options.ts'
 import { runDemoStory } from './story.ts'
 import { EXIT } from '../output/exit.ts'
@@ -26,7 +26,7 @@ export async function runDemo(options: DemoOptions): Promise<number> {
   const signals = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
   for (const name of signals) process.on(name, onSignal)
   try {
-    return await demonstrate(options, interrupted.signal)
+    return await runDemoInSandbox(options, interrupted.signal)
   } catch (failure) {
     if (!interrupted.signal.aborted) throw failure
     return 130
@@ -35,7 +35,7 @@ export async function runDemo(options: DemoOptions): Promise<number> {
   }
 }
 
-async function demonstrate(options: DemoOptions, signal: AbortSignal): Promise<number> {
+async function runDemoInSandbox(options: DemoOptions, signal: AbortSignal): Promise<number> {
   await using scope = new Scope()
   if (!options.check && !options.keys)
     return await runDemoStory({ scope, clock, random: systemRandom }, signal)
@@ -60,7 +60,7 @@ async function demonstrate(options: DemoOptions, signal: AbortSignal): Promise<n
     ),
   )
   if (options.check) return await runCheck(sandbox, load, options, signal)
-  await watchLive({ sandbox, load, clock, banner }, signal)
+  await showLiveView({ sandbox, load, clock, banner }, signal)
   return EXIT.ok
 }
 

@@ -4,7 +4,7 @@
  */
 import { apiRequest, type ScaleReport } from '../../cluster/api/index.ts'
 import { buildLoginLink } from '../commands/dashboard.ts'
-import { userName } from '../options/user-name.ts'
+import { getInvokingUserName } from '../options/user-name.ts'
 import { type Sandbox, type SandboxAgent, WORKERS_APP } from '../../sandbox/index.ts'
 
 export const HOSTS = 3
@@ -47,7 +47,7 @@ export class StoryCluster {
    * @throws if the load balancer's agent isn't responding
    */
   async dashboardLink(): Promise<string> {
-    const order = { role: 'operator', user: userName() } as const
+    const order = { role: 'operator', user: getInvokingUserName() } as const
     return buildLoginLink(await apiRequest(this.balancer.socket, 'POST /v1/keys', order))
   }
 
@@ -55,7 +55,7 @@ export class StoryCluster {
    * Reads the current state of the replicas from the load balancer. Returns undefined until a host has
    * joined.
    */
-  async replicas(): Promise<Replicas | undefined> {
+  async fetchReplicas(): Promise<Replicas | undefined> {
     const status = await this.balancer.status()
     const [report] = status.scale ?? []
     const servers = status.balancer?.pools[0]?.servers ?? []
@@ -74,7 +74,7 @@ export class StoryCluster {
   }
 
   /** Kills the agent and all replicas of a host. Resolves when they are gone. */
-  async kill(host: SandboxAgent): Promise<void> {
+  async killHost(host: SandboxAgent): Promise<void> {
     this.hosts = this.hosts.filter(other => other !== host)
     await this.#sandbox.killHost(host)
   }

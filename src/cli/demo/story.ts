@@ -23,7 +23,7 @@ import {
   type SandboxAgent,
   withDeadline,
 } from '../../sandbox/index.ts'
-import { findObjections, type Load, type LoadStats, startLoad } from '../../load/index.ts'
+import { listFailureReasons, type Load, type LoadStats, startLoad } from '../../load/index.ts'
 import { describeFailure } from '../prove/report.ts'
 import { type HistoryKinds, Narrator } from './narrator.ts'
 import { HOSTS, type Replicas, SCALE, StoryCluster } from './story-cluster.ts'
@@ -92,7 +92,7 @@ class Story {
     const objections: string[] = []
     let load: Load | undefined
     try {
-      load = await this.#begin()
+      load = await this.#introduceAndStartLoad()
       await this.#raiseTraffic(load)
       await this.#killHost(load)
       await this.#lowerTraffic(load)
@@ -107,7 +107,7 @@ class Story {
       load.reconcile(this.#sandbox.readExecutedIds())
       const stats = load.stats()
       this.#sayResult(stats)
-      objections.push(...findObjections(stats))
+      objections.push(...listFailureReasons(stats))
     }
     for (const objection of objections) printMessage(`failed: ${objection}`)
     return objections.length === 0
@@ -164,7 +164,7 @@ The demo passed. It keeps running with ${CALM_PER_SECOND} GET requests/s until y
       if (failure.countedAs === 'lost') printMessage(describeFailure(failure))
   }
 
-  async #begin(): Promise<Load> {
+  async #introduceAndStartLoad(): Promise<Load> {
     const { site } = this.#sandbox
     const link = await this.#poll('the load balancer did not start', () =>
       this.#cluster.dashboardLink().catch(() => undefined),
@@ -176,12 +176,12 @@ The demo passed. It keeps running with ${CALM_PER_SECOND} GET requests/s until y
       `A load balancer and ${HOSTS} hosts are running on this machine. The service "web" has scale: { ${settings.join(', ')} }\n`,
     )
     await this.#poll('the first replicas did not start', async () => {
-      const replicas = await this.#cluster.replicas()
+      const replicas = await this.#cluster.fetchReplicas()
       return replicas?.report.hosts.length === HOSTS && hasDesiredReplicasInRotation(replicas)
         ? replicas
         : undefined
     })
-    this.#narrator.begin()
+    this.#narrator.resetElapsedTime()
     const config = {
       url: `${site}work`,
       ratePerSecond: CALM_PER_SECOND,
@@ -217,8 +217,8 @@ The demo passed. It keeps running with ${CALM_PER_SECOND} GET requests/s until y
     this.#say(`Killing ${victim.name}: its agent and ${formatCount(fullest.serving, 'replica')}.`)
     const killedAtMs = clock.nowMs()
     load.beginAct('the host failure')
-    load.killBegins()
-    await this.#cluster.kill(victim).finally(() => load.killEnds())
+    load.recordKillStart()
+    await this.#cluster.killHost(victim).finally(() => load.recordKillEnd())
     const { inRotation } = await this.#waitForReplicas(
       `the replicas of ${victim.name} were not replaced`,
       ({ inRotation }) => !inRotation.some(address => address.startsWith(`${victim.ip}:`)),
@@ -260,7 +260,7 @@ The demo passed. It keeps running with ${CALM_PER_SECOND} GET requests/s until y
     condition: (replicas: Replicas) => boolean,
   ): Promise<Replicas> {
     return this.#poll(failureMessage, async () => {
-      const replicas = await this.#cluster.replicas()
+      const replicas = await this.#cluster.fetchReplicas()
       await this.#printNewEvents()
       return replicas !== undefined && hasDesiredReplicasInRotation(replicas) && condition(replicas)
         ? replicas

@@ -13,10 +13,10 @@ import { type ImportHost, ImportError, type SourceFile } from '../../operator/im
 
 export const thisHost: ImportHost = {
   name: hostname(),
-  readFile: path => unlessMissing(path, () => readText(path)),
-  listDirectory: path => unlessMissing(path, () => readdirSync(path)),
+  readFile: path => readIfExists(path, () => readText(path)),
+  listDirectory: path => readIfExists(path, () => readdirSync(path)),
   findAccount,
-  listWriters,
+  listWriters: listNonRootWriters,
 }
 
 /**
@@ -29,7 +29,7 @@ export function readSourceFile(path: string): SourceFile {
   return { path, text }
 }
 
-function listWriters(path: string): (string | undefined)[] {
+function listNonRootWriters(path: string): (string | undefined)[] {
   const entries = isRoot() ? listNonRootWritableEntries(path).toReversed() : []
   // Write access for the owner's primary group doesn't count as an additional writer, because many
   // systems use the umask 002.
@@ -56,7 +56,7 @@ function readText(path: string): string {
  * Calls `read`, and returns undefined if the path doesn't exist. Any other error is thrown, so that an
  * unreadable file isn't mistaken for a missing file.
  */
-function unlessMissing<T>(path: string, read: () => T): T | undefined {
+function readIfExists<T>(path: string, read: () => T): T | undefined {
   try {
     return read()
   } catch (cause) {

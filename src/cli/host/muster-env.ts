@@ -9,7 +9,7 @@ const INHERITED = ['MUSTER_API_SOCKET', 'MUSTER_RUN_DIR', 'MUSTER_CONFIG_FILE']
  * inherit them. Some of these settings are secret keys.
  * @returns a copy of the environment as it was before the removal
  */
-export function extractMusterEnv(): NodeJS.ProcessEnv {
+export function removeMusterEnv(): NodeJS.ProcessEnv {
   const all = { ...process.env }
   const isOwn = (name: string) => name.startsWith('MUSTER_') || name === 'SERF_RPC_AUTH'
   for (const name of Object.keys(all))

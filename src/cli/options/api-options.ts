@@ -1,7 +1,7 @@
 import { UsageError } from '../../base/tools/index.ts'
 import { findReasonProblem } from '../../cluster/api/index.ts'
 import type { OutputOptions } from '../output/output.ts'
-import { defaultSocket } from './standard-dirs.ts'
+import { findDefaultSocket } from './standard-dirs.ts'
 
 /** The options of the commands that use the agent's HTTP API. */
 export interface ApiOptions extends OutputOptions {
@@ -10,7 +10,7 @@ export interface ApiOptions extends OutputOptions {
 
 /** Returns the path of the agent's socket, which is the value of `--socket` or the default path. */
 export function resolveSocketPath(options: ApiOptions): string {
-  return options.socket ?? defaultSocket(process.env)
+  return options.socket ?? findDefaultSocket(process.env)
 }
 
 export interface ReasonOptions {

@@ -37,7 +37,7 @@ export function normalizeLongOptions(args: readonly string[]): string[] {
  * print the general help.
  * @throws UsageError if there is no such command
  */
-export function checkCommand(args: readonly string[], commands: readonly string[]): void {
+export function assertCommandExists(args: readonly string[], commands: readonly string[]): void {
   const name = args[0] === 'help' ? args[1] : args[0]
   if (name === undefined || name.startsWith('-') || name === 'help' || commands.includes(name)) return
   const similar = findClosestMatch(name, commands)

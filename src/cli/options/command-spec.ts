@@ -102,7 +102,7 @@ export function listOption(flags: string, description: string): Option {
  * @returns the command's own `args`, and the `program` to run, which consists of the arguments after
  *   `--` and is undefined if there is no `--`
  */
-export function splitAtDashes({ args, parent }: Command) {
+export function splitAtDoubleDash({ args, parent }: Command) {
   const typed = parent?.args ?? []
   const program = typed.includes('--') ? typed.slice(typed.indexOf('--') + 1) : undefined
   return { args: args.slice(0, args.length - (program?.length ?? 0)), program }

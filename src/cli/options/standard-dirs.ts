@@ -25,8 +25,8 @@ export function chooseFallbackDirs(): Dirs | undefined {
  * Returns the value of `MUSTER_API_SOCKET`, or the path of the socket in the run directory if that
  * variable is unset or empty.
  */
-export function defaultSocket(env: Readonly<Record<string, string | undefined>>): string {
-  return env['MUSTER_API_SOCKET'] || `${env['MUSTER_RUN_DIR'] || defaultRunDir()}/agent.sock`
+export function findDefaultSocket(env: Readonly<Record<string, string | undefined>>): string {
+  return env['MUSTER_API_SOCKET'] || `${env['MUSTER_RUN_DIR'] || findDefaultRunDir()}/agent.sock`
 }
 
 /**
@@ -35,7 +35,7 @@ export function defaultSocket(env: Readonly<Record<string, string | undefined>>)
  *   returned if it contains a socket and `standard` doesn't. It must also belong to the current user,
  *   because anyone could have created it.
  */
-export function defaultRunDir(standard = '/run/muster', fallback = FALLBACK_RUN_DIR): string {
+export function findDefaultRunDir(standard = '/run/muster', fallback = FALLBACK_RUN_DIR): string {
   const isOwn = lstatSync(fallback, { throwIfNoEntry: false })?.uid === process.getuid?.()
   const hasSocket = (directory: string) => existsSync(`${directory}/agent.sock`)
   return isOwn && hasSocket(fallback) && !hasSocket(standard) ? fallback : standard

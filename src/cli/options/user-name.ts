@@ -4,7 +4,7 @@ import { userInfo } from 'node:os'
  * Returns the name of the user who runs this command, for the event log. Under `sudo`, returns the user
  * who called `sudo`.
  */
-export function userName(): string {
+export function getInvokingUserName(): string {
   try {
     return process.env['SUDO_USER'] || userInfo().username
   } catch {

@@ -71,7 +71,7 @@ export function errorText(thrown: unknown): string {
 }
 
 /** Prints an error with its secrets hidden, and sets the exit code. The process keeps running. */
-export function fail(thrown: unknown): void {
+export function reportCommandFailure(thrown: unknown): void {
   process.stderr.write(`muster: ${printableLines(hideSecrets(errorText(thrown)))}\n`)
   process.exitCode = chooseExitCode(thrown)
 }

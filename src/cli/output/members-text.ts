@@ -1,5 +1,5 @@
 import { formatAddress, printable } from '../../base/tools/index.ts'
-import { readableTags } from '../../cluster/tags/tags.ts'
+import { withoutInternalTags } from '../../cluster/tags/tags.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 import { usesColor } from './output.ts'
 import { sortedRecord } from './sorted.ts'
@@ -10,13 +10,13 @@ import { formatTable } from './table.ts'
  */
 export function membersText(members: readonly SerfMember[], isDetailed: boolean): string {
   const rows = [...members].sort(byName).map(member => {
-    const row = memberCells({ ...member, tags: readableTags(member.tags) }, isDetailed)
+    const row = memberCells({ ...member, tags: withoutInternalTags(member.tags) }, isDetailed)
     // A member that keeps failing (`flaps`) is still treated as `failed` for a while after it comes
     // back.
     const held = member.isHeld === true ? ', held back' : ''
     return isDetailed && member.flaps !== undefined ? [...row, `Flaps: ${member.flaps}${held}`] : row
   })
-  return formatTable(rows, usesColor() ? paintStatus : undefined).trim()
+  return formatTable(rows, usesColor() ? colorStatusCell : undefined).trim()
 }
 
 /** Returns the cells of a member's row, as in the table of `serf members`. */
@@ -38,7 +38,7 @@ const STATUS_COLUMN = 2
 /** The ANSI codes for green, yellow, faint and red. */
 const COLORS: Readonly<Record<string, number>> = { alive: 32, leaving: 33, left: 2, failed: 31 }
 
-function paintStatus(cell: string, column: number): string {
+function colorStatusCell(cell: string, column: number): string {
   const color = column === STATUS_COLUMN ? COLORS[cell.trim()] : undefined
   return color === undefined ? cell : `\u001b[${color}m${cell}\u001b[0m`
 }
@@ -87,7 +87,7 @@ export function diffMembers(before: readonly SerfMember[], after: readonly SerfM
 }
 
 function formatAddressAndTags(member: SerfMember): string {
-  return `${formatAddress(member)}  ${tagsText(readableTags(member.tags))}`
+  return `${formatAddress(member)}  ${tagsText(withoutInternalTags(member.tags))}`
 }
 
 /** Formats a change: `2026-11-21T09:34:47Z  n2  failed  10.0.0.2:7946  role=db`. */

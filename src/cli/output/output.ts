@@ -77,7 +77,7 @@ export function usesColor(): boolean {
  * Returns a signal that aborts on Ctrl-C or SIGTERM. A second Ctrl-C terminates the process
  * immediately.
  */
-export function interruptSignal(): AbortSignal {
+export function createInterruptSignal(): AbortSignal {
   const controller = new AbortController()
   const abort = () => controller.abort()
   process.once('SIGINT', abort).once('SIGTERM', abort)

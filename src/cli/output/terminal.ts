@@ -13,7 +13,7 @@ import {
 import { formatDuration, hideKnownSecrets, printableLines, shorten } from '../../base/tools/index.ts'
 import {
   getCacheDirectory,
-  isLater,
+  isUndeterminedRemark,
   isRefusal,
   manualDirectory,
   type Output,
@@ -68,14 +68,18 @@ export class Terminal implements Output, Disposable {
    * @param label the host that the lines are about
    */
   say(text: string, label?: string): void {
-    const lines = this.#log(text, label)
+    const lines = this.#formatAndLog(text, label)
     this.#showProgress('')
     this.#heartbeat.refresh()
     process.stderr.write(`${lines}\n`)
   }
 
   remark(remark: Remark): void {
-    const prefix = isRefusal(remark) ? 'error: ' : isLater(remark) ? 'known only later: ' : ''
+    const prefix = isRefusal(remark)
+      ? 'error: '
+      : isUndeterminedRemark(remark)
+        ? 'known only later: '
+        : ''
     this.say(prefix + remarkText(remark, this.wording), 'host' in remark ? remark.host : undefined)
   }
 
@@ -85,7 +89,7 @@ export class Terminal implements Output, Disposable {
    */
   progress(text: string, label?: string): void {
     if (this.#isVerbose) this.say(text, label)
-    else this.#showProgress(this.#log(text, label))
+    else this.#showProgress(this.#formatAndLog(text, label))
   }
 
   /** Erases the progress line, so that other output isn't appended to it. */
@@ -97,7 +101,7 @@ export class Terminal implements Output, Disposable {
    * Prints a refusal without the `error:` prefix, because the operator is about to be asked how to
    * resolve it.
    */
-  explain(remark: Remark): void {
+  printRefusalForPrompt(remark: Remark): void {
     this.say(
       remarkText(remark, { ...this.wording, isAnswered: true }),
       'host' in remark ? remark.host : undefined,
@@ -116,7 +120,7 @@ export class Terminal implements Output, Disposable {
     this.clearProgress()
   }
 
-  #log(text: string, label: string | undefined): string {
+  #formatAndLog(text: string, label: string | undefined): string {
     const prefix = label === undefined ? '' : `${label.padEnd(this.#width)}  `
     const lines = this.safe(prefix + this.safe(text).replaceAll('\n', `\n${' '.repeat(prefix.length)}`))
     try {

@@ -1,6 +1,6 @@
 import { messageOf, type ProcessIdentity, signalProcess, sleep } from '../../base/tools/index.ts'
 import { get, readExecutablePath, type SandboxServer, listWorkerPids } from '../../sandbox/index.ts'
-import { saveReloadCount, type World } from './scenario-world.ts'
+import { saveReloadCount, type ScenarioState } from './scenario-world.ts'
 
 /**
  * One action of a scenario, such as killing a server, that is performed on the sandbox while it is
@@ -19,7 +19,7 @@ export interface Act {
  * Prepares an act, or returns undefined if the act isn't possible right now, for example because no
  * server is available for it.
  */
-type PrepareAct = (world: World) => Act | undefined
+type PrepareAct = (world: ScenarioState) => Act | undefined
 
 /** The minimum number of servers that must be unaffected by any act at all times. */
 const IDLE_SERVERS_MIN = 2
@@ -40,7 +40,7 @@ export const ACTS = {
     const perform = async (signal: AbortSignal) => {
       const server = await world.sandbox.addServer()
       world.busy.add(server) // no other act may stop the server until it has served a request
-      await untilServed(world, server, signal).finally(() => world.busy.delete(server))
+      await waitUntilServed(world, server, signal).finally(() => world.busy.delete(server))
     }
     return { name: 'join a server', log: 'balancer', target: undefined, perform }
   },
@@ -50,30 +50,30 @@ export const ACTS = {
     createServerAct(world, 'muster drain and --undo', async (server, signal) => {
       await waitUntil(world, signal, () => world.sandbox.drain(server))
       await waitUntil(world, signal, () => world.sandbox.undrain(server))
-      await untilServed(world, server, signal)
+      await waitUntilServed(world, server, signal)
     }),
   replace: world =>
     createServerAct(world, 'stop and replace', async (server, signal) => {
       await stopServerAndWait(world, server, signal)
       world.sandbox.restartServer(server)
-      await untilServed(world, server, signal)
+      await waitUntilServed(world, server, signal)
     }),
   'crash process': world =>
     createServerFailureAct(world, 'kill -9 the process of', async (server, signal) => {
-      const killed = await duringKill(world, server, () => world.sandbox.killWeb(server))
+      const killed = await runAndRecordKill(world, server, () => world.sandbox.killWeb(server))
       await waitUntil(world, signal, async () =>
         isNewProcess(await world.sandbox.findWebProcess(server), killed),
       )
-      await untilServed(world, server, signal)
+      await waitUntilServed(world, server, signal)
     }),
   'crash host': world =>
     createServerFailureAct(world, 'kill -9 agent and process of', async (server, signal) => {
-      await duringKill(world, server, () => world.sandbox.killServer(server))
-      await world.load.untilNotServed(server.name, {}, signal)
+      await runAndRecordKill(world, server, () => world.sandbox.killServer(server))
+      await world.load.waitUntilServerQuiet(server.name, {}, signal)
     }),
   freeze: world =>
     createServerFailureAct(world, 'freeze', async (server, signal) => {
-      await duringKill(world, server, async () => {
+      await runAndRecordKill(world, server, async () => {
         const thaw = await world.sandbox.freeze(server)
         try {
           await sleep(world.clock, FREEZE_MS_MIN + world.random.float() * FREEZE_MS_SPREAD, signal)
@@ -81,7 +81,7 @@ export const ACTS = {
           thaw()
         }
       })
-      await untilServed(world, server, signal)
+      await waitUntilServed(world, server, signal)
     }),
   weight: world => {
     const server = world.sandbox.servers.find(({ plain }) => plain !== undefined)
@@ -167,7 +167,7 @@ export type ActKind = keyof typeof ACTS
  * suitable, or if too few idle servers would remain.
  */
 function createServerAct(
-  world: World,
+  world: ScenarioState,
   action: string,
   perform: (server: SandboxServer, signal: AbortSignal) => Promise<unknown>,
   isSuitable: (server: SandboxServer) => boolean = () => true,
@@ -191,7 +191,7 @@ function createServerAct(
  * the load balancer would treat them as flapping.
  */
 function createServerFailureAct(
-  world: World,
+  world: ScenarioState,
   action: string,
   perform: (server: SandboxServer, signal: AbortSignal) => Promise<unknown>,
 ): Act | undefined {
@@ -204,7 +204,7 @@ function createServerFailureAct(
 }
 
 function createBalancerAct(
-  world: World,
+  world: ScenarioState,
   name: string,
   perform: (signal: AbortSignal) => Promise<unknown>,
 ): Act | undefined {
@@ -212,33 +212,37 @@ function createBalancerAct(
 }
 
 async function stopServerAndWait(
-  world: World,
+  world: ScenarioState,
   server: SandboxServer,
   signal: AbortSignal,
 ): Promise<void> {
   const stopped = world.sandbox.stopServer(server)
-  await world.load.untilNotServed(server.name, {}, signal)
+  await world.load.waitUntilServerQuiet(server.name, {}, signal)
   await waitForAgentExit(stopped, signal)
 }
 
-async function untilServed(world: World, server: SandboxServer, signal: AbortSignal): Promise<void> {
-  await world.load.untilServed(server.name, signal)
+async function waitUntilServed(
+  world: ScenarioState,
+  server: SandboxServer,
+  signal: AbortSignal,
+): Promise<void> {
+  await world.load.waitForResponseFrom(server.name, signal)
 }
 
 /**
  * Runs `kill`, and tells the load generator when the kill or freeze begins and ends, so that requests
  * in flight count as unknown instead of lost. The end is reported even if `kill` throws.
  */
-async function duringKill<T>(
-  { load }: World,
+async function runAndRecordKill<T>(
+  { load }: ScenarioState,
   server: SandboxServer,
   kill: () => Promise<T>,
 ): Promise<T> {
-  load.killBegins(server.name)
+  load.recordKillStart(server.name)
   try {
     return await kill()
   } finally {
-    load.killEnds(server.name)
+    load.recordKillEnd(server.name)
   }
 }
 
@@ -246,7 +250,7 @@ async function duringKill<T>(
  * Starts a new agent on the load balancer, and checks that the agent adopts the running HAProxy
  * process.
  */
-async function startNextBalancerAgent(world: World, signal: AbortSignal): Promise<void> {
+async function startNextBalancerAgent(world: ScenarioState, signal: AbortSignal): Promise<void> {
   const agent = world.sandbox.startBalancer()
   await waitUntil(world, signal, async () => {
     const { balancer, members } = await agent.status()
@@ -264,7 +268,7 @@ async function startNextBalancerAgent(world: World, signal: AbortSignal): Promis
  * kept running.
  */
 async function replaceAgent(
-  world: World,
+  world: ScenarioState,
   server: SandboxServer,
   signal: AbortSignal,
   stopAgent: () => Promise<void>,
@@ -282,7 +286,7 @@ async function replaceAgent(
   })
 }
 
-async function reloadHaproxy(world: World, signal: AbortSignal): Promise<void> {
+async function reloadHaproxy(world: ScenarioState, signal: AbortSignal): Promise<void> {
   const before = listWorkerPids(world.haproxy)
   signalProcess(world.haproxy, 'SIGUSR2')
   await waitUntil(world, signal, () =>
@@ -290,7 +294,7 @@ async function reloadHaproxy(world: World, signal: AbortSignal): Promise<void> {
   )
 }
 
-async function fetchTemplateGeneration({ sandbox }: World): Promise<unknown> {
+async function fetchTemplateGeneration({ sandbox }: ScenarioState): Promise<unknown> {
   return (await get(sandbox.site)).headers['x-generation']
 }
 
@@ -302,7 +306,7 @@ class PermanentError extends Error {}
  * `PermanentError`.
  */
 async function waitUntil(
-  world: World,
+  world: ScenarioState,
   signal: AbortSignal,
   condition: () => Promise<boolean>,
 ): Promise<void> {
@@ -324,11 +328,11 @@ function isNewProcess(now: ProcessIdentity | undefined, before: ProcessIdentity)
   return now !== undefined && now.pid !== before.pid
 }
 
-async function waitForAgentExit(work: Promise<void>, signal: AbortSignal): Promise<void> {
+async function waitForAgentExit(agentExit: Promise<void>, signal: AbortSignal): Promise<void> {
   signal.throwIfAborted()
   await new Promise<void>((resolve, reject) => {
     const fail = () => reject(new Error(`its agent did not exit: ${messageOf(signal.reason)}`))
     signal.addEventListener('abort', fail, { once: true })
-    work.then(resolve, reject).finally(() => signal.removeEventListener('abort', fail))
+    agentExit.then(resolve, reject).finally(() => signal.removeEventListener('abort', fail))
   })
 }

@@ -2,7 +2,7 @@
  * `muster prove` sends requests to a site while a command or scenario runs, and reports what happened
  * to each request.
  */
-import { type CommandSpec, listOption, option, splitAtDashes } from '../options/command-spec.ts'
+import { type CommandSpec, listOption, option, splitAtDoubleDash } from '../options/command-spec.ts'
 import { EXIT } from '../output/exit.ts'
 import { printMessage } from '../output/output.ts'
 import { KINDS } from '../../load/index.ts'
@@ -88,7 +88,7 @@ See docs/guides/proving.md`,
   ],
   connection: 'none',
   async run(typed, _args, parsed) {
-    const { args, program } = splitAtDashes(parsed)
+    const { args, program } = splitAtDoubleDash(parsed)
     if (parsed.args.length === 0 && Object.keys(typed).length === 0) parsed.help()
     process.exitCode = await runProve(parseProveCommand(typed, args, program))
   },
@@ -106,7 +106,7 @@ async function runProve(proof: ProveCommand): Promise<number> {
   for (const name of signals) process.on(name, onSignal)
   try {
     if (proof.kind === 'run')
-      return await (await import('./run.ts')).runProof(proof, interrupted.signal)
+      return await (await import('./run.ts')).runProveAgainstSite(proof, interrupted.signal)
     return await (await import('./scenario.ts')).runScenario(proof, interrupted.signal)
   } finally {
     for (const name of signals) process.off(name, onSignal)

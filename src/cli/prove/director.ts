@@ -3,7 +3,7 @@ import { withDeadline } from '../../sandbox/index.ts'
 import { type Act, ACTS, type ActKind, SERVERS_MAX } from './acts.ts'
 import type { ScenarioName } from './options.ts'
 import type { ActResult } from './report.ts'
-import type { World } from './scenario-world.ts'
+import type { ScenarioState } from './scenario-world.ts'
 
 /**
  * An entry in a scenario's script. `change` stands for changing the template if the scenario uses a
@@ -92,7 +92,7 @@ const SETTLE_SHARE = 0.15
  * effect. An act is postponed if no server is available for it.
  */
 export async function performScript(
-  world: World,
+  world: ScenarioState,
   script: Script,
   { durationMs, template }: { readonly durationMs: number; readonly template: Script['template'] },
   say: (sentence: string) => void,
@@ -140,7 +140,7 @@ export async function performScript(
  * instead.
  */
 async function waitForNextAct(
-  world: World,
+  world: ScenarioState,
   kinds: ActKind[],
   countFreeSlots: () => number,
   atATime: number,
@@ -168,7 +168,7 @@ async function waitForNextAct(
 }
 
 async function performAct(
-  world: World,
+  world: ScenarioState,
   act: Act,
   name: string,
   say: (sentence: string) => void,
@@ -193,7 +193,7 @@ async function performAct(
  * Returns `count` act kinds in random order. Every entry of `kinds` is used once before any entry is
  * repeated.
  */
-function drawActKinds(kinds: readonly ActKind[], count: number, { random }: World): ActKind[] {
+function drawActKinds(kinds: readonly ActKind[], count: number, { random }: ScenarioState): ActKind[] {
   const bags = Math.ceil(count / kinds.length)
   return Array.from({ length: bags }, () => shuffle([...kinds], random))
     .flat()

@@ -14,7 +14,7 @@ const RESPONSE_MS_MAX = 5000
  */
 const DIRECTORY_BYTES_MAX = 60
 
-type MarkedLoad = Pick<Load, 'beginAct' | 'killBegins' | 'killEnds'>
+type MarkedLoad = Pick<Load, 'beginAct' | 'recordKillStart' | 'recordKillEnd'>
 
 /**
  * Opens the Unix socket on which the user's command tells `muster prove` when an act starts, and when a
@@ -30,7 +30,7 @@ export async function listenForMarks(
   const open = new Set<Socket>()
   const server = createServer(socket => {
     open.add(socket.on('close', () => void open.delete(socket)))
-    respondToLines(socket, line => applyLine(line, load))
+    respondToLines(socket, line => applyNotification(line, load))
   })
   await new Promise<void>((resolve, reject) => server.once('error', reject).listen(path, resolve))
   return {
@@ -59,14 +59,14 @@ function respondToLines(socket: Socket, responseTo: (line: string) => string): v
  * Applies one line that was received on the socket, such as `mark NAME`.
  * @returns `ok`, or the reason why the line was rejected
  */
-function applyLine(line: string, load: MarkedLoad): string {
+function applyNotification(line: string, load: MarkedLoad): string {
   const [word = '', ...rest] = line.trim().split(/\s+/)
   const name = rest.join(' ')
   const server = name === '' ? undefined : name
   try {
     if (word === 'mark' && name !== '') load.beginAct(name)
-    else if (word === 'kill-begins') load.killBegins(server)
-    else if (word === 'kill-ends') load.killEnds(server)
+    else if (word === 'kill-begins') load.recordKillStart(server)
+    else if (word === 'kill-ends') load.recordKillEnd(server)
     else return `"${word}" is not one of "mark NAME", "kill-begins [SERVER]" or "kill-ends [SERVER]"`
     return 'ok'
   } catch (failure) {

@@ -1,6 +1,6 @@
 import { Command } from 'commander'
 import { expect, test } from 'vitest'
-import { splitAtDashes } from '../options/command-spec.ts'
+import { splitAtDoubleDash } from '../options/command-spec.ts'
 import { runMuster } from '../program.ts'
 import { command } from './command.ts'
 import { type ProveCommand, parseProveCommand } from './options.ts'
@@ -14,7 +14,7 @@ function parseProve(words: readonly string[]): ProveCommand {
   const prove = muster.command('prove [arguments...]')
   for (const option of command.options) prove.addOption(option)
   muster.parse(['prove', ...words], { from: 'user' })
-  const { args, program } = splitAtDashes(prove)
+  const { args, program } = splitAtDoubleDash(prove)
   return parseProveCommand(prove.opts(), args, program)
 }
 

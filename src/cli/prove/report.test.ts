@@ -7,11 +7,11 @@ const lost = { kind: 'bad', error: 'status 503', mayHaveRun: false } as const
 
 function ledgerOf(acts: number): RequestLog {
   const ledger = new RequestLog('r', 'before')
-  ledger.finish(ledger.start('close', 0), good, 3)
+  ledger.recordOutcome(ledger.recordSent('close', 0), good, 3)
   for (let i = 0; i < acts; i++) {
     ledger.beginAct(`act ${i}`)
-    ledger.finish(ledger.start('post', 0), good, 250)
-    ledger.finish(ledger.start('websocket', 0), lost, 1)
+    ledger.recordOutcome(ledger.recordSent('post', 0), good, 250)
+    ledger.recordOutcome(ledger.recordSent('websocket', 0), lost, 1)
   }
   return ledger
 }

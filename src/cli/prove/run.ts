@@ -12,7 +12,7 @@ import {
   isPost,
   collectExecutedIds,
   type Load,
-  findObjections,
+  listFailureReasons,
   formatLagWarning,
   startLoad,
 } from '../../load/index.ts'
@@ -43,7 +43,7 @@ interface CommandExit {
  * Sends requests to a site while the user's command runs, and prints the results.
  * @returns the exit code
  */
-export async function runProof(options: RunOptions, signal: AbortSignal): Promise<number> {
+export async function runProveAgainstSite(options: RunOptions, signal: AbortSignal): Promise<number> {
   await using scope = new Scope()
   const load = scope.use(startLoad(toLoadConfig(options), { clock, random: systemRandom }))
   const marks = scope.use(await listenForMarks(load))
@@ -200,7 +200,7 @@ async function collectFindings(
   const executed = await collectExecutedIds(ledgers, { insecure })
   const reconciliation = ledgers.length === 0 ? {} : load.reconcile(executed.ids, executed.isComplete)
   const stats = load.stats()
-  const objections = [...findObjections(stats), ...executed.objections]
+  const objections = [...listFailureReasons(stats), ...executed.objections]
   if (openKills > 0)
     objections.push(
       '"kill-begins" was not followed by "kill-ends", so lost requests after that point may have been counted as "unknown"',

@@ -5,7 +5,7 @@ import { type Sandbox, type SandboxServer, listWorkerPids } from '../../sandbox/
 /**
  * The state of a running scenario: the sandbox, the load that is sent to it, and the acts in progress.
  */
-export interface World {
+export interface ScenarioState {
   readonly sandbox: Sandbox
   readonly load: Load
   readonly clock: Clock
@@ -42,9 +42,9 @@ export interface Counts {
 }
 
 /** Creates a scenario's initial state from its running sandbox. */
-export async function createWorld(
-  parts: Pick<World, 'sandbox' | 'load' | 'clock' | 'random'>,
-): Promise<World> {
+export async function createScenarioState(
+  parts: Pick<ScenarioState, 'sandbox' | 'load' | 'clock' | 'random'>,
+): Promise<ScenarioState> {
   // Don't count the reloads caused by the initial members.
   const reloadsBefore = -(await readAgentReloadCount(parts.sandbox))
   const counts = { generation: 0, templateChanges: 0, reloadsBefore }
@@ -52,7 +52,7 @@ export async function createWorld(
     ...parts,
     busy: new Set(),
     fellAtMs: new Map(),
-    haproxy: await parts.sandbox.haproxy(),
+    haproxy: await parts.sandbox.findHaproxyProcess(),
     counts,
   }
 }
@@ -61,12 +61,12 @@ export async function createWorld(
  * Adds the current agent's HAProxy reloads to the scenario's total. Call this before stopping the load
  * balancer's agent, because the next agent counts from zero.
  */
-export async function saveReloadCount(world: World): Promise<void> {
+export async function saveReloadCount(world: ScenarioState): Promise<void> {
   world.counts.reloadsBefore += await readAgentReloadCount(world.sandbox)
 }
 
 /** Counts the HAProxy reloads since the scenario began, including those by previous agents. */
-export async function countTotalReloads(world: World): Promise<number> {
+export async function countTotalReloads(world: ScenarioState): Promise<number> {
   return world.counts.reloadsBefore + (await readAgentReloadCount(world.sandbox))
 }
 
@@ -78,10 +78,10 @@ async function readAgentReloadCount(sandbox: Sandbox): Promise<number> {
  * Lists the HAProxy problems that remain at the end of a scenario: a replaced master process, leftover
  * workers, or more reloads than expected.
  */
-export async function findHaproxyProblems(world: World): Promise<string[]> {
+export async function findHaproxyProblems(world: ScenarioState): Promise<string[]> {
   const flaws: string[] = []
   const { haproxy, counts } = world
-  const now = await world.sandbox.haproxy()
+  const now = await world.sandbox.findHaproxyProcess()
   if (now.pid !== haproxy.pid)
     flaws.push(`the pid of HAProxy's master process changed from ${haproxy.pid} to ${now.pid}`)
   const workers = listWorkerPids(now).length
@@ -99,7 +99,7 @@ export async function findHaproxyProblems(world: World): Promise<string[]> {
  * worker rejects the agent's runtime commands in that case, so the agent applies the change with an
  * extra reload.
  */
-function countReloadCollisions({ sandbox }: World): number {
+function countReloadCollisions({ sandbox }: ScenarioState): number {
   const log = sandbox.readLogTail('balancer', 10_000)
   return log.match(/haproxy reloaded .*Proxy is disabled/g)?.length ?? 0
 }

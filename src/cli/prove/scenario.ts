@@ -1,12 +1,17 @@
 import { Scope, seededRandom, shell, sleep, systemClock, systemRandom } from '../../base/tools/index.ts'
-import { findObjections, formatLagWarning, startLoad } from '../../load/index.ts'
+import { listFailureReasons, formatLagWarning, startLoad } from '../../load/index.ts'
 import { EXIT } from '../output/exit.ts'
 import { printMessage } from '../output/output.ts'
 import { findProgram, startSandbox, listWorkerPids } from '../../sandbox/index.ts'
 import { performScript, SCRIPTS } from './director.ts'
 import type { ScenarioOptions } from './options.ts'
 import { type ActResult, printFindings, showProgress } from './report.ts'
-import { findHaproxyProblems, createWorld, countTotalReloads, type World } from './scenario-world.ts'
+import {
+  findHaproxyProblems,
+  createScenarioState,
+  countTotalReloads,
+  type ScenarioState,
+} from './scenario-world.ts'
 
 const SERVERS = 4
 const LEAD_MS = 1000
@@ -47,7 +52,7 @@ export async function runScenario(options: ScenarioOptions, signal: AbortSignal)
   const load = scope.use(
     startLoad({ ...site, rates, timeoutMs, socketLifeMs }, { clock, random: systemRandom }),
   )
-  const world = await createWorld({ sandbox, load, clock, random: seededRandom(seed) })
+  const world = await createScenarioState({ sandbox, load, clock, random: seededRandom(seed) })
   printMessage(
     `${scenario} on ${sandbox.site}: ${rate} requests a second of each kind (${kinds.join(', ')})`,
   )
@@ -68,7 +73,7 @@ export async function runScenario(options: ScenarioOptions, signal: AbortSignal)
   return await reportScenarioResults(world, options, { acts, flaws, seed }, signal)
 }
 
-async function runFinalChecks(world: World, signal: AbortSignal): Promise<string[]> {
+async function runFinalChecks(world: ScenarioState, signal: AbortSignal): Promise<string[]> {
   const untilMs = clock.nowMs() + WORKERS_MS_MAX
   while (clock.nowMs() < untilMs && listWorkerPids(world.haproxy).length !== 1 && !signal.aborted)
     await sleep(clock, 100)
@@ -76,7 +81,7 @@ async function runFinalChecks(world: World, signal: AbortSignal): Promise<string
 }
 
 async function reportScenarioResults(
-  world: World,
+  world: ScenarioState,
   options: ScenarioOptions,
   results: { acts: readonly ActResult[]; flaws: readonly string[]; seed: number },
   signal: AbortSignal,
@@ -87,7 +92,7 @@ async function reportScenarioResults(
   const ownLag = load.processLag()
   const failedActs = results.acts.filter(act => act.followedMs === undefined)
   const objections = [
-    ...findObjections(stats),
+    ...listFailureReasons(stats),
     ...failedActs.map(({ name, problem }) => `${name} did not take effect: ${problem}`),
     ...results.flaws,
   ]

@@ -64,7 +64,7 @@ export class RefusalLog implements Disposable {
    */
   countRefusal(): void {
     this.#withoutKey++
-    this.#startMinute()
+    this.#startCountingWindow()
   }
 
   /**
@@ -74,18 +74,18 @@ export class RefusalLog implements Disposable {
   recordForbidden(record: AuditRecord): void {
     if (++this.#forbidden > FORBIDDEN_PER_MINUTE_MAX) return this.countRefusal()
     this.#record(record)
-    this.#startMinute()
+    this.#startCountingWindow()
   }
 
   [Symbol.dispose](): void {
-    this.#endMinute()
+    this.#endCountingWindow()
   }
 
-  #startMinute(): void {
-    this.#timer ??= this.#clock.after(MINUTE_MS, () => this.#endMinute())
+  #startCountingWindow(): void {
+    this.#timer ??= this.#clock.after(MINUTE_MS, () => this.#endCountingWindow())
   }
 
-  #endMinute(): void {
+  #endCountingWindow(): void {
     // Put the count in `outcome` and keep the other fields constant, so that the dashboard collapses
     // these records into one line.
     const record = { actor: 'unknown', command: 'requests without a valid key, or without permission' }

@@ -1,5 +1,5 @@
 import * as z from 'zod'
-import { quoteAgent, shorten } from '../../base/tools/index.ts'
+import { quoteAgentMessage, shorten } from '../../base/tools/index.ts'
 import type { RawResponse } from './endpoints.ts'
 import { toApiError, InvalidResponseError } from './errors.ts'
 import type { ApiRoute } from './route.ts'
@@ -35,7 +35,7 @@ export async function loadResponseSchema({ response }: ApiRoute): Promise<z.ZodT
  * @throws InvalidResponseError if the response is malformed
  * @throws the error that the other agent responded with, in a message that attributes it to that agent
  */
-export async function checkResponse(
+export async function parsePeerResponse(
   route: ApiRoute,
   response: RawResponse,
   node: string,
@@ -60,7 +60,7 @@ function quoteUntrustedStrings(value: unknown, node: string, field = ''): unknow
   if (typeof value === 'string') {
     const isSummary = field === 'summary' && PLAIN_SUMMARY.test(value)
     const isHarmless = isSummary || SHORT_TEXT.test(value) || RAW_FIELDS.includes(field)
-    return isHarmless ? shorten(value, TEXT_LENGTH_MAX) : quoteAgent(node, value)
+    return isHarmless ? shorten(value, TEXT_LENGTH_MAX) : quoteAgentMessage(node, value)
   }
   if (typeof value !== 'object' || value === null) return value
   if (Array.isArray(value)) return value.map(item => quoteUntrustedStrings(item, node, field))
@@ -73,5 +73,5 @@ function toResponseError({ status, body }: RawResponse, node: string): Error {
   const text = (body as { readonly error?: unknown } | null)?.error
   if (typeof text !== 'string' || status < 400 || status > 599)
     return new InvalidResponseError(node, `its status is ${status}`)
-  return toApiError(status, quoteAgent(node, text))
+  return toApiError(status, quoteAgentMessage(node, text))
 }

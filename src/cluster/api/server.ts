@@ -3,7 +3,7 @@
  * for other agents. They use the route tables to authorize and validate each request, and then call the
  * agent's handlers. Unlike `index.ts`, this file loads zod.
  */
-export { checkResponse, loadResponseSchema } from './check-response.ts'
+export { parsePeerResponse, loadResponseSchema } from './check-response.ts'
 export { KeyedApi } from './drivers/keyed-api.ts'
 export { Keys } from './drivers/keys.ts'
 export {

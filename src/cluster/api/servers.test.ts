@@ -75,7 +75,9 @@ async function statusOn(path: string, raw: RawRequest, secret = ''): Promise<num
 
 async function keyFor(role: Role): Promise<string | undefined> {
   const { secret } = await keys.add(role, role)
-  return role === 'metrics' || role === 'traefik' ? secret : (await keys.exchange(secret))?.secret
+  return role === 'metrics' || role === 'traefik'
+    ? secret
+    : (await keys.exchangeCodeForKey(secret))?.secret
 }
 
 /**

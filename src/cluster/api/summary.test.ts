@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { alertWith } from '../../../test/support/sample-facts.ts'
-import { alertText, quoteAgent } from '../../base/tools/index.ts'
+import { alertText, quoteAgentMessage } from '../../base/tools/index.ts'
 import type { Alert } from './responses/index.ts'
 import { toPlainAlert, summarizeReport } from './summary.ts'
 
@@ -96,8 +96,14 @@ test.for([
 )
 
 test("another agent's alert names its source once, and quotes are never nested", () => {
-  const description = quoteAgent('lb-2', `web ended: ${quoteAgent('web-1', 'exit status 1')}`)
-  const alert = alertWith('a', { description, next: { advice: quoteAgent('lb-2', 'Read its log') } })
+  const description = quoteAgentMessage(
+    'lb-2',
+    `web ended: ${quoteAgentMessage('web-1', 'exit status 1')}`,
+  )
+  const alert = alertWith('a', {
+    description,
+    next: { advice: quoteAgentMessage('lb-2', 'Read its log') },
+  })
   expect(alertText(alert)).toBe(
     '«web ended: exit status 1, according to web-1. Read its log» (says lb-2)',
   )

@@ -3,7 +3,7 @@
  * agent, the CLI and the dashboard all use them.
  */
 import { alertText, bySeverity, isFault, type Severity } from '../../base/tools/alert-type.ts'
-import { formatCount, formatNumber, quoteLine, unquoteAgents } from '../../base/tools/format.ts'
+import { formatCount, formatNumber, quoteLine, unquoteAgentMessages } from '../../base/tools/format.ts'
 import { ifKnown, say } from '../../base/tools/sentences.ts'
 import type {
   Alert,
@@ -107,9 +107,9 @@ export function alertHeadline({ summary, errorLine }: Pick<Alert, 'summary' | 'e
  * agents are returned in `sources`, which the caller must display with the alert.
  */
 export function toPlainAlert(alert: Alert): Alert & { readonly sources: readonly string[] } {
-  const summary = unquoteAgents(alert.summary)
-  const description = unquoteAgents(alert.description)
-  const advice = unquoteAgents(alert.next.advice)
+  const summary = unquoteAgentMessages(alert.summary)
+  const description = unquoteAgentMessages(alert.description)
+  const advice = unquoteAgentMessages(alert.next.advice)
   const sources = [...new Set([summary, description, advice].flatMap(part => part.sources))]
   return {
     ...alert,

@@ -12,7 +12,7 @@ const DIRECT_MAX = 3
  * Sends a Serf query, and returns an alert if no other member acknowledges it. If this node is the only
  * member, its own acknowledgment is enough. Never throws.
  */
-export async function checkQueries(serf: Serf): Promise<ClusterAlert[]> {
+export async function checkQueryDelivery(serf: Serf): Promise<ClusterAlert[]> {
   if (serf.state() !== 'alive') return []
   const self = serf.local().name
   const others = serf.members().filter(({ name, status }) => status === 'alive' && name !== self)

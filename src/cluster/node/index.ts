@@ -1,6 +1,6 @@
 /** Starts gossip for this node, and joins the cluster. */
 export { findMissingKeyAlerts, startNodeGossip } from './start-gossip.ts'
-export { checkQueries } from './check-queries.ts'
+export { checkQueryDelivery } from './check-queries.ts'
 export { KeyHistory } from './key-history.ts'
 export { pingBalancers } from './ping-balancers.ts'
 export { joinEarly, startJoining } from './start-joining.ts'

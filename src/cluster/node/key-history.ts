@@ -27,7 +27,7 @@ export class KeyHistory {
    * Returns true if the cluster key was replaced, meaning that the previous agent had keys and none of
    * them is in `keys`. Never throws.
    */
-  async isNew(keys: readonly Uint8Array[] = []): Promise<boolean> {
+  async wasKeyReplaced(keys: readonly Uint8Array[] = []): Promise<boolean> {
     this.#saved = (await this.#file.read().catch(() => undefined)) ?? []
     return this.#saved.length > 0 && !keys.some(key => this.#saved.includes(hashKey(key)))
   }

@@ -18,7 +18,7 @@ import {
 } from '../api/index.ts'
 import {
   ASK_TIMEOUT_MS,
-  checkResponse,
+  parsePeerResponse,
   type PeerClient,
   respondToSelf,
   type ApiRoute,
@@ -128,7 +128,9 @@ export function createPeerRequests(deps: RequestDeps): PeerRequests {
     const response =
       node === deps.node
         ? askSelf(deps, endpoint, request, options)
-        : pauses.guard(`${endpoint} ${node}`, () => askOther(deps, node, endpoint, request, options))
+        : pauses.callUnlessPaused(`${endpoint} ${node}`, () =>
+            askOtherAgent(deps, node, endpoint, request, options),
+          )
     return (await response) as ResponseOf<typeof endpoint>
   }
   return {
@@ -189,7 +191,7 @@ function askSelf<E extends PeerEndpoint>(
   return withTimeout(response, { clock, timeoutMs, signal, timeoutError })
 }
 
-async function askOther<E extends PeerEndpoint>(
+async function askOtherAgent<E extends PeerEndpoint>(
   { routes, addressOf, clients, missing }: RequestDeps,
   node: string,
   endpoint: E,
@@ -201,7 +203,7 @@ async function askOther<E extends PeerEndpoint>(
   const client = clients[chooseKeyKind(route)]
   if (client === undefined) throw new KeyNeededError(missing)
   const response = await client.send(node, address, toRawRequest(endpoint, request), options)
-  return await checkResponse(route, response, node)
+  return await parsePeerResponse(route, response, node)
 }
 
 function chooseKeyKind({ rights }: ApiRoute): 'cluster' | 'balancer' {
@@ -225,7 +227,7 @@ class RequestBackoff {
    * Calls `ask`, unless the requests identified by `name` (an endpoint and a node) are paused. During a
    * pause, it throws the last error again instead.
    */
-  async guard(name: string, ask: () => Promise<unknown>): Promise<unknown> {
+  async callUnlessPaused(name: string, ask: () => Promise<unknown>): Promise<unknown> {
     const pause = this.#pauses.get(name)
     if (pause !== undefined && this.#clock.nowMs() < pause.untilMs) throw pause.error
     try {

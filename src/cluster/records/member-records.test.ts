@@ -49,7 +49,7 @@ function cluster(scope: Scope) {
     asked,
     seen: (index = 1) => recordOf(serf.members()[index] as SerfMember),
     gossip: (index = 1, name = 'big') => {
-      members[index] = memberWith(name, { [RECORD_TAG]: big.tag(400) })
+      members[index] = memberWith(name, { [RECORD_TAG]: big.buildTagValue(400) })
       changes.notify()
     },
     settle: async () => {

@@ -91,14 +91,14 @@ export class MemberRecords {
   constructor(deps: RecordsDeps, scope: Scope) {
     this.#deps = deps
     this.#self = deps.serf.local().name
-    this.#timer = new TickTimer(deps.clock, () => this.#pass())
+    this.#timer = new TickTimer(deps.clock, () => this.#startDueFetches())
     this.#reportChange = deps.serf.extendMembers(member => this.#syncWithTags(member).extended)
-    scope.defer(deps.serf.onChange(() => this.#pass()))
+    scope.defer(deps.serf.onChange(() => this.#startDueFetches()))
     scope.defer(() => {
       this.#isStopped = true
       this.#timer.stop()
     })
-    this.#pass()
+    this.#startDueFetches()
   }
 
   /**
@@ -116,7 +116,7 @@ export class MemberRecords {
   setWantedAttachment(name: string | undefined): void {
     if (name === this.#wantedAttachment) return
     this.#wantedAttachment = name
-    this.#pass()
+    this.#startDueFetches()
   }
 
   /**
@@ -162,7 +162,7 @@ export class MemberRecords {
     return known
   }
 
-  #pass(): void {
+  #startDueFetches(): void {
     const { clock, serf } = this.#deps
     if (this.#isStopped) return
     const members = serf.members()

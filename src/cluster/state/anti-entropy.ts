@@ -66,7 +66,7 @@ export class AntiEntropy {
 
   constructor(deps: AntiEntropyDeps) {
     this.#deps = deps
-    this.#timer = new TickTimer(deps.clock, () => this.pass())
+    this.#timer = new TickTimer(deps.clock, () => this.runPass())
   }
 
   /**
@@ -75,7 +75,7 @@ export class AntiEntropy {
    */
   announceNow(): void {
     this.#announce(this.#deps.digest())
-    this.pass()
+    this.runPass()
   }
 
   /**
@@ -90,7 +90,7 @@ export class AntiEntropy {
    * Announces this node's digest if needed, and starts the syncs that are due. Call it when the members
    * or the map have changed.
    */
-  pass(): void {
+  runPass(): void {
     if (this.#isStopped) return
     const ownDigest = this.#deps.digest()
     if (this.#digests[0] !== ownDigest)
@@ -161,7 +161,7 @@ export class AntiEntropy {
     // up all of this agent's time.
     const count = this.#deps.digest() === before ? (this.#pauses.get(name)?.count ?? 0) + 1 : 0
     this.#pauses.set(name, { count, untilMs: clock.nowMs() + backoffMs(BACKOFF, count) })
-    this.pass()
+    this.runPass()
   }
 
   #isUnknownDigest(digest: string): boolean {

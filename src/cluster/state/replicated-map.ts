@@ -120,7 +120,7 @@ function selectNewestThatFit(candidates: readonly StateEntry[]): Map<string, Sta
   const kept = new Map<string, StateEntry>()
   const valuesByWriter = new Map<string, number>()
   let tombstones = 0
-  for (const entry of candidates.toSorted(newestFirst)) {
+  for (const entry of candidates.toSorted(compareNewestFirst)) {
     if (kept.has(entry.key) || countBytes(entry) > STATE_LIMITS.entryBytes) continue
     if (isTombstone(entry)) {
       if (tombstones === STATE_LIMITS.tombstones) continue
@@ -140,16 +140,16 @@ function selectNewestThatFit(candidates: readonly StateEntry[]): Map<string, Sta
  * Compares entries so that the newest sorts first. This is a total order, and it must be the same in
  * every version of the agent.
  */
-function newestFirst(a: StateEntry, b: StateEntry): number {
+function compareNewestFirst(a: StateEntry, b: StateEntry): number {
   return (
     b.stamp - a.stamp ||
-    compare(b.writer, a.writer) ||
-    compare(b.value ?? '', a.value ?? '') ||
-    compare(b.key, a.key)
+    compareStrings(b.writer, a.writer) ||
+    compareStrings(b.value ?? '', a.value ?? '') ||
+    compareStrings(b.key, a.key)
   )
 }
 
-function compare(a: string, b: string): number {
+function compareStrings(a: string, b: string): number {
   return a < b ? -1 : Number(a > b)
 }
 

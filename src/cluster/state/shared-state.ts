@@ -73,11 +73,11 @@ export class SharedState {
    * throws.
    */
   static async start(deps: StateDeps, scope: Scope): Promise<SharedState> {
-    const state = new SharedState(await readSaved(deps), deps)
+    const state = new SharedState(await readSavedState(deps), deps)
     scope.defer(() => state.#stop())
     if (!deps.peers.canAsk(SYNC)) return state
-    scope.defer(deps.serf.onChange(() => state.#antiEntropy.pass()))
-    state.#antiEntropy.pass()
+    scope.defer(deps.serf.onChange(() => state.#antiEntropy.runPass()))
+    state.#antiEntropy.runPass()
     return state
   }
 
@@ -179,7 +179,7 @@ export class SharedState {
     if (this.#isStopped) return
     const changes = entries.length === 0 ? [] : this.#map.merge(entries, this.#deps.clock.wallMs())
     if (changes.length === 0) return await this.#deps.file.whenWritten()
-    this.#antiEntropy.pass()
+    this.#antiEntropy.runPass()
     await this.#commit(changes)
   }
 
@@ -213,7 +213,7 @@ export class SharedState {
   }
 }
 
-async function readSaved({ file, log }: StateDeps): Promise<SavedState | undefined> {
+async function readSavedState({ file, log }: StateDeps): Promise<SavedState | undefined> {
   return await file.read().catch((failure: unknown) => {
     log.warn(
       { reason: messageOf(failure) },

@@ -113,7 +113,7 @@ const parsePools = memoize((pools: ReadonlyMap<string, string>): ParsedRanges =>
   const refused: string[] = []
   let free = ENDPOINTS_PER_MEMBER_MAX
   for (const pool of [...pools.keys()].sort()) {
-    const reading = parsePool(pool, pools.get(pool) ?? '')
+    const reading = parsePoolTagValue(pool, pools.get(pool) ?? '')
     refused.push(...reading.refused)
     for (const range of reading.ranges) {
       if (free > 0) ranges.push({ ...range, lastPort: Math.min(range.lastPort, range.port + free - 1) })
@@ -197,7 +197,7 @@ export function isHostLocal(ip: string): boolean {
 }
 
 /** Parses the value of a pool's tag. If a port is listed twice, the first occurrence is used. */
-function parsePool(pool: string, value: string): ParsedRanges {
+function parsePoolTagValue(pool: string, value: string): ParsedRanges {
   if (!isPoolName(pool))
     return toRefusal(
       `pool name ${quote(pool)} must consist of 1 to 48 letters, digits, hyphens or underscores`,
@@ -214,13 +214,13 @@ function parsePool(pool: string, value: string): ParsedRanges {
       ({ port, lastPort }) => port <= range.lastPort && lastPort >= range.port,
     )
     if (listed.length > 0) refused.push(`pool ${pool}: ${text} includes a port that is already listed`)
-    ranges.push(...subtract(range, listed))
+    ranges.push(...subtractPortRanges(range, listed))
   }
   return { ranges, refused }
 }
 
 /** Returns the parts of `range` that lie outside of the `overlapping` ranges. */
-function subtract(range: PortRange, overlapping: readonly PortRange[]): PortRange[] {
+function subtractPortRanges(range: PortRange, overlapping: readonly PortRange[]): PortRange[] {
   const parts: PortRange[] = []
   let port = range.port
   for (const other of overlapping.toSorted((a, b) => a.port - b.port)) {

@@ -44,4 +44,4 @@ export {
   listUnreadyPools,
   withoutServices,
 } from './scale.ts'
-export { getApplicationPrefix, isBalancer, isContainerAgent, readableTags } from './tags.ts'
+export { getApplicationPrefix, isBalancer, isContainerAgent, withoutInternalTags } from './tags.ts'

@@ -220,7 +220,7 @@ export class RecordCopy {
         listPoolTags(tags).map(([pool, text]) => encodeLine('pools', pool, text)),
       )
     const [digest, compressed = ''] = tag.split('.')
-    const newest = decompress(compressed)
+    const newest = decompressLines(compressed)
     const updated = this.with(newest)
     if (updated.digest === digest) return updated.#withStaleFlag(false)
     for (const base of [fetched ?? [], RecordCopy.EMPTY].flat()) {
@@ -273,7 +273,7 @@ export class OwnRecord {
    * Builds the value of `RECORD_TAG` from the digest and as many of the newest entries as fit in
    * `bytesMax`. The digest is always included, even if it doesn't fit.
    */
-  tag(bytesMax: number): string {
+  buildTagValue(bytesMax: number): string {
     const { digest, lines } = this.#copy
     const tagWith = (carried: readonly Line[]) => {
       if (carried.length > TAG_LIMITS.entries || countBytes(carried) > TAG_LIMITS.bytes)
@@ -306,7 +306,7 @@ function parseLine(line: Line): [section: string, name: string, value?: unknown]
   }
 }
 
-function decompress(text: string): Line[] {
+function decompressLines(text: string): Line[] {
   try {
     const bytes = inflateRawSync(Buffer.from(text, 'base64url'), { maxOutputLength: TAG_LIMITS.bytes })
     return bytes.toString().split('\n', TAG_LIMITS.entries)

@@ -55,7 +55,7 @@ export function listPoolTags(tags: Tags): [pool: string, endpoints: string][] {
  * Returns the tags without `RECORD_TAG` and `STATE_TAG`, which change very often and are only
  * meaningful to agents.
  */
-export function readableTags(tags: Tags): Tags {
+export function withoutInternalTags(tags: Tags): Tags {
   const { [RECORD_TAG]: _record, [STATE_TAG]: _state, ...readable } = tags
   return readable
 }

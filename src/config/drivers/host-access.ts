@@ -12,7 +12,7 @@ import {
 import { isIPv4 } from 'node:net'
 import { hostname, networkInterfaces } from 'node:os'
 import {
-  canChange,
+  canModifyEntry,
   findAccount,
   listNonRootWritableEntries,
   hasCode,
@@ -20,7 +20,7 @@ import {
   messageOf,
   formatLocalAddresses,
   type PathEntry,
-  uniqueHostName,
+  makeHostNameUnique,
 } from '../../base/tools/index.ts'
 import { readEnvFile } from '../../host/supervisor/index.ts'
 
@@ -163,13 +163,16 @@ function isExecutable(path: string): boolean {
   }
 }
 
-function findWriter(path: string, users: readonly string[]): ReturnType<HostAccess['writerOf']> {
+function findUserWhoCanModify(
+  path: string,
+  users: readonly string[],
+): ReturnType<HostAccess['writerOf']> {
   const entries = isRoot() ? listNonRootWritableEntries(path) : []
   if (entries.length === 0) return undefined
   for (const user of users) {
     const account = findAccount(user)
     if (account === undefined || account.uid === 0) continue
-    const entry = entries.find(foreign => canChange(account, foreign))
+    const entry = entries.find(foreign => canModifyEntry(account, foreign))
     if (entry !== undefined) return { ...entry, user }
   }
   return undefined
@@ -189,12 +192,12 @@ function resolveHostName(hostName: string): string | undefined {
 export const systemHostAccess: HostAccess = {
   readText,
   readEnvFile,
-  writerOf: findWriter,
+  writerOf: findUserWhoCanModify,
   listFiles: path => readdirSync(path).filter(name => statSync(`${path}/${name}`).isFile()),
   scanSubdirectories,
   exists: path => existsSync(path),
   isFile: path => existsSync(path) && statSync(path).isFile(),
-  hostName: () => uniqueHostName(hostname()),
+  hostName: () => makeHostNameUnique(hostname()),
   listInterfaceAddresses: name => networkInterfaces()[name]?.map(({ address }) => address),
   ownAddressesText: formatLocalAddresses,
   ipOf: resolveHostName,

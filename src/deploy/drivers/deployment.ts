@@ -8,7 +8,7 @@ import { assert, groupBy, joinNames, messageOf } from '../../base/tools/index.ts
 import { describeTransfers } from '../../balancer/drain/sentences.ts'
 import { isRunningBalancer } from '../plan/balancers.ts'
 import { type Facts, type Intent, labelsOf, filterMembers } from '../plan/facts.ts'
-import { mayReceive, type Secret } from '../plan/secrets.ts'
+import { mayReceiveSecret, type Secret } from '../plan/secrets.ts'
 import { type Note, releaseText } from '../plan/sentences.ts'
 import { rolloutText } from '../plan/step-text.ts'
 import { transferText } from '../plan/transfer.ts'
@@ -18,7 +18,7 @@ import type { Outcome, DeployDriver } from './execute.ts'
 import {
   reconfigureAgent,
   connectTunnels,
-  installAll,
+  installOnHosts,
   installWireGuard,
   joinCluster,
 } from './install.ts'
@@ -27,11 +27,11 @@ import { withRuntimes } from './runtimes.ts'
 import { Session } from './session.ts'
 import { collectSource, openProject } from './source.ts'
 import { Connection } from './ssh.ts'
-import { type Pace, runSwitch } from './switch.ts'
-import { stageAll, stageEarly } from './volume-staging.ts'
+import { type Pace, runReleaseSwitch } from './switch.ts'
+import { stageAndVerifyVolumes, stageBeforeStop } from './volume-staging.ts'
 import { type TreesByHost, Trees } from './trees.ts'
 import { checkSiteFromOutside } from './site-check.ts'
-import { tryPorts } from './outside-probes.ts'
+import { probeBalancerPorts } from './outside-probes.ts'
 import { callHost, runOnEachHost, type Output, type Work } from './work.ts'
 
 /**
@@ -163,7 +163,7 @@ export class Deployment implements DeployDriver, Disposable {
     const stepsOfKind = <Kind extends Step['kind']>(...kinds: Kind[]) =>
       steps.filter((step): step is StepOf<Kind> => kinds.some(kind => kind === step.kind))
     const holders = Object.fromEntries(filterMembers(hosts).map(({ label, agent }) => [label, agent]))
-    await installAll(stepsOfKind('install'), hosts, work)
+    await installOnHosts(stepsOfKind('install'), hosts, work)
     await runOnEachHost(stepsOfKind('tunnel-key'), step => installWireGuard(step, work))
     await connectTunnels(stepsOfKind('tunnel'), hosts, work)
     // These steps restart the host's agent with a handover. Run them on one host at a time, so that at
@@ -186,7 +186,9 @@ export class Deployment implements DeployDriver, Disposable {
     await runOnEachHost(stepsOfKind('take-site'), ({ host, input }) =>
       trees.build(host, input, holders, () => {}),
     )
-    await runOnEachHost(stepsOfKind('store'), ({ host, input }) => trees.deliver(host, input, holders))
+    await runOnEachHost(stepsOfKind('store'), ({ host, input }) =>
+      trees.deliverRelease(host, input, holders),
+    )
     // Set up backups on one host at a time, so that two hosts don't both create the repository.
     for (const { host, checks, input } of stepsOfKind('backups'))
       await runOnEachHost([host], () => callHost(work, host, 'setBackups', { ...input, checks }))
@@ -200,17 +202,17 @@ export class Deployment implements DeployDriver, Disposable {
         `warning: could not take a snapshot of the other copy, so it is kept as an unused volume: ${messageOf(failure)}`,
       ),
     )
-    for (const step of stepsOfKind('stage')) await stageEarly(step, work)
-    for (const step of stepsOfKind('stop')) await this.#stop(step)
+    for (const step of stepsOfKind('stage')) await stageBeforeStop(step, work)
+    for (const step of stepsOfKind('stop')) await this.#stopApplication(step)
     for (const step of stepsOfKind('stage-stopped'))
-      if (!(await this.#stageStopped(step))) return 'failed'
-    for (const step of stepsOfKind('swap')) await this.#swap(step)
+      if (!(await this.#stageVolumesWhileStopped(step))) return 'failed'
+    for (const step of stepsOfKind('swap')) await this.#swapVolumes(step)
     const [last] = stepsOfKind('switch')
-    return last && (await this.#switch(last))
+    return last && (await this.#switchRelease(last))
   }
 
   /** Checks from the user's machine that the site responds. See `checkSiteFromOutside`. */
-  visit(access: SiteAccess, isRepeat: boolean) {
+  checkSite(access: SiteAccess, isRepeat: boolean) {
     return checkSiteFromOutside(access, { isRepeat, lacksHost: this.#isMissingHost }, this.#work)
   }
 
@@ -228,7 +230,7 @@ export class Deployment implements DeployDriver, Disposable {
    * Runs the `prune` operation, which deletes old releases, on the given hosts. Never rejects, because
    * a failure is only reported as a note.
    */
-  async prune(hosts = labelsOf(filterMembers(this.#facts.hosts))): Promise<void> {
+  async pruneReleases(hosts = labelsOf(filterMembers(this.#facts.hosts))): Promise<void> {
     const pruneOn = (host: string) => callHost(this.#work, host, 'prune', {}, { signal: undefined })
     await runOnEachHost(hosts, pruneOn).catch(failure =>
       this.note({ code: 'not-pruned', problem: messageOf(failure) }),
@@ -243,7 +245,7 @@ export class Deployment implements DeployDriver, Disposable {
     const hasBalancerKey = this.#facts.hosts.some(
       each => each.label === host && isRunningBalancer(each),
     )
-    return intent !== undefined && mayReceive(intent, host, secret, hasBalancerKey)
+    return intent !== undefined && mayReceiveSecret(intent, host, secret, hasBalancerKey)
   }
 
   /**
@@ -262,7 +264,7 @@ export class Deployment implements DeployDriver, Disposable {
     try {
       await runOnEachHost(databases, async ({ host, services, delivery, request }) => {
         work.output.say(`starting ${joinNames(services)} for the build`, host)
-        await trees.deliver(host, delivery, holders)
+        await trees.deliverRelease(host, delivery, holders)
         await callHost(work, host, 'startDatabases', request)
         const { outcomes } = await callHost(work, host, 'settle', {
           services: Object.keys(delivery.release.settings.services),
@@ -290,7 +292,7 @@ export class Deployment implements DeployDriver, Disposable {
     const { publicIps, httpPort, httpsPort } =
       filterMembers(this.#facts.hosts).find(({ label }) => label === host)?.agent ?? {}
     const respondsAt = async (all: readonly string[] = []) =>
-      (await tryPorts([{ host, ips: all.slice(0, 1), httpPort, httpsPort }])).some(
+      (await probeBalancerPorts([{ host, ips: all.slice(0, 1), httpPort, httpsPort }])).some(
         ({ isOpen }) => isOpen,
       )
     if ((await respondsAt(publicIps?.ips)) && !(await respondsAt(ips)))
@@ -317,8 +319,8 @@ export class Deployment implements DeployDriver, Disposable {
     assert(input !== undefined, 'a copy comes after the set-up')
     const { packages, delivery, offer } = input
     try {
-      if (packages.length > 0) await installAll([{ host, packages }], hosts, work)
-      await new Trees(work).deliver(host, delivery, neighbors[application] ?? {})
+      if (packages.length > 0) await installOnHosts([{ host, packages }], hosts, work)
+      await new Trees(work).deliverRelease(host, delivery, neighbors[application] ?? {})
       if (offer !== undefined) await callHost(work, host, 'offer', offer)
       const what =
         Object.keys(delivery.release.settings.services).length > 0 ? 'runs' : 'has the routes of'
@@ -331,7 +333,7 @@ export class Deployment implements DeployDriver, Disposable {
     }
   }
 
-  async #stop({ hosts, isClean, moving, input }: StepOf<'stop'>): Promise<void> {
+  async #stopApplication({ hosts, isClean, moving, input }: StepOf<'stop'>): Promise<void> {
     const work = this.#work
     const { application, output } = work
     output.say(
@@ -350,9 +352,11 @@ export class Deployment implements DeployDriver, Disposable {
 
   async #switchToStopped(input: Stop): Promise<void> {
     await runOnEachHost(input.deliveries, ({ host, ...delivery }) =>
-      this.#trees.deliver(host, delivery, {}),
+      this.#trees.deliverRelease(host, delivery, {}),
     )
-    if ((await runSwitch(input, { ...this.#pace, ignoresErrors: true }, this.#work)) !== 'complete')
+    if (
+      (await runReleaseSwitch(input, { ...this.#pace, ignoresErrors: true }, this.#work)) !== 'complete'
+    )
       throw new Error(`${this.#work.application} did not stop on all hosts`)
   }
 
@@ -361,11 +365,11 @@ export class Deployment implements DeployDriver, Disposable {
    * @returns False if staging failed, in which case all volumes are unchanged.
    * @throws Error if staging failed and one of the transfers moves files that the application wrote.
    */
-  async #stageStopped({ transfers, input }: StepOf<'stage-stopped'>): Promise<boolean> {
+  async #stageVolumesWhileStopped({ transfers, input }: StepOf<'stage-stopped'>): Promise<boolean> {
     const work = this.#work
     try {
       for (const transfer of transfers) work.output.say(transferText(transfer))
-      await stageAll(transfers, input, work)
+      await stageAndVerifyVolumes(transfers, input, work)
       return true
     } catch (failure) {
       await this.#settleVolumes()
@@ -379,7 +383,7 @@ export class Deployment implements DeployDriver, Disposable {
     }
   }
 
-  async #swap({ transfers, input }: StepOf<'swap'>): Promise<void> {
+  async #swapVolumes({ transfers, input }: StepOf<'swap'>): Promise<void> {
     this.ignoreInterrupt()
     for (const [host, hostTransfers] of groupBy(transfers, ({ to }) => to)) {
       const volumes = hostTransfers.map(({ volume, source, replacedGeneration: generation }) => ({
@@ -440,7 +444,7 @@ export class Deployment implements DeployDriver, Disposable {
    * Switches the hosts to the new release. Afterwards, deletes old releases and reports any new single
    * points of failure.
    */
-  async #switch({ hosts, input }: StepOf<'switch'>): Promise<Outcome | 'overtaken'> {
+  async #switchRelease({ hosts, input }: StepOf<'switch'>): Promise<Outcome | 'overtaken'> {
     const work = this.#work
     const readSinglePoints = async () =>
       (input.job &&
@@ -448,9 +452,9 @@ export class Deployment implements DeployDriver, Disposable {
       []
     const withoutAge = (line: string) => line.replace(/\d+ minutes?/g, '')
     const linesBefore = await readSinglePoints()
-    const outcome = await runSwitch(input, this.#pace, work)
+    const outcome = await runReleaseSwitch(input, this.#pace, work)
     if (outcome === 'overtaken' || outcome === 'unknown') return outcome
-    await this.prune(hosts)
+    await this.pruneReleases(hosts)
     const lines = (await readSinglePoints()).filter(
       line => !linesBefore.map(withoutAge).includes(withoutAge(line)),
     )

@@ -6,7 +6,7 @@ import { assert, messageOf } from '../../base/tools/index.ts'
 import type { Facts, Intent } from '../plan/facts.ts'
 import { createPlan } from '../plan/plan.ts'
 import { DeployRefusedError, type Note, computeNoteKey } from '../plan/sentences.ts'
-import { comesLast, type Goal, type Journal, type Step } from '../plan/steps.ts'
+import { runsAfterSwitch, type Goal, type Journal, type Step } from '../plan/steps.ts'
 import { findStoppedRelease, planRecovery } from '../plan/recovery.ts'
 
 /**
@@ -19,7 +19,7 @@ import { findStoppedRelease, planRecovery } from '../plan/recovery.ts'
  */
 export type Outcome = 'unchanged' | 'complete' | 'incomplete' | 'failed' | 'unknown'
 
-/** The interface through which `execute` observes and changes the hosts. */
+/** The interface through which `executeIntent` observes and changes the hosts. */
 export interface DeployDriver {
   observe(intent: Intent): Promise<Facts>
   /**
@@ -56,9 +56,9 @@ const ROUNDS_MAX = 40
  * @throws DeployRefusedError, RolledBackError, or the error of a failed step. Running the command again
  *   continues where it stopped.
  */
-export async function execute(intent: Intent, driver: DeployDriver): Promise<Result> {
+export async function executeIntent(intent: Intent, driver: DeployDriver): Promise<Result> {
   const journal: Journal = { done: [], unfinished: [] }
-  const result = await converge(intent, driver, journal).catch(async (failure: unknown) => {
+  const result = await planAndRunSteps(intent, driver, journal).catch(async (failure: unknown) => {
     const runsAgain = await restartStoppedRelease(intent, driver, journal).catch(() => false)
     throw runsAgain ? new RolledBackError(messageOf(failure), { cause: failure }) : failure
   })
@@ -68,7 +68,11 @@ export async function execute(intent: Intent, driver: DeployDriver): Promise<Res
 }
 
 /** Observes, plans and runs the next steps until the command has an outcome. */
-async function converge(intent: Intent, driver: DeployDriver, journal: Journal): Promise<Result> {
+async function planAndRunSteps(
+  intent: Intent,
+  driver: DeployDriver,
+  journal: Journal,
+): Promise<Result> {
   const noted = new Set<string>()
   for (let round = 0; round < ROUNDS_MAX; round++) {
     const { steps, refusals, notes, goal } = createPlan(
@@ -80,7 +84,7 @@ async function converge(intent: Intent, driver: DeployDriver, journal: Journal):
     for (const note of notes.filter(each => !noted.has(computeNoteKey(each)))) driver.note(note)
     for (const note of notes) noted.add(computeNoteKey(note))
 
-    const next = steps.filter(step => step.kind === steps[0]?.kind && !comesLast(step))
+    const next = steps.filter(step => step.kind === steps[0]?.kind && !runsAfterSwitch(step))
     journal.unfinished = next
     const outcome = next.length > 0 ? await driver.run(next) : 'unchanged'
     journal.unfinished = []
@@ -88,7 +92,7 @@ async function converge(intent: Intent, driver: DeployDriver, journal: Journal):
     else if (outcome === undefined) journal.done.push(...next)
     else {
       assert(goal !== undefined, 'a plan that can end has a goal')
-      const last = steps.filter(comesLast)
+      const last = steps.filter(runsAfterSwitch)
       if (last.length > 0 && (outcome === 'complete' || outcome === 'unchanged')) await driver.run(last)
       return { outcome, goal }
     }
@@ -110,5 +114,5 @@ async function restartStoppedRelease(
   if (findStoppedRelease(journal) === undefined) return false
   driver.ignoreInterrupt()
   const rollback = planRecovery(intent, await driver.observe(intent), journal)
-  return rollback !== undefined && (await execute(rollback, driver)).outcome === 'complete'
+  return rollback !== undefined && (await executeIntent(rollback, driver)).outcome === 'complete'
 }

@@ -11,7 +11,7 @@ import type { Inspection, RequestFor } from '../protocol/operations.ts'
 import { findPublicIps } from './observe.ts'
 import { Session } from './session.ts'
 import { Connection } from './ssh.ts'
-import { probeAndVerify, type PublicBalancer, tryPorts } from './outside-probes.ts'
+import { probeAndVerify, type PublicBalancer, probeBalancerPorts } from './outside-probes.ts'
 import { applicationPaths } from '../../replicas/applications/schema.ts'
 import { NEW_STATE_DIR } from '../plan/setup.ts'
 
@@ -33,7 +33,7 @@ export async function inspectApplication(
   withChecks: boolean,
 ): Promise<OutsideFacts> {
   using session = new Session(CONNECT_TIMEOUT_SECONDS)
-  const { hosts, problems, balancers, connections } = await askBalancers(
+  const { hosts, problems, balancers, connections } = await inspectBalancers(
     session,
     application,
     withChecks,
@@ -59,7 +59,7 @@ export async function inspectApplication(
     [...hosts.values()].find(({ sharedIp }) => sharedIp)?.sharedIp ??
     publicBalancers.find(({ httpPort }) => httpPort)?.ips[0]
   const pages = hasDeploy || silent.length > 0 ? listProbeTargets(application, [...hosts.values()]) : []
-  const triedPorts = tryPorts(publicBalancers)
+  const triedPorts = probeBalancerPorts(publicBalancers)
   const hasIpv6 = async () => (await triedPorts).some(({ ip, isOpen }) => isOpen && ip.includes(':'))
   const probeLogReaders = balancers.map(host => async (query: RequestFor<'probeLog'>) => {
     const connection = hosts.has(host) ? connections.get(host) : undefined
@@ -149,7 +149,7 @@ async function surveyHost(connection: Connection | Error | undefined, name: stri
  * Collects the status from the load balancers. It first asks the hosts that `muster.yaml` suggests, and
  * then the load balancers that are listed in the newest release on those hosts.
  */
-async function askBalancers(session: Session, application: ApplicationSpec, withChecks: boolean) {
+async function inspectBalancers(session: Session, application: ApplicationSpec, withChecks: boolean) {
   const connections = new Map<string, Connection>()
   const hosts = new Map<string, Inspection>()
   const problems = new Map<string, string>()

@@ -32,14 +32,15 @@ interface Installation {
  * upgraded one at a time.
  * @throws ProgramError if an installation fails.
  */
-export async function installAll(
+export async function installOnHosts(
   installations: readonly Installation[],
   hosts: readonly HostFacts[],
   work: Work,
 ): Promise<void> {
   const upgrades = new JobQueue()
   await runOnEachHost(installations, step => {
-    const start = () => install(step, hosts.find(({ label }) => label === step.host)?.system, work)
+    const start = () =>
+      installOnHost(step, hosts.find(({ label }) => label === step.host)?.system, work)
     return step.isUpgrade ? upgrades.run(start) : start()
   })
 }
@@ -71,7 +72,7 @@ export async function connectTunnels(
         host,
       )
   })
-  await runOnEachHost(steps, ({ host, input }) => awaitPeers(host, input, hosts, work))
+  await runOnEachHost(steps, ({ host, input }) => awaitTunnelPeers(host, input, hosts, work))
 }
 
 export async function joinCluster(
@@ -82,7 +83,8 @@ export async function joinCluster(
   const tunnel = findTunnel(host, hosts)
   // Check the tunnel first, because an earlier deploy may have configured it and then failed on a
   // closed port.
-  if (tunnel !== undefined && tunnel.self.ip === input.bind) await awaitPeers(host, tunnel, hosts, work)
+  if (tunnel !== undefined && tunnel.self.ip === input.bind)
+    await awaitTunnelPeers(host, tunnel, hosts, work)
   const { wasSetUp } = await callHost(work, host, 'init', input)
   const done = `${input.join.length === 0 ? 'founded' : 'joined'} the cluster as ${name}${isBalancer ? ', a load balancer' : ''}`
   work.output.say(wasSetUp ? 'another deploy set up this host in the meantime' : done, host)
@@ -118,7 +120,7 @@ export async function reconfigureAgent(
     )
 }
 
-async function install(
+async function installOnHost(
   { host, muster, packages }: Installation,
   system: System | undefined,
   work: Work,
@@ -173,7 +175,7 @@ const packMuster = memoize(async ({ directory }: Work): Promise<string> => {
  * Waits for a WireGuard handshake between `host` and each peer that this deploy is connected to. Throws
  * if a peer doesn't respond.
  */
-async function awaitPeers(
+async function awaitTunnelPeers(
   host: string,
   { self, peers }: Tunnel,
   hosts: readonly HostFacts[],

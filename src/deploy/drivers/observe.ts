@@ -12,11 +12,11 @@ import {
 } from '../../base/tools/index.ts'
 import { isDatabase, listDeclaredPaths, listVolumeUses } from '../../replicas/applications/index.ts'
 import { listBackedUpVolumes, chooseHostToListOffsite, getOffsiteLocation } from '../plan/backups.ts'
-import { findDiverged } from '../plan/diverged.ts'
+import { findDivergedCopies } from '../plan/diverged.ts'
 import { type Facts, type HostFacts, type Intent, ipsOf, isPublic, labelsOf } from '../plan/facts.ts'
 import { listLanguagesToQuery } from '../plan/languages.ts'
-import { listNeighborsToQuery } from '../plan/neighbors.ts'
-import { chooseHostsToDial } from '../plan/network.ts'
+import { listApplicationsToCopy } from '../plan/neighbors.ts'
+import { chooseHostsToProbe } from '../plan/network.ts'
 import { choosePublicIps } from '../plan/public-ips.ts'
 import { listDomainsToResolve } from '../plan/roles.ts'
 import { guessStateDir } from '../plan/setup.ts'
@@ -24,8 +24,8 @@ import { type Site, buildSite } from '../plan/site.ts'
 import { findActiveDeploy } from '../plan/switch.ts'
 import { INSTALL_LOCK, computeBuildDigest } from '../protocol/drivers/own-files.ts'
 import type { RequestFor } from '../protocol/operations.ts'
-import { InvalidResponseError, parseSystem, Survey, type System } from '../protocol/survey.ts'
-import { compareCommit } from './source.ts'
+import { InvalidResponseError, parseSystemSurvey, Survey, type System } from '../protocol/survey.ts'
+import { compareCommitWithHead } from './source.ts'
 import { type Connection, resolveSshHostname } from './ssh.ts'
 import { callHost, runOnEachHost, type Work } from './work.ts'
 
@@ -84,7 +84,7 @@ export async function observe(intent: Intent, before: Facts, work: Work): Promis
   if (facts.failures.length > 0) return facts
   const site = buildSite(intent, facts)
   const lastWrites = before.lastWrites ?? (await readLastWrites(site, work))
-  const offsite = before.offsite ?? (await listOffsite(site, work))
+  const offsite = before.offsite ?? (await listOffsiteSnapshots(site, work))
   if (intent.kind === 'restore') {
     const skipped =
       before.skipped ??
@@ -95,15 +95,15 @@ export async function observe(intent: Intent, before: Facts, work: Work): Promis
   const [ways, dns, neighbors, runningCommit] = await Promise.all([
     probePrivateNetwork(site, work),
     mapSequentially(listDomainsToResolve(site), resolveDomain),
-    mapSequentially(listNeighborsToQuery(site), name => surveyOtherApplication(name, site, work)),
-    compareCommit(findActiveDeploy(site.members)?.commit),
+    mapSequentially(listApplicationsToCopy(site), name => surveyOtherApplication(name, site, work)),
+    compareCommitWithHead(findActiveDeploy(site.members)?.commit),
   ])
   return { ...facts, lastWrites, offsite, ways, dns, neighbors, runningCommit }
 }
 
 async function readLastWrites({ members, volumes }: Site, work: Work): Promise<Facts['lastWrites']> {
   const times: Record<string, number | undefined> = {}
-  for (const { name: volume, host } of findDiverged(members, volumes).flat())
+  for (const { name: volume, host } of findDivergedCopies(members, volumes).flat())
     if (labelsOf(members).includes(host))
       times[`${volume} ${host}`] = (
         await callHost(work, host, 'lastWrite', { volume }).catch(() => undefined)
@@ -151,7 +151,7 @@ async function surveySystem(connection: Connection, intent: Intent, { signal }: 
     input: readScript('survey.sh'),
     signal,
   })
-  return parseSystem(output, languages)
+  return parseSystemSurvey(output, languages)
 }
 
 function describeDataForSurvey({ application, kind }: Intent) {
@@ -219,7 +219,7 @@ export async function findPublicIps(
  * connects to it. The result is null for a host that wasn't reached.
  */
 async function probePrivateNetwork(site: Site, work: Work): Promise<Facts['ways']> {
-  const { from, to } = chooseHostsToDial(site)
+  const { from, to } = chooseHostsToProbe(site)
   const ways = { ...site.facts.ways }
   if (from?.muster === undefined) return ways
   const untested = to.filter(({ label, muster }) => muster !== undefined && ways[label] === undefined)
@@ -237,7 +237,7 @@ async function probePrivateNetwork(site: Site, work: Work): Promise<Facts['ways'
   return ways
 }
 
-async function listOffsite(site: Site, work: Work): Promise<Facts['offsite']> {
+async function listOffsiteSnapshots(site: Site, work: Work): Promise<Facts['offsite']> {
   const host = chooseHostToListOffsite(site)
   if (host === undefined) return undefined
   const offsite = site.intent.kind === 'deploy' ? getOffsiteLocation(site.application) : undefined

@@ -1,5 +1,5 @@
 /** Probes sites and ports from the user's machine, like any other client. */
-import { type AskForLogs, judgeProbes, type Probe } from '../../balancer/probes/index.ts'
+import { type AskForLogs, verifyProbesAgainstLogs, type Probe } from '../../balancer/probes/index.ts'
 import { MARKS_MAX } from '../../balancer/probes/routes.ts'
 import type { ProbeLog } from '../../balancer/probes/responses.ts'
 import { probePort, systemClock } from '../../base/tools/index.ts'
@@ -25,7 +25,7 @@ export async function probeAndVerify(
   }
   const needsIpv6 = probes.some(({ ip, marks }) => ip?.includes(':') && !marks)
   const options = { ask, clock: systemClock, hasIpv6: needsIpv6 && (await hasIpv6()) }
-  return (await judgeProbes(probes, options)).probes
+  return (await verifyProbesAgainstLogs(probes, options)).probes
 }
 
 export interface PublicBalancer {
@@ -36,7 +36,7 @@ export interface PublicBalancer {
 }
 
 /** Tests whether each load balancer's HTTP and HTTPS ports are open on each of its IP addresses. */
-export function tryPorts(balancers: readonly PublicBalancer[]): Promise<TriedPort[]> {
+export function probeBalancerPorts(balancers: readonly PublicBalancer[]): Promise<TriedPort[]> {
   const tries = balancers.flatMap(({ host, ips, httpPort, httpsPort }) =>
     ips.flatMap(ip =>
       [httpPort ?? [], httpsPort ?? []].flat().map(async port => {

@@ -51,7 +51,9 @@ export async function withRuntimes(
   signal: AbortSignal,
 ): Promise<ApplicationSpec> {
   const directories = listProcessDirectories(application, code)
-  const nodeDirectories = directories.filter(directory => directory.nearest('package.json'))
+  const nodeDirectories = directories.filter(directory =>
+    directory.findNearestDirectoryWith('package.json'),
+  )
   const runtimes: Runtime[] = []
   for (const name of ['node', 'bun'] as const) {
     const written = application.runtimes[name]

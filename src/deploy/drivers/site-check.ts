@@ -13,7 +13,7 @@ import type { RequestFor } from '../protocol/operations.ts'
 import { findClosedPorts, OUTSIDE_ALERTS, type SiteProbe } from '../plan/outside-view.ts'
 import type { SiteAccess } from '../plan/steps.ts'
 import { resolveSshHostname } from './ssh.ts'
-import { probeAndVerify, tryPorts } from './outside-probes.ts'
+import { probeAndVerify, probeBalancerPorts } from './outside-probes.ts'
 import { callHost, type Work } from './work.ts'
 
 /**
@@ -68,7 +68,7 @@ export async function checkSiteFromOutside(
     balancers.length > 1
       ? balancers.map(each => ({ ...each, httpPort, ...(isHttps && { httpsPort }) }))
       : []
-  for (const closed of findClosedPorts(await tryPorts(tried))) {
+  for (const closed of findClosedPorts(await probeBalancerPorts(tried))) {
     const texts = renderAlertTexts(OUTSIDE_ALERTS['port-closed'], {
       code: 'port-closed',
       node: closed.host,

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { readApplication } from '../../application/index.ts'
-import { collectSource, compareCommit } from './source.ts'
+import { collectSource, compareCommitWithHead } from './source.ts'
 
 const START = process.cwd()
 const COMMIT = 'git add -A && git -c user.name=a -c user.email=a@example.org commit -qm a'
@@ -146,15 +146,15 @@ test('the running commit is compared with the local commit using the Git history
     String(execFileSync('sh', ['-ec', `${script}; ${COMMIT}; git rev-parse --short HEAD`])).trim()
   const first = commit('touch a')
   const second = commit('touch b')
-  expect(await compareCommit(`${first}-dirty`)).toBe('included')
+  expect(await compareCommitWithHead(`${first}-dirty`)).toBe('included')
   sh(`git reset -q --hard ${first}`)
-  expect(await compareCommit(second)).toBe('newer')
+  expect(await compareCommitWithHead(second)).toBe('newer')
   commit('touch c')
-  expect([await compareCommit(second), await compareCommit('abcdef123')]).toEqual([
+  expect([await compareCommitWithHead(second), await compareCommitWithHead('abcdef123')]).toEqual([
     'diverged',
     'unknown',
   ])
   sh('git clone -q --depth 1 "file://$PWD" ../shallow')
   process.chdir('../shallow')
-  expect(await compareCommit(first)).toBe('cut-off')
+  expect(await compareCommitWithHead(first)).toBe('cut-off')
 })

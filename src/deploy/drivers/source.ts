@@ -140,7 +140,9 @@ function git(...args: string[]): Promise<string> {
  *   descendant, and `diverged` if it is neither. If the repository doesn't have the commit, returns
  *   `cut-off` for a shallow clone and `unknown` otherwise.
  */
-export async function compareCommit(running: string | undefined): Promise<Facts['runningCommit']> {
+export async function compareCommitWithHead(
+  running: string | undefined,
+): Promise<Facts['runningCommit']> {
   const commit = /^[0-9a-f]+/.exec(running ?? '')?.[0]
   const isAncestor = (older: string, newer: string) =>
     commandSucceeds(['git', 'merge-base', '--is-ancestor', older, newer])

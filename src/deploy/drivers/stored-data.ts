@@ -7,7 +7,7 @@ import { supportsSqlDump } from '../../host/volumes/index.ts'
 import { isWrittenVolume } from '../../replicas/applications/index.ts'
 import { mergeCopies, type ListedSnapshot, shortIdOf } from '../../replicas/backups/index.ts'
 import type { RequestFor } from '../protocol/operations.ts'
-import { fromPiece } from '../protocol/pieces.ts'
+import { decompressPiece } from '../protocol/pieces.ts'
 import { saveArchive } from './local-archives.ts'
 import { Session } from './session.ts'
 import { Connection, ConnectionError } from './ssh.ts'
@@ -77,7 +77,9 @@ export class StoredData implements Disposable {
       return `the volume ${volume} on ${host}`
     }
     const snapshot =
-      snapshotId === undefined ? await this.#findSetAside(volume) : await this.findSnapshot(snapshotId)
+      snapshotId === undefined
+        ? await this.#findSetAsideSnapshot(volume)
+        : await this.findSnapshot(snapshotId)
     if (snapshot.volume !== volume)
       throw new UsageError(
         printable(
@@ -171,7 +173,7 @@ export class StoredData implements Disposable {
     async function* chunks() {
       const show = (progress: string) => output.progress(`${progress} of ${request.volume}`, host)
       for await (const { payload } of withProgress(pieces, format === 'tar' ? bytes : undefined, show))
-        if (payload) yield await fromPiece(payload)
+        if (payload) yield await decompressPiece(payload)
     }
     try {
       await saveArchive({ format, chunks: chunks() }, directory, signal)
@@ -190,7 +192,7 @@ export class StoredData implements Disposable {
    * Returns the latest snapshot of the files that were set aside from a volume. Throws a `UsageError`
    * if there is none, or if several hosts have one.
    */
-  async #findSetAside(volume: string): Promise<ListedSnapshot> {
+  async #findSetAsideSnapshot(volume: string): Promise<ListedSnapshot> {
     const all = (await this.#listSnapshots()).filter(
       each => each.volume === volume && each.reason === 'set-aside',
     )

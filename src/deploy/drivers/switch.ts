@@ -32,7 +32,7 @@ const QUIET_REASON_CODES = ['rollout-running', 'rollout-no-replica', 'switched']
  * @returns The outcome, or `overtaken` if another deploy started first.
  * @throws Error if the release can't be offered, in which case the running services are unchanged.
  */
-export async function runSwitch(
+export async function runReleaseSwitch(
   input: Switch,
   pace: Pace,
   work: Caller,
@@ -46,10 +46,10 @@ export async function runSwitch(
     if (failure instanceof Error && failure.cause instanceof RefusedError) return 'overtaken'
     throw failure
   }
-  if (job === undefined) return await catchUp(input, work)
+  if (job === undefined) return await awaitOutdatedHosts(input, work)
   work.signal.throwIfAborted()
   try {
-    return await runJob(job, input, pace, work)
+    return await runDeployJob(job, input, pace, work)
   } catch (failure) {
     if (failure === work.signal.reason || failure instanceof RefusedError) throw failure
     work.output.say(messageOf(failure), job)
@@ -61,7 +61,7 @@ export async function runSwitch(
  * Waits until the hosts that missed the active release are running it. They need neither a migration
  * nor a canary check.
  */
-async function catchUp({ hosts }: Switch, work: Caller): Promise<Outcome> {
+async function awaitOutdatedHosts({ hosts }: Switch, work: Caller): Promise<Outcome> {
   const all = await runOnEachHost(
     hosts.map(({ label: host, services }) => ({ host, services })),
     async ({ host, services }) => {
@@ -73,7 +73,7 @@ async function catchUp({ hosts }: Switch, work: Caller): Promise<Outcome> {
   return all.flat().every(({ state }) => state === 'done') ? 'complete' : 'incomplete'
 }
 
-async function runJob(
+async function runDeployJob(
   host: string,
   { offer, hosts, skipsPreDeploy = false }: Switch,
   pace: Pace,

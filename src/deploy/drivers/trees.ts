@@ -47,7 +47,7 @@ export class Trees {
     onLine: (line: string) => void,
   ): Promise<void> {
     const { output } = this.#work
-    await this.#prepare(host, input)
+    await this.#prepareHost(host, input)
     await this.#sendMissingTrees(host, [input.code], holders)
     const startMs = performance.now()
     output.progress('building', host)
@@ -87,10 +87,10 @@ export class Trees {
    * Copies a release to a host, and has the host's agent validate it. The running services aren't
    * affected.
    */
-  async deliver(host: string, delivery: Delivery, holders: TreesByHost): Promise<void> {
+  async deliverRelease(host: string, delivery: Delivery, holders: TreesByHost): Promise<void> {
     const { output, signal } = this.#work
     const { trees = [], standbyTrees = [] } = delivery.release
-    await this.#prepare(host, delivery)
+    await this.#prepareHost(host, delivery)
     await this.#sendMissingTrees(host, [...trees, ...standbyTrees], holders)
     let { assets } = delivery
     // Also send the assets of earlier releases, because pages that are already open in a browser may
@@ -107,7 +107,7 @@ export class Trees {
     await callHost(this.#work, host, 'store', { ...delivery, assets })
   }
 
-  async #prepare(host: string, { salt, isClean }: RequestFor<'prepare'>): Promise<void> {
+  async #prepareHost(host: string, { salt, isClean }: RequestFor<'prepare'>): Promise<void> {
     if (!this.#prepared.has(host)) await callHost(this.#work, host, 'prepare', { salt, isClean })
     this.#prepared.add(host)
   }

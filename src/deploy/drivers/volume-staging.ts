@@ -17,7 +17,7 @@ import { callHost, type Caller, runOnEachHost, type Work } from './work.ts'
  * `fences`, it first stops the services that write to the volumes.
  * @throws Error if staging fails, after trying to restart those services.
  */
-export async function stageEarly(
+export async function stageBeforeStop(
   { transfers, fences, input }: StepOf<'stage'>,
   work: Work,
 ): Promise<void> {
@@ -32,7 +32,7 @@ export async function stageEarly(
     if (source.kind === 'in-place') await callHost(work, to, 'backUp', { volume })
   try {
     await fence(true)
-    await stageAll(early, input, work, hosts)
+    await stageAndVerifyVolumes(early, input, work, hosts)
   } catch (failure) {
     await fence(false).catch(problem =>
       work.output.say(`the services that write to the volume are still stopped: ${messageOf(problem)}`),
@@ -48,7 +48,7 @@ export async function stageEarly(
  *   staged.
  * @throws Error that names the volume or host that failed.
  */
-export async function stageAll(
+export async function stageAndVerifyVolumes(
   transfers: readonly Transfer[],
   input: Staging,
   work: Work,

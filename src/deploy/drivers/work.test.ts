@@ -5,7 +5,7 @@
 import { expect, test } from 'vitest'
 import { DB, ModelSite, WEB } from '../../../test/support/model-site.ts'
 import { readApplication } from '../../application/index.ts'
-import { mayReceive, type Request } from '../plan/secrets.ts'
+import { mayReceiveSecret, type Request } from '../plan/secrets.ts'
 import { callHost, type Caller } from './work.ts'
 
 const FILE = {
@@ -27,7 +27,8 @@ async function sendToAll(kind: 'deploy' | 'restore', ...[name, request]: Request
   const reached: string[] = []
   const caller = {
     connectionTo: (host: string) => ({ call: async () => void reached.push(host) }),
-    mayReceive: (host, secret) => mayReceive({ kind, application, skipped: [] }, host, secret, false),
+    mayReceive: (host, secret) =>
+      mayReceiveSecret({ kind, application, skipped: [] }, host, secret, false),
   } satisfies Pick<Caller, 'mayReceive'> & Record<string, unknown>
   for (const host of FILE.hosts)
     await callHost(caller as unknown as Caller, host, name, request).catch((failure: unknown) =>

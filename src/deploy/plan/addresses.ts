@@ -23,7 +23,8 @@ export function* checkAddresses(
     // If no address is recorded for a host, either the host is new, or `muster.yaml` now lists it under
     // another name.
     const isSeen = balancers.length === 0 || seen.some(other => other.ip === ip && other.name === node)
-    if (!isSeen && isUnrecorded(site, member)) yield { code: 'address-changed', host: member.label, ip }
+    if (!isSeen && hasOnlySelfReportedIp(site, member))
+      yield { code: 'address-changed', host: member.label, ip }
     else yield* checkAddress(site, member, ip)
   }
 }
@@ -59,7 +60,7 @@ export function* checkAddress(
  * Returns true if the only source for a host's IP address is the host itself, so that `checkAddress`
  * has nothing to compare it with.
  */
-export function isUnrecorded(
+export function hasOnlySelfReportedIp(
   site: Pick<Site, 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
   { agent, bind, label }: Member,
 ): boolean {
@@ -84,15 +85,18 @@ export function listRecordedPeers(
 ): Peer[] {
   const { hosts, members } = site
   const balancers = hosts.filter(isRunningBalancer)
-  if (balancers.length > 0) return peersKnownTo(balancers)
+  if (balancers.length > 0) return listKnownTunnelPeers(balancers)
   const nextBalancers = hosts.filter(host => willBeBalancer(site, host))
-  const all = peersKnownTo([...nextBalancers, ...members.filter(({ label }) => label !== about)])
+  const all = listKnownTunnelPeers([
+    ...nextBalancers,
+    ...members.filter(({ label }) => label !== about),
+  ])
   return all.filter(
     ({ ip, isInside }) => !isInside || isTunnelRange(ip, listNetworkRoutes(nextBalancers)),
   )
 }
 
-export function peersKnownTo(hosts: readonly HostFacts[]): Peer[] {
+export function listKnownTunnelPeers(hosts: readonly HostFacts[]): Peer[] {
   return hosts
     .flatMap(({ muster }) => muster?.network.tunnel ?? [])
     .flatMap(({ self, peers }) => [self, ...peers])

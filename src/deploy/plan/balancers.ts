@@ -56,7 +56,7 @@ export function* checkBalancerClaims(
     listDesiredBalancers(application).includes(destination),
   )
   for (const claimant of members.filter(isRunningBalancer))
-    if (!named.some(other => vouchesFor(other, claimant)))
+    if (!named.some(other => confirmsBalancerRole(other, claimant)))
       yield { code: 'false-balancer', host: claimant.label }
 }
 
@@ -64,7 +64,7 @@ export function* checkBalancerClaims(
  * Returns true if a host confirms that `claimant` is a load balancer. It does so if both have the same
  * balancer key, or if it has a release that lists `claimant` as a load balancer.
  */
-export function vouchesFor(
+export function confirmsBalancerRole(
   { label, agent }: Pick<Member, 'label' | 'agent'>,
   claimant: Pick<Member, 'label' | 'agent'>,
 ): boolean {
@@ -88,7 +88,9 @@ export function findBalancersToKeep(
   const defaults = listDesiredBalancers({ hosts, balancers: undefined })
   const trusted = members.filter(({ destination }) => defaults.includes(destination))
   const running = members
-    .filter(member => member.agent.isBalancer && trusted.some(other => vouchesFor(other, member)))
+    .filter(
+      member => member.agent.isBalancer && trusted.some(other => confirmsBalancerRole(other, member)),
+    )
     .map(({ destination }) => destination)
   const known = trusted.find(({ agent }) => agent.isBalancer)?.agent.members ?? []
   const count = known.filter(({ isBalancer, status }) => isBalancer && status === 'alive').length

@@ -229,10 +229,10 @@ function planTree(
   if (!builder) return { tree: `${part}.${source.secretDigests[part] ?? source.digest}` }
   const only = part === 'site' ? listSitePaths(site.application) : undefined
   if (only === undefined || chooseProcessPart(site.application, builder.destination) === 'site')
-    return planCommands(site, intent, builder, salt, only)
+    return planTreeFromCommands(site, intent, builder, salt, only)
   // Take the static site from the application's build, because a second build could produce different
   // file names.
-  const { tree: code } = planCommands(site, intent, builder, salt)
+  const { tree: code } = planTreeFromCommands(site, intent, builder, salt)
   const prefix = computeTreePrefix(part, salt, [code, only])
   const input = { code, commands: [], only, prefix, salt, isClean }
   return reuseOrBuildTree(site, [builder], prefix, { kind: 'take-site', host: builder.label, input })
@@ -242,7 +242,7 @@ function planTree(
  * Plans the tree that results from running the build commands on `builder`.
  * @param only the paths to keep from the build's output. By default, everything is kept.
  */
-function planCommands(
+function planTreeFromCommands(
   site: AddressedSite,
   { source, isClean }: DeployIntent,
   builder: Member,
@@ -298,7 +298,7 @@ function reuseOrBuildTree(
 ): PlannedTree {
   // Also accept the trees that `hosts` report, because the load balancers may have missed the deploy
   // that built them. This is safe because a host that builds a tree controls its contents anyway.
-  const vouched = site.history.trees(hosts).filter(name => hasTree(site, name))
+  const vouched = site.history.listTrustedTrees(hosts).filter(name => hasTree(site, name))
   const tree = [...vouched, ...site.facts.built].find(name => name.startsWith(prefix))
   return tree === undefined ? { tree: `${prefix}.${UNBUILT}`, step } : { tree }
 }

@@ -28,22 +28,25 @@ export type AbandonedVolume = VolumeUse & { readonly label: string }
  * match by name or by path. If there is only one old and one new volume, they always match.
  * @param directory where the exports are written. It is outside the repository, so that they aren't
  *   committed by accident.
- * @param left the volumes that the next release no longer uses
- * @param fresh the volumes of the next release that have no data yet
+ * @param abandoned the volumes that the next release no longer uses
+ * @param emptyVolumes the volumes of the next release that have no data yet
  */
 export function pairVolumes(
   directory: string,
-  left: readonly AbandonedVolume[],
-  fresh: readonly VolumeUse[],
+  abandoned: readonly AbandonedVolume[],
+  emptyVolumes: readonly VolumeUse[],
 ) {
   const exports = new Map<string, string>()
   const imports: [string, string][] = []
-  for (const next of fresh) {
+  for (const next of emptyVolumes) {
     const exportDirectory = `${directory}/${next.name.replaceAll('/', '_')}`
-    const matching = left.filter(
+    const matching = abandoned.filter(
       old => old.name === next.name || findSharedSubpath(old, next) !== undefined,
     )
-    const sources = matching.length === 0 && left.length === 1 && fresh.length === 1 ? left : matching
+    const sources =
+      matching.length === 0 && abandoned.length === 1 && emptyVolumes.length === 1
+        ? abandoned
+        : matching
     const [first] = sources
     if (first === undefined) continue
     if (first.name === DATA_DIR && next.name !== DATA_DIR) {

@@ -37,7 +37,7 @@ export function listReleaseChanges(before: Release | undefined, after: Release):
       listServiceArtifacts(before, fullName),
       listServiceArtifacts(after, fullName),
     )
-    const keys = differingKeys(was, is).filter(
+    const keys = listDifferingKeys(was, is).filter(
       key => !['env', 'mounts', 'writable_layer'].includes(key),
     )
     const variables = diffVariables(was, is)
@@ -45,7 +45,7 @@ export function listReleaseChanges(before: Release | undefined, after: Release):
       return { name, how: 'changed', isRebuilt, keys, variables }
     return was.writable_layer === is.writable_layer ? [] : { name, how: 'restarted' }
   })
-  const sectionChanges = differingKeys(oldSections, sections).map(
+  const sectionChanges = listDifferingKeys(oldSections, sections).map(
     (name): Change => ({ name, how: name in oldSections ? 'changed' : 'new' }),
   )
   return [...serviceChanges, ...sectionChanges]
@@ -61,7 +61,7 @@ export function listChangedVariables(before: Release, after: Release): string[] 
     name in old
       ? [
           ...diffVariables(old[name], service),
-          ...differingKeys(findServiceSecrets(before, name), findServiceSecrets(after, name)),
+          ...listDifferingKeys(findServiceSecrets(before, name), findServiceSecrets(after, name)),
         ]
       : [],
   )
@@ -76,7 +76,7 @@ function findServiceSecrets({ origin }: Release, fullName: string) {
  * changes whenever the code does.
  */
 function diffVariables(a: Services[string] | undefined, b: Services[string]): string[] {
-  return differingKeys(a?.env, b.env).filter(name => name !== 'SOURCE_COMMIT')
+  return listDifferingKeys(a?.env, b.env).filter(name => name !== 'SOURCE_COMMIT')
 }
 
 /**
@@ -89,7 +89,7 @@ export function listAccessChanges(
 ): { key: string; pool: string; isRemoved: boolean }[] {
   const old = before.settings.balancer?.pools ?? {}
   return Object.entries(after.settings.balancer?.pools ?? {}).flatMap(([pool, settings]) =>
-    differingKeys(old[pool], settings)
+    listDifferingKeys(old[pool], settings)
       .filter(key => ['basic_auth', 'ip_allow_list'].includes(key) && old[pool]?.[key])
       .map(key => ({ key, pool, isRemoved: !settings[key] })),
   )
@@ -128,7 +128,7 @@ function isBuildTree(tree: string): boolean {
   return !tree.startsWith('settings-')
 }
 
-function differingKeys(a: unknown, b: unknown): string[] {
+function listDifferingKeys(a: unknown, b: unknown): string[] {
   const [first, second] = [a ?? {}, b ?? {}] as [Record<string, unknown>, Record<string, unknown>]
   return Object.keys({ ...first, ...second }).filter(key => !isDeepStrictEqual(first[key], second[key]))
 }

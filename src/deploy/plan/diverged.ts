@@ -14,7 +14,7 @@ import type { Findings } from './steps.ts'
  * Returns the copies of each volume that has diverged. In each list, the copy that the latest deploy
  * used comes first.
  */
-export function findDiverged(
+export function findDivergedCopies(
   members: readonly Member[],
   volumes: readonly KnownVolume[],
 ): KnownVolume[][] {
@@ -71,7 +71,7 @@ export function* chooseCopies(
   // Only newly trust the hosts on which `muster.yaml` places data or backups. Otherwise any host could
   // obtain a database's secrets by claiming to have a copy.
   const entitled = listOffsiteHosts(site.intent.application)
-  for (const copies of findDiverged(site.members, site.volumes)) {
+  for (const copies of findDivergedCopies(site.members, site.volumes)) {
     const choices = copies.map(copy => ({
       ...buildVolumeConsent(site, 'copies-diverged', copy),
       generation: copy.generation,

@@ -26,7 +26,7 @@ export function* checkServedFiles({ services }: ApplicationSpec): Findings {
  * code without them. Only the application knows all the URLs of a page, so the page may be reachable
  * through the other service.
  */
-export function* checkProtectedCode({ services, sections }: ApplicationSpec): Findings {
+export function* checkAccessRuleBypass({ services, sections }: ApplicationSpec): Findings {
   const servers = services.flatMap(service => {
     const pool = findPoolName(service)
     if (pool === undefined) return []

@@ -113,7 +113,7 @@ export interface Facts {
   /** The names of the trees that this command has built. */
   readonly built: readonly string[]
   /**
-   * The result of the private network test for each host in `chooseHostsToDial`: the address at which the
+   * The result of the private network test for each host in `chooseHostsToProbe`: the address at which the
    * host was reached, and the address that the connection came from. Null if the host wasn't reachable.
    */
   readonly ways: Readonly<Record<string, { ip: string; from: string } | null>>
@@ -128,7 +128,7 @@ export interface Facts {
   readonly lastWrites?: Readonly<Record<string, number | undefined>> | undefined
   /** The IP addresses of each domain in `listDomainsToResolve`. */
   readonly dns: Readonly<Record<string, readonly string[]>>
-  /** For each other application in `listNeighborsToQuery`, what each host reports about it. */
+  /** For each other application in `listApplicationsToCopy`, what each host reports about it. */
   readonly neighbors: Readonly<Record<string, Readonly<Record<string, Agent | undefined>>>>
   /**
    * How the running commit relates to the code being deployed, according to git.

@@ -34,7 +34,7 @@ import type { Target } from './targets.ts'
  * Finds the written files that have to be moved into a volume, because the operator has just added
  * their path to `data` or `volumes`.
  */
-export function* findWrittenSource(
+export function* findWrittenFilesToMove(
   site: Pick<Site, 'intent' | 'application' | 'members' | 'history' | 'volumes'>,
   use: VolumeUse,
 ): Findings<TransferSource | undefined> {
@@ -85,7 +85,7 @@ export function* checkWrittenFiles(
   )
   for (const member of stopsAll ? site.members : lacking)
     for (const { replica, paths, problem } of member.agent.written) {
-      if (!stopsAll && !isReplaced(site, target, member, replica)) continue
+      if (!stopsAll && !willReplaceReplica(site, target, member, replica)) continue
       const host = member.label
       const token = computeConsentToken(site, 'written-files', host, replica)
       // A restore must never be blocked by this check, and the files are saved in a snapshot anyway.
@@ -219,7 +219,7 @@ function isLinkedIntoDataDir({ volumes }: Pick<Site, 'volumes'>, path: string): 
   return users.some(({ paths }) => paths.some(kept => isWithin(kept, path)))
 }
 
-function isReplaced(
+function willReplaceReplica(
   { intent, application }: Pick<Site, 'intent' | 'application'>,
   target: Target,
   host: Member,

@@ -22,7 +22,7 @@ import {
 } from './snapshots.ts'
 import type { Findings, Transfer, TransferSource } from './steps.ts'
 import { listUsedVolumes } from './volume-rules.ts'
-import { findWrittenSource } from './files-outside-volumes.ts'
+import { findWrittenFilesToMove } from './files-outside-volumes.ts'
 
 type ForeignSource = Pick<Transfer, 'source' | 'token'>
 
@@ -36,13 +36,13 @@ export function* findTransfers(
   for (const use of uses) {
     const former = findFormerVolume(use, next, volumes)
     const { source: foreign, token } = (yield* findForeignSource(site, use, former, next)) ?? {}
-    const written = yield* findWrittenSource(site, use)
+    const written = yield* findWrittenFilesToMove(site, use)
     if (foreign && written) yield { code: 'two-changes', volume: use.name }
     const replaced = volumes.find(known => isSameVolume(known, use))
     const source =
       foreign ??
       written ??
-      (intent.kind === 'deploy' ? yield* findImageSource(site, use, replaced) : undefined)
+      (intent.kind === 'deploy' ? yield* findSourceForImageChange(site, use, replaced) : undefined)
     if (source === undefined) continue
     const { obstacle } = findObservedVolume(site, use) ?? {}
     if (obstacle && source.kind !== 'in-place')
@@ -110,7 +110,7 @@ function* findForeignSource(
   ) {
     const snapshot = yield* offerSnapshots(site, use, { former, isShared })
     source = snapshot && toSnapshotSource(snapshot, use)
-  } else return yield* findMove(site, use, former)
+  } else return yield* findMoveWithConsent(site, use, former)
   if (source === undefined) return undefined
   const token = computeReplacementToken(
     site,
@@ -142,7 +142,7 @@ function isAbandoned(site: Pick<Site, 'intent' | 'history'>, former: KnownVolume
  * Finds the source for moving or upgrading a volume. A move to another host always needs consent,
  * because merely reordering `hosts` can change a service's default host.
  */
-function* findMove(
+function* findMoveWithConsent(
   site: Pick<Site, 'intent' | 'application' | 'members' | 'history'>,
   use: VolumeUse,
   former: KnownVolume,
@@ -215,7 +215,7 @@ function findObservedVolume(
   return members.find(({ label }) => label === host)?.agent.found[name]
 }
 
-function* findImageSource(
+function* findSourceForImageChange(
   site: Pick<Site, 'intent' | 'application' | 'members' | 'history'>,
   use: VolumeUse,
   known: KnownVolume | undefined,

@@ -61,10 +61,10 @@ function resultOf<T>(findings: Findings<T | undefined>): T {
 test('a rollback uses a release that only a non-balancer host claims to have only when given its full ID', () => {
   const liar = hostWith('web', [3, 2, 1], { wasBalancer: true })
   const history = new History([hostWith('lb', [3, 1]), liar, hostWith('db', [3, 1])], SHOP)
-  expect(resultOf(history.target(undefined)).deploy.number).toBe(1)
-  expect(() => resultOf(history.target('c2'))).toThrow('release-unconfirmed')
-  expect(resultOf(history.target('2'.repeat(12))).host).toBe(liar)
-  expect(history.trees()).toEqual(['app.3', 'app.1'])
+  expect(resultOf(history.findRollbackTarget(undefined)).deploy.number).toBe(1)
+  expect(() => resultOf(history.findRollbackTarget('c2'))).toThrow('release-unconfirmed')
+  expect(resultOf(history.findRollbackTarget('2'.repeat(12))).host).toBe(liar)
+  expect(history.listTrustedTrees()).toEqual(['app.3', 'app.1'])
 })
 
 test("a load balancer can't be rolled back to a release that only other hosts got, because its passwords are missing", () => {
@@ -72,7 +72,7 @@ test("a load balancer can't be rolled back to a release that only other hosts go
   const db = hostWith('db', [3, 1])
   const promoted = hostWith('web', [3, 1], { isBalancer: true })
   const sourceAmong = (...hosts: Member[]) =>
-    resultOf(new History(hosts, SHOP).target('1'.repeat(12))).host
+    resultOf(new History(hosts, SHOP).findRollbackTarget('1'.repeat(12))).host
   expect(() => sourceAmong(promoted, db)).toThrow('release-lacks-routes')
   expect(() => sourceAmong(hostWith('lb', [3]), db)).toThrow('release-lacks-routes')
   expect(sourceAmong(promoted, lb, db)).toBe(lb)
@@ -83,7 +83,8 @@ test("a lying host cannot move a service to itself to get the service's secrets"
   const liar = hostWith('web', [9], { as: applicationOn('lb', 'db', 'web') })
   const history = new History([hostWith('lb', [3, 1]), liar, hostWith('db', [3, 1])], SHOP)
   expect(
-    resultOf(history.resolveCurrentOrigin(resultOf(history.target(undefined)), [])).services,
+    resultOf(history.resolveCurrentOrigin(resultOf(history.findRollbackTarget(undefined)), []))
+      .services,
   ).toMatchObject([{ hosts: ['db'], written: { settings: { env: { KEY: 'secret' } } } }])
 })
 
@@ -92,7 +93,8 @@ test('a rollback finds a host that was renamed in muster.yaml', () => {
   const renamed = hostWith('db2', [3, 1])
   const history = new History([lb, renamed], applicationOn('lb', 'db2'))
   expect(
-    resultOf(history.resolveCurrentOrigin(resultOf(history.target(undefined)), [])).services[0]?.hosts,
+    resultOf(history.resolveCurrentOrigin(resultOf(history.findRollbackTarget(undefined)), []))
+      .services[0]?.hosts,
   ).toEqual(['db2'])
 })
 
@@ -101,5 +103,5 @@ test('in a rollback, a host that is not a load balancer can only have its own se
   Object.assign(hosts[1]?.agent.releases[1]?.origin ?? {}, { secrets: ['secr'] })
   Object.assign(hosts[2]?.agent.releases[1]?.origin ?? {}, { secrets: ['secret'] })
   const history = new History(hosts, SHOP)
-  expect(history.collectSecrets(resultOf(history.target(undefined)))).toEqual(['secret'])
+  expect(history.collectSecrets(resultOf(history.findRollbackTarget(undefined)))).toEqual(['secret'])
 })

@@ -105,7 +105,7 @@ export class History {
    * Returns the trees of completed releases that are reported either by a trusted host or by every one
    * of `hosts`.
    */
-  trees(hosts: readonly Member[] = []): string[] {
+  listTrustedTrees(hosts: readonly Member[] = []): string[] {
     const treesOf = (all: readonly PastRelease[]) =>
       all.flatMap(({ origin }) => Object.values(origin.trees))
     const named = hosts.map(({ label }) =>
@@ -120,7 +120,7 @@ export class History {
    * @param wanted a prefix of the release's name or commit. The default is the newest release that
    *   isn't running and wasn't rolled back.
    */
-  *target(wanted: string | undefined): Findings<PastRelease | undefined> {
+  *findRollbackTarget(wanted: string | undefined): Findings<PastRelease | undefined> {
     const { releases, running } = this
     const found = releases.find(({ name, deploy: { commit } }) =>
       wanted === undefined

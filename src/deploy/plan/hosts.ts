@@ -49,10 +49,10 @@ export function* checkHosts({
   // that vouches for another.
   if (facts.failures.length === 0 && !hosts.some(hasIncompatibleMuster))
     yield* checkBalancerClaims(hosts, application)
-  yield* checkOneCluster(hosts)
+  yield* checkSameCluster(hosts)
 }
 
-function* checkOneCluster(hosts: readonly HostFacts[]): Findings {
+function* checkSameCluster(hosts: readonly HostFacts[]): Findings {
   const members = filterMembers(hosts)
   const [first] = members
   if (first === undefined) return
@@ -99,7 +99,10 @@ export function* planInstall(
   }
 }
 
-export function needsMuster({ facts }: Pick<Site, 'facts'>, { muster, system }: HostFacts): boolean {
+export function needsMusterInstall(
+  { facts }: Pick<Site, 'facts'>,
+  { muster, system }: HostFacts,
+): boolean {
   return muster?.digest !== facts.muster.digest || system.muster?.isBroken === true
 }
 

@@ -56,7 +56,7 @@ export function* planLanguages(
 ): Findings<ApplicationSpec> {
   const { application, history } = site
   const running = history.releases[0]?.origin
-  yield* checkDeclarations(site, source.declarations)
+  yield* checkDeclaredVersions(site, source.declarations)
   const packages = [...application.packages]
   let downloads: ApplicationSpec['downloads']
   for (const language of ['python', 'ruby', 'go', 'java'] as const) {
@@ -85,7 +85,7 @@ export function* planLanguages(
  * Reports, for each language, the first conflict between a version that the code declares and the
  * version that would be installed.
  */
-function* checkDeclarations(
+function* checkDeclaredVersions(
   site: Pick<Site, 'application' | 'hosts'>,
   declarations: readonly Declaration[],
 ): Findings {

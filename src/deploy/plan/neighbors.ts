@@ -16,16 +16,16 @@ import { listIpsWithStatus, type Site, buildSite, willBeBalancer } from './site.
 import type { Copy, Findings } from './steps.ts'
 import { hasTree, toTreeKey, listNeededParts, buildTarget } from './targets.ts'
 
-export function* planNeighbors(
+export function* planOtherApplications(
   site: Pick<Site, 'intent' | 'facts' | 'application' | 'members' | 'trustedMembers'>,
 ): Findings {
-  for (const { summary, lacking, isRouted } of listNeighbors(site)) {
+  for (const { summary, lacking, isRouted } of listOtherApplications(site)) {
     const { name: application } = summary
     const lacks = site.members.flatMap(host =>
       lacking.includes(host) ? [] : (findApplicationOnHost(host, application)?.lacks ?? []),
     )
     if (lacking.length > 0 && !isRouted) yield { code: 'neighbour-without-routes', application }
-    else if (lacking.length > 0) lacks.push(...(yield* planCopies(site, summary, lacking)))
+    else if (lacking.length > 0) lacks.push(...(yield* planApplicationCopies(site, summary, lacking)))
     if (lacks.length > 0)
       yield { code: 'neighbour-incomplete', application, lacks: [...new Set(lacks)] }
   }
@@ -35,14 +35,14 @@ export function* planNeighbors(
  * Returns the names of the other applications that have to be copied to some host. The list is empty
  * until every host is set up in its role.
  */
-export function listNeighborsToQuery(
+export function listApplicationsToCopy(
   site: Pick<Site, 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
 ): string[] {
   const isSetUp = site.hosts.every(
     host => host.muster?.agent?.isBalancer === willBeBalancer(site, host),
   )
   const wanted = isSetUp
-    ? listNeighbors(site).filter(({ lacking, isRouted }) => lacking.length > 0 && isRouted)
+    ? listOtherApplications(site).filter(({ lacking, isRouted }) => lacking.length > 0 && isRouted)
     : []
   return wanted.map(({ summary }) => summary.name)
 }
@@ -52,7 +52,7 @@ export function listNeighborsToQuery(
  * load balancer has routes for is reported but never copied, because an ordinary host could have
  * invented it in order to claim domains.
  */
-function listNeighbors(site: Pick<Site, 'application' | 'members' | 'trustedMembers'>) {
+function listOtherApplications(site: Pick<Site, 'application' | 'members' | 'trustedMembers'>) {
   const { members, application } = site
   const routed = members
     .flatMap(({ agent }) => (agent.isBalancer ? agent.applications : []))
@@ -99,13 +99,13 @@ function lacksApplication(
  * Plans the steps that copy another application to the hosts that lack it.
  * @returns the parts of the application that those hosts will still lack afterward
  */
-function* planCopies(
+function* planApplicationCopies(
   currentSite: Pick<Site, 'intent' | 'facts' | 'members' | 'trustedMembers'>,
   summary: ApplicationSummary,
   lacking: readonly Member[],
 ): Findings<string[]> {
   const { name: application } = summary
-  const site = buildNeighborSite(currentSite, summary, lacking)
+  const site = buildOtherApplicationSite(currentSite, summary, lacking)
   const past = site.history.releases.find(
     ({ deploy, host }) => deploy.number === host.agent.application.inCluster?.number,
   )
@@ -126,7 +126,7 @@ function* planCopies(
  * Builds the `Site` of another application. Its `muster.yaml` may use different labels for the same
  * hosts. Its load balancers are taken to be the ones that this deploy has already verified.
  */
-function buildNeighborSite(
+function buildOtherApplicationSite(
   site: Pick<Site, 'intent' | 'facts' | 'members' | 'trustedMembers'>,
   summary: ApplicationSummary,
   lacking: readonly Member[],

@@ -8,8 +8,8 @@ import { isPrivate } from '../../base/tools/index.ts'
 import { findFreeTunnelIp, type Peer, toSubnet, buildTunnel } from '../protocol/tunnel.ts'
 import {
   checkAddress,
-  isUnrecorded,
-  peersKnownTo,
+  hasOnlySelfReportedIp,
+  listKnownTunnelPeers,
   listRecordedPeers,
   listNetworkRoutes,
 } from './addresses.ts'
@@ -62,7 +62,7 @@ export function* planNetwork(
   }
   const inside = taken.find(({ isInside }) => isInside)
   if (inside !== undefined) yield* planTunnel(site, ips, toSubnet(inside.ip))
-  else yield* planLeftoverPeers(site, ips)
+  else yield* planObsoletePeerRemoval(site, ips)
   return ips
 }
 
@@ -71,7 +71,7 @@ export function* planNetwork(
  * assign the same private addresses, so only a successful connection proves that two hosts share a
  * network.
  */
-export function chooseHostsToDial(
+export function chooseHostsToProbe(
   site: Pick<Site, 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
 ): { from: HostFacts | undefined; to: HostFacts[] } {
   const ips = collectKnownAddresses(site)
@@ -89,7 +89,7 @@ function* chooseNetworks(
 ): Findings<Addresses> {
   const { hosts, facts } = site
   const ips = collectKnownAddresses(site)
-  const { from, to } = chooseHostsToDial(site)
+  const { from, to } = chooseHostsToProbe(site)
   const undialed = to.filter(({ label }) => facts.ways[label] === undefined)
   if (undialed.length > 0) yield { code: 'private-network', hosts: labelsOf(undialed) }
   const reached = to.filter(({ label }) => facts.ways[label] !== null)
@@ -156,7 +156,7 @@ function* planTunnel(
     ]
     if (muster?.network.tunnelKey === undefined) yield { kind: 'tunnel-key', host, packages }
   }
-  const balancerPeers = peersKnownTo(site.hosts.filter(isRunningBalancer))
+  const balancerPeers = listKnownTunnelPeers(site.hosts.filter(isRunningBalancer))
   const isKept = createKeptPeerFilter(site)
   const added: Peer[] = []
   for (const [host, self] of peerByHost) {
@@ -178,7 +178,7 @@ function* planTunnel(
     const holder = findConflictingPeer(site, host, self, [...peerByHost.values()])
     const [member] = filterMembers([host])
     if (holder !== undefined) yield { code: 'address-taken', host: host.label, holder: holder.label }
-    else if (member && !self.isInside && added.includes(self) && isUnrecorded(site, member))
+    else if (member && !self.isInside && added.includes(self) && hasOnlySelfReportedIp(site, member))
       yield { code: 'address-changed', host: host.label, ip: self.ip }
   }
 }
@@ -188,7 +188,7 @@ function* planTunnel(
  * the tunnel. An interrupted deploy may have updated only the load balancers. Without this rule, a
  * removed host would keep its tunnel to the remaining hosts.
  */
-function* planLeftoverPeers(
+function* planObsoletePeerRemoval(
   site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
   ips: Addresses,
 ): Findings {

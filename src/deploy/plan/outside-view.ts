@@ -13,7 +13,7 @@ import {
   isFault,
   say,
   renderAlertTexts,
-  unquoteAgents,
+  unquoteAgentMessages,
   resolveByFields,
 } from '../../base/tools/index.ts'
 import {
@@ -243,7 +243,7 @@ function toAlert(condition: OutsideAlert, application: string): Alert {
  * balancer's own alert is preferred to another load balancer's quotation of it.
  */
 function deduplicateAlerts(alerts: readonly Alert[]): Alert[] {
-  const quotesIn = ({ next }: Alert) => unquoteAgents(next.advice).sources.length
+  const quotesIn = ({ next }: Alert) => unquoteAgentMessages(next.advice).sources.length
   const sorted = alerts.toSorted((a, b) => bySeverity(a, b) || quotesIn(a) - quotesIn(b))
   return [...groupBy(sorted, ({ id }) => id).values()].flatMap(([first]) => first ?? [])
 }

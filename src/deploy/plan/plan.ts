@@ -2,22 +2,35 @@
 import { checkAddresses } from './addresses.ts'
 import { planBuilds } from './builds.ts'
 import { chooseCopies } from './diverged.ts'
-import { checkProtectedCode, checkServedFiles } from './exposure.ts'
+import { checkAccessRuleBypass, checkServedFiles } from './exposure.ts'
 import type { DeployIntent, Facts, Intent } from './facts.ts'
 import { checkHosts, planProtocolUpgrades } from './hosts.ts'
 import { planLanguages } from './languages.ts'
-import { planNeighbors } from './neighbors.ts'
+import { planOtherApplications } from './neighbors.ts'
 import { planPublicIps } from './public-ips.ts'
 import { planRelease } from './release.ts'
 import { planRestore } from './restore.ts'
 import { checkRoles, planDemotions } from './roles.ts'
 import { planRollback } from './rollback.ts'
-import { isLater, isRefusal, type Later, type Note, type Refusal } from './sentences.ts'
+import {
+  isUndeterminedRemark,
+  isRefusal,
+  type UndeterminedRemark,
+  type Note,
+  type Refusal,
+} from './sentences.ts'
 import { planSetup } from './setup.ts'
 import { type Site, buildSite } from './site.ts'
 import { checkRunningCode, checkSecrets, checkSource } from './source.ts'
 import { stepText } from './step-text.ts'
-import { comesLast, type Findings, type Goal, type Plan, type Step, withoutInput } from './steps.ts'
+import {
+  runsAfterSwitch,
+  type Findings,
+  type Goal,
+  type Plan,
+  type Step,
+  withoutInput,
+} from './steps.ts'
 import { findActiveDeploy } from './switch.ts'
 import { emptyTarget } from './targets.ts'
 import { findTransfers } from './find-transfers.ts'
@@ -54,14 +67,14 @@ export function createPlan(intent: Intent, facts: Facts, done: readonly Step[] =
   const steps: Step[] = []
   const refusals: Refusal[] = []
   const notes: Note[] = []
-  const later: Later[] = []
+  const later: UndeterminedRemark[] = []
   const findings = applyRules(buildSite(intent, facts, done))
   let next = findings.next()
   for (; !next.done; next = findings.next()) {
     const finding = next.value
     if (!('code' in finding)) steps.push(finding)
     else if (isRefusal(finding)) refusals.push(finding)
-    else if (isLater(finding)) later.push(finding)
+    else if (isUndeterminedRemark(finding)) later.push(finding)
     else notes.push(finding)
   }
   const goal = next.value
@@ -74,7 +87,7 @@ export function createPlan(intent: Intent, facts: Facts, done: readonly Step[] =
     refusals.push({ code: 'no-effect', on: 'host' in stuck ? stuck.host : '', step: stepText(stuck) })
   if (refusals.length > 0) return { steps: [], refusals, notes: [], later: [], goal: undefined }
   const remaining = steps.filter(step => !repeated.includes(step))
-  const ordered = remaining.toSorted((a, b) => Number(comesLast(a)) - Number(comesLast(b)))
+  const ordered = remaining.toSorted((a, b) => Number(runsAfterSwitch(a)) - Number(runsAfterSwitch(b)))
   return { steps: ordered, refusals, notes, later, goal }
 }
 
@@ -115,12 +128,12 @@ function* planDeploy(observedSite: Site, intent: DeployIntent): Findings<Goal | 
   const site = { ...observedSite, application: yield* planLanguages(observedSite, intent) }
   yield* checkSecrets(site)
   yield* checkServedFiles(site.application)
-  yield* checkProtectedCode(site.application)
+  yield* checkAccessRuleBypass(site.application)
   yield* checkRoles(site)
   // From here on, `members` describes the hosts as they will be after the setup steps.
   const ready = { ...site, members: yield* planSetup(site) }
   yield* planPublicIps(ready)
-  yield* planNeighbors(ready)
+  yield* planOtherApplications(ready)
   const moving = { ...ready, transfers: yield* findTransfers(ready) }
   const goal = yield* planRelease(moving, yield* planBuilds(moving, intent))
   yield* planDemotions(site)

@@ -2,7 +2,7 @@
 import { type Deploy, releaseNameOf } from '../../replicas/applications/schema.ts'
 import { type Facts, type Intent, filterMembers } from './facts.ts'
 import type { Journal } from './steps.ts'
-import { isOwnStop } from './stop.ts'
+import { isStopByThisCommand } from './stop.ts'
 import { findActiveDeploy } from './switch.ts'
 
 /**
@@ -29,7 +29,7 @@ export function findStoppedRelease({ done, unfinished }: Journal): Deploy | unde
 export function planRecovery(intent: Intent, facts: Facts, journal: Journal): Intent | undefined {
   const stopped = findStoppedRelease(journal)
   const active = findActiveDeploy(filterMembers(facts.hosts))
-  if (stopped === undefined || !isOwnStop(facts, active)) return undefined
+  if (stopped === undefined || !isStopByThisCommand(facts, active)) return undefined
   const skipped = [...intent.skipped, ...facts.failures.map(({ host }) => host)]
   return { ...intent, kind: 'rollback', isRecovery: true, to: releaseNameOf(stopped.release), skipped }
 }

@@ -18,7 +18,7 @@ import type { SiteAccess, Findings, Goal, Switch } from './steps.ts'
 import { checkTransfersUnchanged, planStop } from './stop.ts'
 import { findActiveDeploy, planSwitch } from './switch.ts'
 import { listRequestableDomains, type Target } from './targets.ts'
-import { findLeftoverVolumes, isFromElsewhere, findTransfer } from './volume-rules.ts'
+import { findLeftoverVolumes, replacesContents, findTransfer } from './volume-rules.ts'
 import { checkWrittenFiles } from './files-outside-volumes.ts'
 
 export function* planRelease(site: Site, target: Target): Findings<Goal> {
@@ -30,7 +30,7 @@ export function* planRelease(site: Site, target: Target): Findings<Goal> {
   const lacking = members.filter(({ label }) => hosts.includes(label))
   yield* checkTransfersUnchanged(site)
   yield* checkWrittenFiles(site, target, lacking)
-  if (intent.kind === 'deploy') yield* checkRestarts(site, target, lacking)
+  if (intent.kind === 'deploy') yield* checkDatabaseRestarts(site, target, lacking)
   yield* checkAbsentHosts(site, target)
   const awaitsDns = intent.kind === 'deploy' && (yield* checkFailoverHook(site))
   const removed = new Set<string>()
@@ -126,7 +126,7 @@ function* planKeptCopies(site: Pick<Site, 'volumes' | 'transfers'>): Findings {
  * Asks for confirmation if the release restarts a database server, because its clients fail during the
  * restart. Other services restart without confirmation.
  */
-function* checkRestarts(
+function* checkDatabaseRestarts(
   site: Pick<Site, 'intent' | 'application' | 'history' | 'transfers'>,
   target: Target,
   lacking: readonly Member[],
@@ -164,7 +164,7 @@ function buildDataInput(
   const { label, agent } = member
   const hostVolumes = volumes.filter(({ host }) => host === label)
   const lost = hostVolumes.filter(
-    volume => agent.found[volume.name]?.isLost && !isFromElsewhere(findTransfer(site, volume)),
+    volume => agent.found[volume.name]?.isLost && !replacesContents(findTransfer(site, volume)),
   )
   return {
     acceptsLoss: lost.map(({ name }) => name),

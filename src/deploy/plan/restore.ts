@@ -16,7 +16,7 @@ import { type PastRelease, toReleaseRef } from './history.ts'
 import { listMissingPackages, planInstall } from './hosts.ts'
 import type { KnownVolume } from './known-volumes.ts'
 import { planRelease } from './release.ts'
-import { findTrees } from './rollback.ts'
+import { findRollbackTrees } from './rollback.ts'
 import { chooseBackupHost } from './secrets.ts'
 import type { Site } from './site.ts'
 import type { Findings, Goal, Transfer } from './steps.ts'
@@ -39,7 +39,7 @@ export function* planRestore(site: Site, restore: Restore): Findings<Goal | unde
     ({ isCurrent, isTrusted }) => isCurrent && (isTrusted || !past.isTrusted),
   )
   const running = withRunningDatabases(site, past, current)
-  const standbys = yield* findStandbys(site, running, current, restore)
+  const standbys = yield* chooseReplacementHosts(site, running, current, restore)
   const today = standbys && (yield* history.resolveCurrentOrigin(running, current, standbys))
   if (today === undefined) return undefined
 
@@ -49,11 +49,11 @@ export function* planRestore(site: Site, restore: Restore): Findings<Goal | unde
   const origin = withSnapshotImages(transfers, today)
   const restoring = { ...site, application: place(origin), transfers }
   const { application } = restoring
-  const trees = yield* findTrees(restoring, past, origin, application)
+  const trees = yield* findRollbackTrees(restoring, past, origin, application)
   const volumes = yield* planVolumes(restoring, application)
   for (const host of members.filter(({ label }) => [...(standbys?.values() ?? [])].includes(label)))
     yield* planInstall(site, host, listMissingPackages(host, host.agent.isBalancer, application), false)
-  yield* describeConsequences(site, restoring)
+  yield* reportFollowUpTasks(site, restoring)
   for (const on of new Set(standbys?.values())) yield { code: 'no-backup-host', on }
   const deploy = { ...past.deploy, keepsDatabases: true }
   return yield* planRelease(
@@ -103,7 +103,7 @@ function withRunningDatabases(
  * Maps each lost host to the host that takes over its services, which must already have those services'
  * settings. Returns undefined if no host qualifies.
  */
-function* findStandbys(
+function* chooseReplacementHosts(
   {
     application,
     members,
@@ -162,7 +162,7 @@ function withSnapshotImages(transfers: readonly Transfer[], origin: Origin): Ori
  * Yields notes about what the operator still has to do, because a restore neither updates `muster.yaml`
  * nor runs database migrations.
  */
-function* describeConsequences(
+function* reportFollowUpTasks(
   { application: file, history }: Pick<Site, 'application' | 'history'>,
   { application, transfers }: Site,
 ): Findings {

@@ -78,7 +78,7 @@ export function* planDemotions(
   for (const member of listUnwantedBalancers(site)) {
     const { label: host, agent } = member
     const users = others.filter(({ balancers }) => balancers.includes(agent.ip)).map(({ name }) => name)
-    const domain = listFixedDomains(member).find(name => resolvesTo(site, name, member))
+    const domain = listDomainsWithoutFailover(member).find(name => resolvesTo(site, name, member))
     if (!hasNamed) yield { code: 'stays-last-balancer', host }
     else if (users.length > 0)
       yield { code: 'stays-balancer-for', host, applications: [...new Set(users)] }
@@ -88,7 +88,7 @@ export function* planDemotions(
 }
 
 export function listDomainsToResolve(site: Pick<Site, 'members' | 'named'>): string[] {
-  return [...new Set(listUnwantedBalancers(site).flatMap(listFixedDomains))]
+  return [...new Set(listUnwantedBalancers(site).flatMap(listDomainsWithoutFailover))]
 }
 
 export function listSiteDomains({ services }: ApplicationSpec): string[] {
@@ -108,7 +108,7 @@ function listUnwantedBalancers({ members, named }: Pick<Site, 'members' | 'named
  * Returns the domains whose DNS records would keep pointing to a load balancer, because it has no
  * failover hook to update them.
  */
-function listFixedDomains({ agent }: Member): string[] {
+function listDomainsWithoutFailover({ agent }: Member): string[] {
   return agent.hasFailoverHook ? [] : agent.applications.flatMap(({ domains }) => domains)
 }
 

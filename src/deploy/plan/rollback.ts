@@ -31,14 +31,14 @@ export function* planRollback(site: Site, wanted: string | undefined): Findings<
   // Stick to the release that this command already stored. Otherwise, if another rollback finishes
   // first, this one would go further back than it announced.
   const stored = done.find(step => step.kind === 'store')?.input.id
-  const past = yield* history.target(stored ? releaseNameOf(stored) : wanted)
+  const past = yield* history.findRollbackTarget(stored ? releaseNameOf(stored) : wanted)
   // Use only trusted volume records, so that an ordinary host can't choose what another host mounts.
   const today = site.volumes.filter(({ isCurrent, isTrusted }) => isCurrent && isTrusted)
   const origin = past && (yield* history.resolveCurrentOrigin(past, today))
   if (past === undefined || origin === undefined) return undefined
   const written = recreateApplication(origin, site.application)
   const application = withCurrentVolumes(written, today)
-  const trees = yield* findTrees(site, past, origin, application)
+  const trees = yield* findRollbackTrees(site, past, origin, application)
   const volumes = yield* planVolumes(site, application)
   const target = buildTarget(
     site,
@@ -48,7 +48,7 @@ export function* planRollback(site: Site, wanted: string | undefined): Findings<
     volumes,
   )
   yield { code: 'going-back', ...toReleaseRef(past) }
-  yield* checkEarlierValues(site, target)
+  yield* checkRevertedSettings(site, target)
   for (const host of members)
     if (host.agent.application.complete.every(({ release }) => !release.startsWith(past.name)))
       yield* planInstall(
@@ -64,7 +64,7 @@ export function* planRollback(site: Site, wanted: string | undefined): Findings<
  * Returns the trees that the current hosts need to run an earlier release, and yields a finding for
  * each tree that no host has.
  */
-export function* findTrees(
+export function* findRollbackTrees(
   site: Pick<Site, 'application' | 'members' | 'trustedMembers' | 'named'>,
   past: PastRelease,
   origin: Origin,
@@ -83,7 +83,7 @@ export function* findTrees(
  * Reports the settings that a rollback would revert, because it could make a private site public or
  * bring back a leaked secret.
  */
-function* checkEarlierValues(
+function* checkRevertedSettings(
   { members, intent }: Pick<Site, 'intent' | 'members'>,
   { id, partOf }: Target,
 ): Findings {

@@ -35,7 +35,7 @@ export type Request = { [Name in Operation]: [Name, RequestFor<Name>] }[Operatio
  *   already has the TLS keys, and without the routes it would respond to this application's requests
  *   with errors.
  */
-export function mayReceive(
+export function mayReceiveSecret(
   { kind, application, skipped }: Pick<Intent, 'kind' | 'application' | 'skipped'>,
   host: string,
   secret: Secret,

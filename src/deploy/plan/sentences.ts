@@ -130,7 +130,7 @@ const REFUSALS = {
   'runtime-missing': ({ name, ranges }: { name: string; ranges: readonly Requirement[] }) =>
     `npm's registry has no version of ${name} for ${rangesText(ranges)}. Allow a wider range of versions, or use a Dockerfile`,
   'lfs-pointers': ({ paths }: { paths: Names }) =>
-    `the commit has only a Git LFS pointer for ${joinFirstNames(paths)}. To send the content, install Git LFS, and run: git lfs install && git lfs pull\nTo leave a file out, mark it as export-ignore in .gitattributes`,
+    `the commit has only a Git LFS pointer for ${joinNamesTruncated(paths)}. To send the content, install Git LFS, and run: git lfs install && git lfs pull\nTo leave a file out, mark it as export-ignore in .gitattributes`,
   'hook-not-executable': ({ setting, path }: NamedFile) =>
     `${setting}: ${path} is not executable. Run chmod +x on it, and commit the change`,
   'hook-ignores-action': ({ setting, path }: NamedFile, { manual }) =>
@@ -156,7 +156,7 @@ const REFUSALS = {
     return `${problem}. To see the value currently in use: ${shell`muster run ${running.service}`}${fileOption}${shell` -- printenv ${running.name}`}`
   },
   'secret-goes-back': ({ settings, user }: { settings: Names; user: string }) =>
-    `this deploy would revert ${joinFirstNames(settings)} to an earlier value. Your ${VARIABLES_FILE} or your environment may be out of date; the last deploy was by ${user}. If you want the earlier value, add --force`,
+    `this deploy would revert ${joinNamesTruncated(settings)} to an earlier value. Your ${VARIABLES_FILE} or your environment may be out of date; the last deploy was by ${user}. If you want the earlier value, add --force`,
   'name-in-use': (_fields: object, wording) => `${nameInUseText(wording)}. Then run: muster deploy`,
   'other-application': ({ commit, domain }: { commit: string; domain: string }, wording) =>
     `${nameInUseText(wording)}. If it is the same application, fetch its commit ${commit}, or keep ${domain} in "domains" for one deploy`,
@@ -215,7 +215,7 @@ const NOTES = {
   'values-go-back': ({ names }: { names: Names }) =>
     `warning: the rollback restores the earlier values of: ${names.join(', ')}`,
   uncommitted: ({ paths }: { paths: Names }) =>
-    `uncommitted changes are not deployed: ${joinFirstNames(paths)}. To include them, add --dirty`,
+    `uncommitted changes are not deployed: ${joinNamesTruncated(paths)}. To include them, add --dirty`,
   'node-chosen': ({ version }: { version: string }) =>
     `using Node ${version}. To stay on this major version, add: runtimes: { node: "${Number.parseInt(version, 10)}" }`,
   'language-downloaded': ({
@@ -236,7 +236,7 @@ const NOTES = {
   'protected-code-open': ({ service, keys, others }: { service: string; keys: Names; others: Names }) =>
     `warning: ${service} has ${joinNames(keys)}, but the same code runs without that protection as ${joinNames(others)}. The protected pages may therefore be reachable through another domain, or another spelling of the path. Protect them in the application as well`,
   'secrets-change': ({ settings }: { settings: Names }) =>
-    `note: this deploy changes ${joinFirstNames(settings)}`,
+    `note: this deploy changes ${joinNamesTruncated(settings)}`,
   'commit-diverged': ({ commit, user }: { commit: string; user: string }) =>
     `warning: ${user} deployed the commit ${commit}, which is not in your branch. This deploy replaces it`,
   'left-code-returns': (left: ReleaseRef & { user: string }) =>
@@ -315,14 +315,14 @@ const LATER = {
 
 export type Refusal = Coded<typeof REFUSALS>
 export type Note = Coded<typeof NOTES>
-export type Later = Coded<typeof LATER>
-export type Remark = Refusal | Note | Later
+export type UndeterminedRemark = Coded<typeof LATER>
+export type Remark = Refusal | Note | UndeterminedRemark
 
 export function isRefusal(remark: Remark): remark is Refusal {
   return remark.code in REFUSALS
 }
 
-export function isLater(remark: Remark): remark is Later {
+export function isUndeterminedRemark(remark: Remark): remark is UndeterminedRemark {
   return remark.code in LATER
 }
 
@@ -365,7 +365,7 @@ function skipHostHint(host: string): string {
   return shell`To continue without it, add --skip ${host}`
 }
 
-function joinFirstNames(names: Names): string {
+function joinNamesTruncated(names: Names): string {
   const count = names.length
   const shown = count > 5 ? names.slice(0, 4) : names
   return joinNames(count > shown.length ? [...shown, `${count - shown.length} more`] : shown)

@@ -10,7 +10,7 @@ import { listMissingBackupPackages } from './backups.ts'
 import { chooseSiteBuilder } from './builds.ts'
 import { listOtherBalancers } from './balancers.ts'
 import { type HostFacts, ipsOf, isPublic, labelsOf, type Member } from './facts.ts'
-import { listMissingPackages, needsMuster, planInstall } from './hosts.ts'
+import { listMissingPackages, needsMusterInstall, planInstall } from './hosts.ts'
 import { planNetwork } from './network.ts'
 import { resolveListenAddress } from './roles.ts'
 import {
@@ -48,7 +48,7 @@ export function* planSetup(site: Site): Findings<Member[]> {
         ),
         ...listMissingBackupPackages(host, application),
       ],
-      needsMuster(site, host),
+      needsMusterInstall(site, host),
     )
   const ips = yield* planNetwork(site)
   yield* planJoinLists(site)
@@ -58,7 +58,8 @@ export function* planSetup(site: Site): Findings<Member[]> {
   if (hosts.length > 1 && publicHosts.length > 0 && (names.size > 0 || !site.history.running))
     yield { code: 'in-clear', hosts: labelsOf(publicHosts) }
   return hosts.map(host => {
-    const agent = host.muster?.agent ?? newAgent(application.name, names.get(host) ?? '', ips.get(host))
+    const agent =
+      host.muster?.agent ?? predictJoinedAgent(application.name, names.get(host) ?? '', ips.get(host))
     return { ...host, agent: { ...agent, isBalancer: willBeBalancer(site, host) } }
   })
 }
@@ -69,7 +70,7 @@ export function guessStateDir({ trustedMembers }: Pick<Site, 'trustedMembers'>):
 }
 
 /** Returns the agent state that a host is expected to have right after it joins. */
-export function newAgent(application: string, node: string, ip = '0.0.0.0'): Agent {
+export function predictJoinedAgent(application: string, node: string, ip = '0.0.0.0'): Agent {
   return {
     application: { name: application, complete: [], offers: [], isOutdated: false },
     node,

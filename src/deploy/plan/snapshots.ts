@@ -149,7 +149,7 @@ export function chooseSnapshot(
   const known = former ? [former] : site.volumes.filter(({ name }) => name === use.name)
   const generationMax = Math.max(...known.map(({ generation }) => generation))
   const filterEligible = (snapshots: readonly ListedSnapshot[]) =>
-    withoutPlanted(snapshots, former).filter(
+    withoutSuspectSnapshots(snapshots, former).filter(
       ({ generation, reason }) => generation <= generationMax && reason !== 'replaced',
     )
   const candidates = filterEligible(trusted)
@@ -248,7 +248,7 @@ function listAllSnapshots(
  * Removes snapshots that may have been planted in the bucket. A volume's host always keeps its own
  * latest snapshot, so a newer snapshot that exists only in the bucket can't have come from that host.
  */
-function withoutPlanted(
+function withoutSuspectSnapshots(
   all: readonly ListedSnapshot[],
   former: KnownVolume | undefined,
 ): ListedSnapshot[] {

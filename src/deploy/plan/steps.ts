@@ -4,7 +4,7 @@ import type { BackupSettings } from '../../replicas/backups/schema.ts'
 import type { RequestFor } from '../protocol/operations.ts'
 import type { Tunnel } from '../protocol/tunnel.ts'
 import type { Change } from './changes.ts'
-import type { Later, Note, Refusal } from './sentences.ts'
+import type { UndeterminedRemark, Note, Refusal } from './sentences.ts'
 import type { Transfer } from './transfer.ts'
 
 export type { Transfer, TransferSource } from './transfer.ts'
@@ -18,7 +18,7 @@ export interface Plan {
   readonly refusals: readonly Refusal[]
   readonly notes: readonly Note[]
   /** The things that can't be determined until some of the steps have run. */
-  readonly later: readonly Later[]
+  readonly later: readonly UndeterminedRemark[]
   /** The release that the plan leads to. Undefined if it can't be determined yet. */
   readonly goal: Goal | undefined
 }
@@ -34,7 +34,7 @@ export interface Journal {
 }
 
 /** The return type of a planning rule: a generator that yields steps, refusals and notes. */
-export type Findings<Result = void> = Generator<Step | Refusal | Note | Later, Result>
+export type Findings<Result = void> = Generator<Step | Refusal | Note | UndeterminedRemark, Result>
 
 /**
  * One change that a plan makes. A step's `input` is never printed, because it can contain secrets. The
@@ -207,7 +207,7 @@ export interface SiteAccess {
 }
 
 /** Returns true if a step only runs after all hosts have the release. */
-export function comesLast({ kind }: Step): boolean {
+export function runsAfterSwitch({ kind }: Step): boolean {
   return kind === 'demote' || kind === 'revoke' || kind === 'keep-copy'
 }
 

@@ -14,7 +14,7 @@ import type { Findings, Stop, Transfer } from './steps.ts'
 import { findActiveDeploy, planSwitch } from './switch.ts'
 import type { Target } from './targets.ts'
 import { findNextDatabaseServer } from './find-transfers.ts'
-import { isFromElsewhere, findTransfer } from './volume-rules.ts'
+import { replacesContents, findTransfer } from './volume-rules.ts'
 
 export function* planStop(
   site: Pick<
@@ -26,7 +26,9 @@ export function* planStop(
 ): Findings {
   const { transfers, members, application, facts } = site
   const active = findActiveDeploy(members)
-  const isStopped = members.every(({ agent }) => isOwnStop(facts, agent.application.complete[0]))
+  const isStopped = members.every(({ agent }) =>
+    isStopByThisCommand(facts, agent.application.complete[0]),
+  )
   const fences = findHostsToFence(site)
   const early = transfers.filter(transfer => !needsStop(transfer, fences))
   const late = transfers.filter(transfer => !early.includes(transfer))
@@ -44,7 +46,10 @@ export function* planStop(
       isClean,
       moving: transfers.flatMap(({ to, source }) => (source.kind === 'written' ? to : [])),
       startsAgain: isClean || active?.release.startsWith(EMPTY_RELEASE) ? undefined : active,
-      input: { ...buildStop(site, undefined, isClean), named: listDeclaredPaths(application.services) },
+      input: {
+        ...buildStopSwitch(site, undefined, isClean),
+        named: listDeclaredPaths(application.services),
+      },
     }
   if (isClean) yield { code: 'clean-keeps-data' }
   if (transfers.length === 0) return
@@ -55,7 +60,7 @@ export function* planStop(
   const lateId = computeStagingId(late, stop)
   if (!isStaged(members, late, lateId))
     yield { kind: 'stage-stopped', transfers: late, input: { id: lateId, release } }
-  const swap = buildStop(site, listVolumesAfterSwap(site, next), false)
+  const swap = buildStopSwitch(site, listVolumesAfterSwap(site, next), false)
   const databases = transfers.some(each => needsNextImage(site, next, each)) ? release : undefined
   yield {
     kind: 'swap',
@@ -82,7 +87,7 @@ export function* checkTransfersUnchanged({
  * Returns true if a deploy is one that this command made to stop the application or to swap its
  * volumes. Both leave the application stopped.
  */
-export function isOwnStop(facts: Pick<Facts, 'fresh'>, deploy: Deploy | undefined): boolean {
+export function isStopByThisCommand(facts: Pick<Facts, 'fresh'>, deploy: Deploy | undefined): boolean {
   return deploy?.release.startsWith(computeStopId(facts, undefined)) === true
 }
 
@@ -116,7 +121,7 @@ function findHostsToFence({
   members,
   facts,
 }: Pick<Site, 'facts' | 'members' | 'transfers'>): string[] {
-  const formerHosts = transfers.filter(isFromElsewhere).flatMap(({ formerHost }) => formerHost ?? [])
+  const formerHosts = transfers.filter(replacesContents).flatMap(({ formerHost }) => formerHost ?? [])
   return [...new Set(formerHosts)].filter(
     host => !labelsOf(members).includes(host) && facts.skipped?.[host],
   )
@@ -190,7 +195,7 @@ function needsNextImage(
  * the current routes.
  * @param volumes the volumes to record if this stop is part of a swap
  */
-function buildStop(
+function buildStopSwitch(
   { members, facts, intent }: Pick<Site, 'intent' | 'facts' | 'members'>,
   volumes: Volume[] | undefined,
   isClean: boolean,

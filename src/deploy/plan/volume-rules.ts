@@ -53,7 +53,7 @@ export function* planVolumes(site: Site, { services }: ApplicationSpec): Finding
   // of the release that it restores.
   const keepsDatabases =
     intent.kind === 'rollback' && findActiveDeploy(site.members)?.release !== EMPTY_RELEASE
-  const next = keepsDatabases ? withRunningDatabases(site, services) : listUsedVolumes(services)
+  const next = keepsDatabases ? listRollbackVolumes(site, services) : listUsedVolumes(services)
   const left = [
     ...checkExistingVolumes(
       { ...site, volumes: listVolumesAfterTransfers(site, next) },
@@ -64,10 +64,10 @@ export function* planVolumes(site: Site, { services }: ApplicationSpec): Finding
   const refusals = [
     ...left,
     ...next.flatMap(use =>
-      isFromElsewhere(findTransfer(site, use)) ? [] : [...checkNextVolume(site, use, next, left)],
+      replacesContents(findTransfer(site, use)) ? [] : [...checkNextVolume(site, use, next, left)],
     ),
     ...next.flatMap(use => [...checkSharedBindMount(site, use)]),
-    ...checkFenced(site),
+    ...checkFencedVolumes(site),
     ...checkRenamedApplication(site, next),
     ...(intent.kind === 'deploy'
       ? services.filter(isDatabase).flatMap(each => [...checkDatabaseCredentials(site, each)])
@@ -121,7 +121,7 @@ export function findTransfer(
  * Returns true if a transfer replaces a volume's contents with data from elsewhere, rather than
  * starting from the existing contents.
  */
-export function isFromElsewhere(transfer: Transfer | undefined): boolean {
+export function replacesContents(transfer: Transfer | undefined): boolean {
   return transfer !== undefined && !['copy', 'in-place', 'written'].includes(transfer.source.kind)
 }
 
@@ -146,7 +146,7 @@ function listVolumesAfterTransfers(
     const transfer = site.transfers.find(
       ({ volume, formerHost }) => volume === known.name && formerHost === known.host,
     )
-    if (transfer === undefined) return isFromElsewhere(findTransfer(site, known)) ? [] : known
+    if (transfer === undefined) return replacesContents(findTransfer(site, known)) ? [] : known
     const { users } =
       (isLoadedFromDump(transfer) && next.find(use => findTransfer(site, use) === transfer)) || known
     return { ...known, host: transfer.to, users }
@@ -157,7 +157,7 @@ function listVolumesAfterTransfers(
  * Refuses to use a fenced host's volumes if newer data may exist. A fenced host's copy looks current
  * whenever the host with the newer generation isn't queried.
  */
-function* checkFenced(
+function* checkFencedVolumes(
   site: Pick<Site, 'intent' | 'members' | 'history' | 'volumes'>,
 ): Generator<VolumeRefusal> {
   const { members, volumes, intent } = site
@@ -512,7 +512,7 @@ export function findLeftoverVolumes(
  * Returns the volumes that a rollback uses. A rollback leaves the running databases in place, so their
  * volumes replace those of the earlier release's databases.
  */
-function withRunningDatabases(
+function listRollbackVolumes(
   { volumes }: Pick<Site, 'volumes'>,
   services: readonly Service[],
 ): VolumeUse[] {

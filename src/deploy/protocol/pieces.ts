@@ -31,6 +31,6 @@ export async function* toPieces(chunks: AsyncIterable<Buffer>): AsyncGenerator<P
  * Decompresses a piece's payload.
  * @throws if the payload is damaged, or expands to more than `PIECE_BYTES_MAX`
  */
-export function fromPiece(payload: Buffer): Promise<Buffer> {
+export function decompressPiece(payload: Buffer): Promise<Buffer> {
   return promisify(inflateRaw)(payload, { maxOutputLength: PIECE_BYTES_MAX })
 }

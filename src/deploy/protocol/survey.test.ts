@@ -1,13 +1,13 @@
 /** Tests the parsing of a host's survey, which is untrusted input. */
 import { expect, test } from 'vitest'
 import { run, buildScriptCommand } from '../../base/tools/index.ts'
-import { newAgent } from '../plan/setup.ts'
-import { InvalidResponseError, parseResponse, parseSystem, Survey } from './survey.ts'
+import { predictJoinedAgent } from '../plan/setup.ts'
+import { InvalidResponseError, parseResponse, parseSystemSurvey, Survey } from './survey.ts'
 
 const RELEASE = { databases: [], settings: { services: {} } }
 
 function parse(words: object) {
-  const agent = { ...newAgent('shop', 'a', '10.0.0.1'), releases: [RELEASE], ...words }
+  const agent = { ...predictJoinedAgent('shop', 'a', '10.0.0.1'), releases: [RELEASE], ...words }
   return parseResponse(Survey, { version: '1', digest: '', network: { ips: [], routes: [] }, agent })
 }
 
@@ -27,7 +27,7 @@ test.for([
 
 test("this machine's survey is valid, even if a login script prints something first", async () => {
   const output = await run(buildScriptCommand('survey.sh'))
-  const { freeKib } = parseSystem(`Welcome!\n${output}`, [])
+  const { freeKib } = parseSystemSurvey(`Welcome!\n${output}`, [])
   expect(freeKib).toBeGreaterThan(0)
 })
 
@@ -35,6 +35,6 @@ test("the survey reports apt's version of each language, whether or not it is in
   tags: 'system',
 }, async () => {
   const names = ['python', 'ruby', 'php', 'go', 'java', 'node']
-  const { languages } = parseSystem(await run(buildScriptCommand('survey.sh', ...names)), names)
+  const { languages } = parseSystemSurvey(await run(buildScriptCommand('survey.sh', ...names)), names)
   for (const name of names) expect(languages[name]).toMatch(/^\d+\.\d+\.\d+$/)
 })

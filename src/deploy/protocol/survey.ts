@@ -239,7 +239,7 @@ export function parseResponse<Schema extends z.ZodType>(
  * Parses the output of `survey.sh`, ignoring any other lines that a login script printed.
  * @throws InvalidResponseError if the output is invalid
  */
-export function parseSystem(output: string, languages: readonly string[]): System {
+export function parseSystemSurvey(output: string, languages: readonly string[]): System {
   const lines = groupBy(
     output.split('\n').map(line => line.split(' ')),
     ([key]) => key,

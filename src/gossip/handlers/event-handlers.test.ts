@@ -167,7 +167,7 @@ test('a script gets its arguments, environment and input, and its output becomes
   )
   for (const event of [join1, user('other'), user('deploy', 'v1'), query(responses)])
     handlers.handle(event)
-  await handlers.idle()
+  await handlers.waitUntilIdle()
   expect(readFileSync(join(dir, 'out'), 'utf8')).toBe(
     'arg member-join me x\nweb-1\t10.0.0.7\tweb\trole=web\narg user me x\nv1\n',
   )
@@ -179,7 +179,7 @@ test('a script that fails or prints nothing does not respond to a query, and a r
   const responses: string[] = []
   const handlers = handlersFor(['query=echo no; exit 3', 'query=true', 'query=echo late'], { log })
   handlers.handle(query(responses, () => Promise.reject(new Error('response already sent'))))
-  await handlers.idle()
+  await handlers.waitUntilIdle()
   expect(responses).toEqual([])
   expect(lines.sort()).toEqual([
     "a handler's output was not sent as a response: echo late",
@@ -196,7 +196,7 @@ test("only the last 8 KiB of a script's output are kept, and a script can ignore
   })
   const output = Buffer.from(await promise)
   expect([output.length, output.subarray(-3).toString()]).toEqual([8192, 'az\n'])
-  await handlers.idle()
+  await handlers.waitUntilIdle()
 })
 
 test('each script handles one event at a time, and a slow script is logged once and does not delay others', async () => {
@@ -220,7 +220,7 @@ test('each script handles one event at a time, and a slow script is logged once 
   expect(started().slice(3)).toEqual(['slow b', 'slow join'])
   expect(lines).toEqual(['an event handler is still running after 1s: slow'])
   for (const script of running) script.end()
-  await handlers.idle()
+  await handlers.waitUntilIdle()
 })
 
 test('once too many events are queued for a script that never exits, further events are dropped with a log message', async () => {
@@ -251,7 +251,7 @@ test('stopping kills a running script and all of its processes, and later events
     60_000,
   )
   handlers.handle(user('c'))
-  await handlers.idle()
+  await handlers.waitUntilIdle()
   expect(linesOf(out)).toEqual([words.join(' ')])
 })
 
@@ -272,7 +272,7 @@ test('new handlers get the next event, and old handlers still run for queued eve
   const ran = running.map(({ call }) => `${call.script} ${call.env['SERF_USER_EVENT']}`)
   expect(ran).toEqual(['old a', 'new c', 'old b'])
   for (const script of running) script.end()
-  await handlers.idle()
+  await handlers.waitUntilIdle()
 })
 
 test('a handler that is removed and added again does not run twice at the same time', async () => {
@@ -287,7 +287,7 @@ test('a handler that is removed and added again does not run twice at the same t
   await turn()
   expect(running).toHaveLength(2)
   running[1]?.end()
-  await handlers.idle()
+  await handlers.waitUntilIdle()
 })
 
 test('an event whose name is invalid in an environment variable is skipped, and the next event is handled', async () => {
@@ -296,6 +296,6 @@ test('an event whose name is invalid in an environment variable is skipped, and 
   const handlers = handlersFor(['user,query=echo ok'], { log })
   handlers.handle(user('a\0b'))
   handlers.handle(query(responses))
-  await handlers.idle()
+  await handlers.waitUntilIdle()
   expect([lines, responses]).toEqual([['an event handler failed: echo ok'], ['ok\n']])
 })

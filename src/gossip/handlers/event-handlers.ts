@@ -68,13 +68,13 @@ export class EventHandlers {
     for (const queue of oldQueues) {
       if (this.#queues.includes(queue)) continue
       this.#closedQueues.add(queue)
-      void queue.idle().then(() => this.#closedQueues.delete(queue))
+      void queue.waitUntilIdle().then(() => this.#closedQueues.delete(queue))
     }
   }
 
   /** Resolves once all queues are empty and no script is running. */
-  async idle(): Promise<void> {
-    await Promise.all(this.#allQueues().map(queue => queue.idle()))
+  async waitUntilIdle(): Promise<void> {
+    await Promise.all(this.#allQueues().map(queue => queue.waitUntilIdle()))
   }
 
   /**
@@ -84,13 +84,13 @@ export class EventHandlers {
   async stop(graceMs = 0): Promise<void> {
     const queues = this.#allQueues()
     this.#queues = []
-    for (const queue of queues) this.#closedQueues.add(queue) // so that `idle()` still waits for these queues
+    for (const queue of queues) this.#closedQueues.add(queue) // so that `waitUntilIdle()` still waits for these queues
     const { clock } = this.#options
     const timers = [
       clock.after(graceMs, () => queues.forEach(queue => queue.kill('SIGTERM'))),
       clock.after(graceMs + SIGKILL_DELAY_MS, () => queues.forEach(queue => queue.kill('SIGKILL'))),
     ]
-    await Promise.all(queues.map(queue => queue.idle()))
+    await Promise.all(queues.map(queue => queue.waitUntilIdle()))
     for (const timer of timers) timer.cancel()
     this.#closedQueues.clear()
   }
@@ -131,7 +131,7 @@ class ScriptQueue {
     for (const filter of this.filters) if (matchesFilter(filter, event)) this.#enqueue(event)
   }
 
-  async idle(): Promise<void> {
+  async waitUntilIdle(): Promise<void> {
     while (this.#processing !== undefined) await this.#processing // new events can arrive while we wait
   }
 

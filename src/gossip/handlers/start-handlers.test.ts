@@ -25,7 +25,7 @@ function startWriting(scope: Scope) {
     for (const [kind, name] of sent)
       events.notify({ kind, members: [{ name, tags: {} } as SerfMember] })
     clock.advance(3_000)
-    await handlers.idle()
+    await handlers.waitUntilIdle()
     return readFileSync(join(directory, 'out'), 'utf8').split('\n').slice(0, -1)
   }
 }

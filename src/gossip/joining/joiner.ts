@@ -176,12 +176,12 @@ class Joiner {
   #handleFailure(peer: Peer, errors: readonly JoinError[]): void {
     if (!this.#serf.canJoin()) return // a leaving node cannot join
     peer.errors = errors.map(({ address, error }) => `${address}: ${messageOf(error)}`)
-    if (this.#serf.view().others.some(member => member.isAlive)) this.#logMissing(peer, peer.errors)
-    else this.#logAlone()
+    if (this.#serf.view().others.some(member => member.isAlive)) this.#logMissingPeer(peer, peer.errors)
+    else this.#logNoPeerResponded()
   }
 
   /** Logs that a peer is missing. Only called while other members are alive. */
-  #logMissing(peer: Peer, errors: readonly string[]): void {
+  #logMissingPeer(peer: Peer, errors: readonly string[]): void {
     const { clock, log } = this.#deps
     const missingForMs = clock.nowMs() - (peer.missingSinceMs ?? clock.nowMs())
     if (peer.isLoggedAsMissing || missingForMs < LOG_AFTER_MS) return
@@ -203,7 +203,7 @@ class Joiner {
    * Warns that this node is alone because no peer has responded. The warning is held back until every
    * missing peer has been tried once.
    */
-  #logAlone(): void {
+  #logNoPeerResponded(): void {
     // Only wait for peers that are missing. The other peers, such as this node itself, are never
     // contacted.
     const awaitsFirstTry = ({ missingSinceMs, lastResponse, errors }: Peer) =>

@@ -77,7 +77,7 @@ export class BroadcastQueue {
     })
     for (const item of taken)
       if (++item.transmits < limit) this.#insert(item)
-      else this.#finish(item)
+      else this.#finishBroadcast(item)
     return taken.map(({ message }) => message)
   }
 
@@ -86,21 +86,21 @@ export class BroadcastQueue {
    * times.
    */
   prune(itemsMax: number): void {
-    for (const item of this.#queue.splice(itemsMax)) this.#finish(item)
+    for (const item of this.#queue.splice(itemsMax)) this.#finishBroadcast(item)
   }
 
   dropExpired(nowMs: number): void {
     const isExpired = ({ untilMs = Infinity }: Queued) => nowMs >= untilMs
     const expired = this.#queue.filter(isExpired)
     if (expired.length > 0) this.#queue = this.#queue.filter(item => !isExpired(item))
-    for (const item of expired) this.#finish(item)
+    for (const item of expired) this.#finishBroadcast(item)
   }
 
   #insert(item: Queued): void {
     this.#queue.splice(this.#findSortedIndex(item), 0, item)
   }
 
-  #finish(item: Queued): void {
+  #finishBroadcast(item: Queued): void {
     if (item.key !== undefined) this.#byKey.delete(item.key)
     item.done?.()
   }

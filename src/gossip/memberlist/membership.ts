@@ -81,7 +81,7 @@ export class Membership {
     return name === this.#context.config.name
   }
 
-  addAlive(others: Iterable<Member>, nowMs: number): void {
+  addAliveMembers(others: Iterable<Member>, nowMs: number): void {
     const { table, intern } = this.#context
     for (const { name, addr, ip, port, meta, vsn, incarnation } of others) {
       if (table.get(name) !== undefined) continue // for example this node itself

@@ -11,7 +11,7 @@ import {
   type Versions,
 } from './wire/messages.ts'
 import { PROFILES, type Timing } from './profiles.ts'
-import { pushPullScale, Swim } from './swim.ts'
+import { computePushPullScale, Swim } from './swim.ts'
 
 const vsn: Versions = [1, 5, 2, 2, 5, 5]
 const meta = Uint8Array.of(0xff, 0x80)
@@ -476,7 +476,7 @@ test('invalid messages are dropped', () => {
 })
 
 test('the push/pull interval is longer in large clusters (6.11)', () => {
-  expect([1, 32, 33, 64, 65, 128].map(pushPullScale)).toEqual([1, 1, 2, 2, 3, 3])
+  expect([1, 32, 33, 64, 65, 128].map(computePushPullScale)).toEqual([1, 1, 2, 2, 3, 3])
 })
 
 test('a node does not wake up for gossip while it has nothing to send, and later keeps to the same 200 ms intervals', () => {

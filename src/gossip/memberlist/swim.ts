@@ -144,8 +144,8 @@ export class Swim {
    * Adds members as alive, without emitting events or gossiping. This is for simulations that start
    * with a complete cluster.
    */
-  addAlive(others: Iterable<Member>, nowMs: number): void {
-    this.#membership.addAlive(others, this.#advanceClock(nowMs))
+  addAliveMembers(others: Iterable<Member>, nowMs: number): void {
+    this.#membership.addAliveMembers(others, this.#advanceClock(nowMs))
   }
 
   /** Handles the messages of one packet, and drops any that are invalid. */
@@ -245,7 +245,7 @@ export class Swim {
     return this.#takeEffects()
   }
 
-  sendUserUntilAcked(names: readonly string[], body: Uint8Array, nowMs: number): SwimEffect[] {
+  sendUserMessageUntilAcked(names: readonly string[], body: Uint8Array, nowMs: number): SwimEffect[] {
     this.#sendUntilAcked(names, () => ({ type: 'user', body }), this.#advanceClock(nowMs))
     return this.#takeEffects()
   }
@@ -396,7 +396,7 @@ export class Swim {
     const { probeIntervalMs, pushPullIntervalMs } = this.#config
     const probe = (atMs: number) => this.#failureDetector.startProbe(atMs)
     this.#repeat(this.#chooseFirstDueMs(probeIntervalMs), () => probeIntervalMs, probe)
-    const pushPullMs = () => pushPullIntervalMs * pushPullScale(this.#table.size)
+    const pushPullMs = () => pushPullIntervalMs * computePushPullScale(this.#table.size)
     this.#repeat(this.#chooseFirstDueMs(pushPullIntervalMs), pushPullMs, () => this.#pushPull())
   }
 
@@ -469,7 +469,7 @@ function chooseReplyAddress({ sourceAddr, sourcePort = 0 }: PingSource, from: Ad
  * Returns the factor by which the push/pull interval grows with the cluster: 1 for up to 32 members, 2
  * for up to 64, 3 for up to 128, and so on.
  */
-export function pushPullScale(members: number): number {
+export function computePushPullScale(members: number): number {
   return members <= 32 ? 1 : Math.ceil(Math.log2(members) - 5) + 1
 }
 

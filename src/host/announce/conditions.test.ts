@@ -18,7 +18,7 @@ function startAgent({ hasStopped = false, hasApplication = true } = {}) {
     clock,
     tags,
     supervisor: { services: () => [host as never] },
-    marker: { write: () => void (host.hasStopped = true), take: () => hasStopped },
+    marker: { write: () => void (host.hasStopped = true), removeIfExists: () => hasStopped },
     readCpuWaitMs: () => host.cpuWaitMs,
   })
   /**
@@ -30,7 +30,7 @@ function startAgent({ hasStopped = false, hasApplication = true } = {}) {
     for (let second = 0; second < seconds; second++) {
       clock.advance(1_000)
       host.cpuWaitMs += cpuWaitMs
-      conditions.pass()
+      conditions.updateAndAnnounce()
     }
     return [...tags.record.record.conditions.keys()].join()
   }

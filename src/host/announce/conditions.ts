@@ -8,7 +8,7 @@ interface HostConditionsDeps {
   readonly clock: Pick<Clock, 'nowMs'>
   readonly supervisor: Pick<Supervisor, 'services'>
   readonly tags: Pick<NodeTags, 'setEntries' | 'record' | 'ownTags'>
-  readonly marker: { write(): void; take(): boolean }
+  readonly marker: { write(): void; removeIfExists(): boolean }
   readonly readCpuWaitMs: () => number
 }
 
@@ -45,7 +45,7 @@ export class HostConditions {
     this.#deps = deps
     this.#startedAtMs = deps.clock.nowMs()
     this.#cpuWaitMs = deps.readCpuWaitMs()
-    if (deps.marker.take())
+    if (deps.marker.removeIfExists())
       this.#untilMs.set('starting', this.#startedAtMs + STARTING_CONDITION_MS.settle)
     this.#announce()
   }
@@ -65,7 +65,7 @@ export class HostConditions {
   }
 
   /** Updates the conditions and announces them. Call this once a second. */
-  pass(): void {
+  updateAndAnnounce(): void {
     const { clock, supervisor, readCpuWaitMs } = this.#deps
     const nowMs = clock.nowMs()
     const isStarting = ({ state }: { state: string }) => state === 'starting' || state === 'backoff'

@@ -19,8 +19,8 @@ function tagsWith(state: ServiceStatus['state'], id = 'a'): NodeTags {
 }
 
 test("a pool's tag is empty until an endpoint is ready", () => {
-  expect(tagsWith('starting').all()).toEqual({ dc: 'x', 'pool.web': '' })
-  expect(tagsWith('ready').all()).toEqual({ dc: 'x', 'pool.web': '30000*200' })
+  expect(tagsWith('starting').computeAllTags()).toEqual({ dc: 'x', 'pool.web': '' })
+  expect(tagsWith('ready').computeAllTags()).toEqual({ dc: 'x', 'pool.web': '30000*200' })
 })
 
 test.each([
@@ -52,20 +52,25 @@ test('a node leaves the pool of a removed service as soon as the service has sto
   const status = { name: 'web', state: 'stopped', difference: 'gone', endpoint } as ServiceStatus
   const supervisor = { services: () => [status] }
   expect(
-    new NodeTags({}, [], { clock: systemClock, log: silentLog, supervisor, file: undefined }).all(),
+    new NodeTags({}, [], {
+      clock: systemClock,
+      log: silentLog,
+      supervisor,
+      file: undefined,
+    }).computeAllTags(),
   ).toEqual({})
 })
 
 test('a node announces only the drained instance as draining, and stops announcing a withdrawn one', () => {
   const tags = tagsWith('stopping')
   tags.drain('web', 'a')
-  expect(tags.all()).toMatchObject({ 'pool.web': '30000*200!' })
+  expect(tags.computeAllTags()).toMatchObject({ 'pool.web': '30000*200!' })
   tags.withdraw('web', 'a')
-  expect(tags.all()).toMatchObject({ 'pool.web': '' })
+  expect(tags.computeAllTags()).toMatchObject({ 'pool.web': '' })
   const next = tagsWith('ready', 'b')
   next.drain('web', 'a')
   next.withdraw('web', 'a')
-  expect(next.all()).toMatchObject({ 'pool.web': '30000*200' })
+  expect(next.computeAllTags()).toMatchObject({ 'pool.web': '30000*200' })
 })
 
 test('a node announces its tags only after a change, and users cannot set the tag of a pool', async () => {
@@ -77,7 +82,7 @@ test('a node announces its tags only after a change, and users cannot set the ta
     setTags,
   } as unknown as Serf
   const tags = tagsWith('ready')
-  tags.startAnnouncing(serf, tags.all())
+  tags.startAnnouncing(serf, tags.computeAllTags())
   await tags.set({ dc: 'x', 'pool.web': '1' })
   await tags.set({ dc: 'y', 'pool.web': '1' })
   expect(told).toEqual([{ dc: 'y', 'pool.web': '30000*200' }])
@@ -111,7 +116,7 @@ function hostWith(count: number, step: number) {
     file: undefined,
   })
   const portsOf = () => {
-    const { tags: received } = decodeTags(encodeTags(tags.all()))
+    const { tags: received } = decodeTags(encodeTags(tags.computeAllTags()))
     return readEndpoints({ tags: received }, 'web').endpoints.map(({ port }) => port)
   }
   return { tags, specs, portsOf, ports: endpoints.map(({ port }) => port) }
@@ -133,7 +138,10 @@ test("the record lists all servers that don't fit in the tags, and the record's 
   const { endpoints } = readEndpoints(tags.announcer(), 'web')
   expect(endpoints.filter(({ pool }) => pool === 'web').map(({ port }) => port)).toEqual(ports)
   expect(endpoints.filter(({ isLabeled }) => isLabeled)).toHaveLength(99)
-  expect(Object.keys(decodeTags(encodeTags(tags.all())).tags)).toEqual(['dc', 'muster.record'])
+  expect(Object.keys(decodeTags(encodeTags(tags.computeAllTags())).tags)).toEqual([
+    'dc',
+    'muster.record',
+  ])
 })
 
 test('a host whose record is too large is still warned when its tags reach their limit, and each warning appears once', () => {
@@ -156,5 +164,9 @@ test('a host whose record is too large is still warned when its tags reach their
 test("a host with few pools keeps their tags for Serf's tools, even if it also has a record", () => {
   const tags = tagsWith('ready')
   tags.setDeploy('shop', 3)
-  expect(tags.all()).toEqual({ dc: 'x', 'pool.web': '30000*200', 'muster.record': expect.any(String) })
+  expect(tags.computeAllTags()).toEqual({
+    dc: 'x',
+    'pool.web': '30000*200',
+    'muster.record': expect.any(String),
+  })
 })

@@ -83,7 +83,7 @@ export class NodeTags {
   readonly #record = new OwnRecord()
   /** The digest of the shared state, or an empty string if this node doesn't announce a digest. */
   #stateDigest = ''
-  /** Caches the latest result of `all`, together with the inputs from which it was computed. */
+  /** Caches the latest result of `computeAllTags`, together with the inputs from which it was computed. */
   #cachedTags: { readonly copy: RecordCopy; readonly baseJson: string; readonly tags: Tags } | undefined
   #serf: Serf | undefined
   #announced: Tags = {}
@@ -121,7 +121,7 @@ export class NodeTags {
    * Updates the record from the supervisor's services, and returns all of this node's tags. Services
    * that still run with an old configuration are included.
    */
-  all(): Tags {
+  computeAllTags(): Tags {
     const services = this.#deps.supervisor.services()
     this.#setSection('pools', this.#buildPoolsSection(services))
     this.#setSection('coming', this.#buildComingSection(services))
@@ -281,7 +281,7 @@ export class NodeTags {
    * case gossiping continues in the background.
    */
   async #send(): Promise<void> {
-    const tags = this.all()
+    const tags = this.computeAllTags()
     if (this.#serf === undefined || isDeepStrictEqual(tags, this.#announced)) return
     this.#announced = tags
     this.#bucketFullAtMs =
@@ -378,7 +378,7 @@ export class NodeTags {
         : base
     // Subtract 2 bytes, because msgpack needs a longer length prefix for a long value than for an empty
     // string.
-    const value = this.#record.tag(countFreeTagBytes({ ...otherTags, [RECORD_TAG]: '' }) - 2)
+    const value = this.#record.buildTagValue(countFreeTagBytes({ ...otherTags, [RECORD_TAG]: '' }) - 2)
     const tags = { ...otherTags, [RECORD_TAG]: value }
     if (countFreeTagBytes(tags) >= 0) return tags
     this.#warnOnce(

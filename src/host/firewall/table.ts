@@ -87,7 +87,7 @@ export const METADATA_SET = 'metadata_refused'
  * rules reject TCP connections to it from the processes and builds of applications. DNS stays allowed,
  * because Google Cloud runs its DNS server at the same address.
  */
-export function buildMetadataCommands(table: string): string {
+export function buildBlockMetadataCommands(table: string): string {
   const isClosed = `meta skgid ${LAYER_GIDS.firstWithoutMetadata}-${LAYER_GIDS.last} tcp dport != 53`
   const listAddresses = (ip: string) =>
     METADATA_ADDRESSES.filter(address => address.includes(':') === (ip === 'ip6'))
@@ -102,7 +102,7 @@ table ${table} {
   }
   chain metadata {
     type filter hook output priority -111; policy accept;
-    ${forFamilies(({ ip }) => rule`${ip} daddr ${listAddresses(ip)} ${isClosed} goto refuse_metadata`)}
+    ${formatPerIpFamily(({ ip }) => rule`${ip} daddr ${listAddresses(ip)} ${isClosed} goto refuse_metadata`)}
   }
 }
 `
@@ -157,19 +157,19 @@ export function buildTableCommands(
   const listPortNumbers = (ports: readonly HostPort[], wanted: string) =>
     ports.filter(({ protocol }) => protocol === wanted).map(({ port }) => port)
   const unlessAsked = `udp dport @clients return
-    ${forFamilies(({ ip }) => `${ip} saddr . udp dport @asked_${ip} return`)}`
+    ${formatPerIpFamily(({ ip }) => `${ip} saddr . udp dport @asked_${ip} return`)}`
   const withUsers = (rules: string) => (uids.length > 0 ? rules : '')
   const sets = Object.entries(SETS).map(([name, { key, size, timeout }]) =>
-    forFamilies(
+    formatPerIpFamily(
       ({ ip, type }) =>
         `set ${name}_${ip} { type ${type}${key}; size ${size}; flags dynamic, timeout; timeout ${timeout}; }`,
     ),
   )
-  return `${buildMetadataCommands(table)}table ${table} {
+  return `${buildBlockMetadataCommands(table)}table ${table} {
     ${[...sets, CLIENTS].join('\n    ')}
   chain refuse {
     meta l4proto udp drop
-    ${forFamilies(({ ip, neighbors }) => `${ip} saddr { ${neighbors} } counter update @refused_${ip} { ${ip} saddr }`)}
+    ${formatPerIpFamily(({ ip, neighbors }) => `${ip} saddr { ${neighbors} } counter update @refused_${ip} { ${ip} saddr }`)}
     reject with tcp reset
   }
   chain first {
@@ -186,8 +186,8 @@ export function buildTableCommands(
     ${newFromUntrusted}
     ${unlessAsked}
     ${rule`tcp dport ${listPortNumbers(open, 'tcp')} return`}
-    ${forFamilies(({ ip }) => `${ip} daddr . tcp dport @learned_${ip} goto refuse`)}
-    ${withUsers(forFamilies(({ ip }) => `meta l4proto udp ${HAS_SOCKET} update @heard_${ip} { ${ip} saddr . udp dport }`))}
+    ${formatPerIpFamily(({ ip }) => `${ip} daddr . tcp dport @learned_${ip} goto refuse`)}
+    ${withUsers(formatPerIpFamily(({ ip }) => `meta l4proto udp ${HAS_SOCKET} update @heard_${ip} { ${ip} saddr . udp dport }`))}
   }
   chain owner {
     ${rule`tcp sport . meta skuid ${reserved.map(({ port, uid }) => `${port} . ${uid}`)} return`}
@@ -197,7 +197,7 @@ export function buildTableCommands(
   }
   chain stop {
     meta l4proto udp drop
-    ${forFamilies(({ ip }) => `update @learned_${ip} { ${ip} saddr . tcp sport }`)}
+    ${formatPerIpFamily(({ ip }) => `update @learned_${ip} { ${ip} saddr . tcp sport }`)}
     reject with tcp reset
   }
   chain answer {
@@ -209,12 +209,12 @@ export function buildTableCommands(
     tcp flags & (syn | ack) != syn | ack return
     ${rule`tcp sport ${reserved.map(({ port }) => port)} jump owner`}${onlyUntrusted('oifname', 'daddr')}
     meta l4proto tcp goto answer
-    ${forFamilies(({ ip }) => `${MAY_BE_RESPONSE} ${ip} daddr . udp sport @heard_${ip} goto answer`)}
-    ${forFamilies(({ ip }) => `update @asked_${ip} { ${ip} daddr . udp sport } return`)}
+    ${formatPerIpFamily(({ ip }) => `${MAY_BE_RESPONSE} ${ip} daddr . udp sport @heard_${ip} goto answer`)}
+    ${formatPerIpFamily(({ ip }) => `update @asked_${ip} { ${ip} daddr . udp sport } return`)}
     update @clients { udp sport }
   }
 }
-${forFamilies(({ ip }) => `flush set ${table} refused_${ip}`)}
+${formatPerIpFamily(({ ip }) => `flush set ${table} refused_${ip}`)}
 `
 }
 
@@ -254,7 +254,7 @@ export function parseSetElements(listing: string): string[] {
   return listing.match(/(?<=\s)[\da-f.:]+(?= (timeout \w+ )?expires )/g)?.sort() ?? []
 }
 
-function forFamilies(lineOf: (family: (typeof FAMILIES)[number]) => string): string {
+function formatPerIpFamily(lineOf: (family: (typeof FAMILIES)[number]) => string): string {
   return FAMILIES.map(lineOf).join('\n    ')
 }
 

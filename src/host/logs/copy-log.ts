@@ -96,7 +96,9 @@ class PageCopier<Line extends LogLine> {
     try {
       const { lines, next, more } = (this.#page ??= await source.read(this.#position))
       const rejected =
-        lines.length > 0 ? await this.#deadline.limit(signal => sink.write(lines, signal)) : undefined
+        lines.length > 0
+          ? await this.#deadline.runWithTimeout(signal => sink.write(lines, signal))
+          : undefined
       const wasRepeated = this.failures > 0 // After a retry, the page's `more` flag is out of date.
       this.#page = undefined
       this.failures = 0
@@ -137,7 +139,7 @@ class Deadline implements Disposable {
    * Runs a write, and aborts the write's signal after a timeout. A write may ignore that signal, for
    * example if the disk hangs. Even then, this call rejects once the grace period after `stop` is over.
    */
-  async limit<T>(write: (signal: AbortSignal) => Promise<T>): Promise<T> {
+  async runWithTimeout<T>(write: (signal: AbortSignal) => Promise<T>): Promise<T> {
     this.over.throwIfAborted()
     const { signal } = (this.#write = new AbortController())
     const timer = this.#clock.after(this.#limits.writeMsMax ?? WRITE_MS_MAX, () => this.#abortWrite())

@@ -24,12 +24,12 @@ export function toEcs(record: LogRecord) {
       sequence: event && record.offset,
       original: event?.json,
     },
-    ...(request && requestFields(request)),
+    ...(request && toEcsRequestFields(request)),
     ...(lostBytes !== undefined && { muster: { lost_bytes: lostBytes } }),
   }
 }
 
-function requestFields(request: RequestFields) {
+function toEcsRequestFields(request: RequestFields) {
   const { id, method, status, pool, server, address, ending } = request
   return {
     client: { ip: request.client },

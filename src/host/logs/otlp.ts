@@ -22,7 +22,7 @@ type Attributes = Readonly<Record<string, string | number | undefined>>
 /** Returns the body of a request, for `JSON.stringify`. The records of each log keep their order. */
 export function toOtlp(records: readonly LogRecord[]) {
   const logs = groupBy(records, record => `${buildInstanceId(record)} ${record.service}`)
-  return { resourceLogs: [...logs.values()].map(resourceLogs) }
+  return { resourceLogs: [...logs.values()].map(toResourceLogs) }
 }
 
 /**
@@ -33,7 +33,7 @@ function buildInstanceId({ host, dataset, service, instance }: LogRecord): strin
   return `${host}/${instance ?? (dataset === 'service' ? service : dataset)}`
 }
 
-function resourceLogs(records: readonly LogRecord[]) {
+function toResourceLogs(records: readonly LogRecord[]) {
   const first = records[0] as LogRecord
   const attributes = toAttributes({
     'service.name': first.service,
@@ -63,12 +63,12 @@ function toOtlpRecord(record: LogRecord) {
       'muster.dataset': record.dataset,
       'muster.offset': record.offset,
       'muster.lost_bytes': record.lostBytes,
-      ...(record.request && requestAttributes(record.request)),
+      ...(record.request && toRequestAttributes(record.request)),
     }),
   }
 }
 
-function requestAttributes(request: RequestFields): Attributes {
+function toRequestAttributes(request: RequestFields): Attributes {
   return {
     'client.address': request.client,
     'server.address': request.host,

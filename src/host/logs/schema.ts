@@ -14,7 +14,7 @@ const url = line
 /**
  * Returns the schema of a sink, which is either a URL, or a map with `url` and the settings in `more`.
  */
-function sink<T extends z.ZodRawShape>(more: T) {
+function sinkSchema<T extends z.ZodRawShape>(more: T) {
   const map = settings({ url: url.describe('The URL to send the log lines to.'), ...more })
   return z
     .union(
@@ -34,7 +34,7 @@ const headerName = line
   .refine(name => !/^(content-|transfer-encoding$)/i.test(name), 'is a header that Muster sets itself')
 
 /** Returns the schema of an HTTP sink, including its authentication and TLS settings. */
-function httpSink<T extends z.ZodRawShape>(more: T) {
+function httpSinkSchema<T extends z.ZodRawShape>(more: T) {
   const map = settings({
     url: httpUrl.describe('The URL to send the log lines to.'),
     ...more,
@@ -73,7 +73,7 @@ const fileSettings = settings({
 })
 
 export const ship = section({
-  elasticsearch: httpSink({
+  elasticsearch: httpSinkSchema({
     index: line
       .regex(
         /^[a-z0-9]([a-z0-9._-]|%[Ymd]){0,199}$/,
@@ -90,7 +90,7 @@ export const ship = section({
     'Sends logs to Elasticsearch or OpenSearch, at a URL such as `https://logs.example.org:9200`.',
   ),
 
-  otlp: httpSink({
+  otlp: httpSinkSchema({
     headers: z
       .record(
         headerName,
@@ -110,7 +110,7 @@ export const ship = section({
     'Sends logs to an OpenTelemetry receiver over HTTP, at a URL such as `http://collector:4318`.',
   ),
 
-  syslog: sink(tlsFiles)
+  syslog: sinkSchema(tlsFiles)
     .check(({ value, issues }) => {
       const problem = value && findSyslogProblem(value)
       if (problem !== undefined) issues.push(conflict([], problem))

@@ -109,7 +109,9 @@ function sanitizeName(name: string, lengthMax: number): string {
 
 function formatFields({ id, request, event, lostBytes }: LogRecord): string {
   const baseFields =
-    field('id', id, ID_BYTES_MAX) + field('kind', event?.kind) + field('lost_bytes', lostBytes)
+    formatField('id', id, ID_BYTES_MAX) +
+    formatField('kind', event?.kind) +
+    formatField('lost_bytes', lostBytes)
   if (request === undefined) return baseFields
   const { client, host, method, path, status, ms, pool, server, address, ending } = request
   const requestFields = {
@@ -126,12 +128,16 @@ function formatFields({ id, request, event, lostBytes }: LogRecord): string {
     ending,
   }
   return Object.entries(requestFields).reduce(
-    (all, [name, value]) => all + field(name, value),
+    (all, [name, value]) => all + formatField(name, value),
     baseFields,
   )
 }
 
-function field(name: string, value: string | number | undefined, bytesMax = FIELD_BYTES_MAX): string {
+function formatField(
+  name: string,
+  value: string | number | undefined,
+  bytesMax = FIELD_BYTES_MAX,
+): string {
   if (value === undefined) return ''
   const text = String(value)
   if (text.length <= bytesMax && !/[^ !#-[^-~]/.test(text)) return ` ${name}="${text}"` // nothing to escape

@@ -35,7 +35,7 @@ const CARRIAGE_RETURN = /(?:\\r['’]|\^M|\r)+: /
  */
 export function describeFailure(reason: ServiceReason, output: readonly string[]): ServiceFailure {
   const index = findExplainingLine(output, reason)
-  const lines = linesAround(output, index)
+  const lines = selectLinesAround(output, index)
   if (index === undefined) return { reason, lines }
   const line = extractErrorExcerpt(output[index] ?? '', LINE_LENGTH_MAX)
   return { reason: { ...reason, line, ...(CARRIAGE_RETURN.test(line) && { hasCrlf: true }) }, lines }
@@ -52,7 +52,7 @@ export function findLoggedError(output: readonly string[]): string | undefined {
 }
 
 /** Returns up to 20 consecutive lines that include the line at `index`, preferring the last 20. */
-export function linesAround(lines: readonly string[], index = lines.length): readonly string[] {
+export function selectLinesAround(lines: readonly string[], index = lines.length): readonly string[] {
   const first = Math.max(0, Math.min(index - LINES_BEFORE, lines.length - LINES_MAX))
   return lines.slice(first, first + LINES_MAX)
 }

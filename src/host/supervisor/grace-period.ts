@@ -53,7 +53,7 @@ export class StopTimes {
   #hasFailed = false
 
   /**
-   * A signal that aborts when `hurry` cuts the grace period short. Undefined if the stop is urgent and
+   * A signal that aborts when `endGracePeriod` cuts the grace period short. Undefined if the stop is urgent and
    * so has no grace period.
    */
   get gracePeriod(): AbortSignal | undefined {
@@ -61,7 +61,7 @@ export class StopTimes {
   }
 
   /**
-   * A signal that aborts when `hurry` cuts short the wait for uploads and downloads. Undefined if the
+   * A signal that aborts when `endGracePeriod` cuts short the wait for uploads and downloads. Undefined if the
    * stop doesn't wait for them.
    */
   get transferPeriod(): AbortSignal | undefined {
@@ -85,7 +85,7 @@ export class StopTimes {
   }
 
   /**
-   * Gives the next stop a long drain, so that open requests can finish. Calling `hurry` cuts the drain
+   * Gives the next stop a long drain, so that open requests can finish. Calling `endGracePeriod` cuts the drain
    * short.
    */
   allowLongDrain(): void {
@@ -96,7 +96,7 @@ export class StopTimes {
    * Lets the next stop wait for uploads and downloads, unless the instance has failed or has a grace
    * period.
    */
-  allowTransfers(): void {
+  allowWaitForTransfers(): void {
     if (this.#gracePeriod === undefined && !this.#hasFailed)
       this.#transferPeriod = new AbortController()
   }
@@ -106,7 +106,7 @@ export class StopTimes {
    * @returns true if the urgency was `unasked`, in which case the stop may still be using a longer
    *   timeout than `stop.timeout`
    */
-  hurry(): boolean {
+  endGracePeriod(): boolean {
     this.#gracePeriod?.abort()
     this.#transferPeriod?.abort()
     const wasUnasked = this.#isUnasked

@@ -68,7 +68,7 @@ export {
   listAnonymousVolumes,
   ASIDE_PREFIX,
   hasRun,
-  isAside,
+  isSetAside,
   LABELS,
   removeContainer,
 } from './drivers/container/containers.ts'

@@ -73,7 +73,7 @@ export class MemoryTrend {
       const settled = this.#settledBytes ?? bytes
       return bytes - settled >= LEAK_SHARE * Math.max(limitBytes, settled) ? 'near-limit' : 'too-large'
     }
-    const isSoonFull = isHigh && bytes + this.#bytesPerMs(sample) * LEAD_MS >= limitBytes
+    const isSoonFull = isHigh && bytes + this.#computeGrowthBytesPerMs(sample) * LEAD_MS >= limitBytes
     return !isNew && (isNear || isSoonFull) ? 'near-limit' : 'fits'
   }
 
@@ -86,7 +86,7 @@ export class MemoryTrend {
   /**
    * Returns the memory's growth rate: the lower of the rates in the last two periods of `PERIOD_MS`.
    */
-  #bytesPerMs(last: Sample): number {
+  #computeGrowthBytesPerMs(last: Sample): number {
     const before = ({ atMs }: Sample) => this.#samples.findLast(old => old.atMs <= atMs - PERIOD_MS)
     const growth = (from: Sample, to: Sample) => (to.bytes - from.bytes) / (to.atMs - from.atMs)
     const middle = before(last)

@@ -54,7 +54,10 @@ export function isRunaway(
  * instance was replaced for using too much memory. Otherwise returns undefined.
  * @param replaced why the previous instance was replaced
  */
-export function computeLastedMs(replaced: ReplaceCause | undefined, ageMs: number): number | undefined {
+export function computeShortLifetimeMs(
+  replaced: ReplaceCause | undefined,
+  ageMs: number,
+): number | undefined {
   return replaced?.code === 'memory-limit' && ageMs < REPEAT_WINDOW_MS ? ageMs : undefined
 }
 

@@ -28,7 +28,7 @@ export class RestartPolicy {
    * @param ranMs how long the service ran, or 0 if it could not be started
    * @returns undefined if the service has failed too often and must not be restarted
    */
-  restartDelayMs(ranMs: number): number | undefined {
+  recordExitAndGetDelayMs(ranMs: number): number | undefined {
     const { min, max, stable, quarantine_after } = this.#settings
     this.#shortRuns = ranMs >= stable ? 0 : this.#shortRuns + 1
     if (quarantine_after > 0 && this.#shortRuns >= quarantine_after) return undefined

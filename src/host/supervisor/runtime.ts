@@ -61,12 +61,12 @@ export interface ReleaseOptions {
 /** Starts, signals and watches the instances of one service, one at a time. */
 export interface Runtime {
   /**
-   * How the last instance exited, if that happened while no agent was running. Set by `find` if the
+   * How the last instance exited, if that happened while no agent was running. Set by `adoptRunningInstance` if the
    * reason can be determined.
    */
   readonly missedEnd?: ServiceReason | undefined
   /** Finds the instance that a previous agent left running, if any, and starts watching it. */
-  find(): Promise<FoundInstance | undefined>
+  adoptRunningInstance(): Promise<FoundInstance | undefined>
   /**
    * Makes the image available for the next `start`, and looks for an existing container that can be
    * reused.
@@ -94,18 +94,22 @@ export interface Runtime {
    * `ready.fd` or by passing its own health check. Never rejects.
    * @returns why the instance isn't ready, or undefined if it is
    */
-  readyProblem(): Promise<string | undefined>
+  findReadinessProblem(): Promise<string | undefined>
   /**
    * Sends a signal to the instance's main process, or to all of its processes.
    * @returns false if the instance isn't running
    */
   signal(signal: NodeJS.Signals, to: 'main' | 'all'): boolean
   /**
-   * Runs the service's `finish` command after the service has exited. Never rejects.
+   * Runs the service's `runFinishCommand` command after the service has exited. Never rejects.
    * @param signal kills the command when aborted
    * @returns the command's exit status, or undefined if it was killed or didn't start
    */
-  finish(spec: ServiceSpec, reason: ServiceReason, signal: AbortSignal): Promise<number | undefined>
+  runFinishCommand(
+    spec: ServiceSpec,
+    reason: ServiceReason,
+    signal: AbortSignal,
+  ): Promise<number | undefined>
   /** Saves a record of the running instance for the next agent. */
   saveRecord(state: RecordedState): void
   /** Stops watching the instance, but leaves it running. */

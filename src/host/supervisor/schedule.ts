@@ -49,7 +49,7 @@ export function computeNextRunMs(
   // Local times are passed to the library as if they were UTC.
   const cron = new Cron(schedule, { utcOffset: 0 })
   const nextLocal = (localMs: number) => cron.nextRun(new Date(localMs))?.getTime()
-  const offsetAt = (ms: number) => offsetMsAt(timezone, ms)
+  const offsetAt = (ms: number) => computeUtcOffsetMs(timezone, ms)
   const hasAllHours = /(^@hourly|\*( +\S+){3})$/.test(schedule)
   for (const offsetMs of hasAllHours ? [offsetAt(afterMs), offsetAt(afterMs + HOUR_MS)] : []) {
     const dueMs = (nextLocal(afterMs + offsetMs) ?? Number.POSITIVE_INFINITY) - offsetMs
@@ -78,7 +78,7 @@ function localTimeToEpochMs(localMs: number, offsetAt: (ms: number) => number): 
  * Returns the time zone's offset from UTC at the moment `ms`, in milliseconds.
  * @throws RangeError if the time zone is unknown
  */
-function offsetMsAt(timeZone: string, ms: number): number {
+function computeUtcOffsetMs(timeZone: string, ms: number): number {
   if (timeZone === 'UTC') return 0 // Avoid `Intl`, which would load its tables into the agent's memory.
   const format =
     zoneFormats.get(timeZone) ?? new Intl.DateTimeFormat('en', { timeZone, timeZoneName: 'longOffset' })

@@ -155,7 +155,7 @@ export class ServiceCore {
 
   /** Sets the reason why a stopped service is not started yet. */
   setWaitReason(reason: ServiceReason): ServiceEffect[] {
-    return this.#state === 'stopped' ? this.#enter('stopped', reason) : []
+    return this.#state === 'stopped' ? this.#enterState('stopped', reason) : []
   }
 
   /**
@@ -168,8 +168,11 @@ export class ServiceCore {
   adopted(nowMs: number, wasReady: boolean, isOutdated: boolean): ServiceEffect[] {
     this.#isRunning = true
     this.#startedAtMs = nowMs
-    if (isOutdated) return this.#enter(wasReady ? 'ready' : 'starting', undefined)
-    return [...this.#enter('starting', undefined), ...this.#startProbing(wasReady ? undefined : nowMs)]
+    if (isOutdated) return this.#enterState(wasReady ? 'ready' : 'starting', undefined)
+    return [
+      ...this.#enterState('starting', undefined),
+      ...this.#startProbing(wasReady ? undefined : nowMs),
+    ]
   }
 
   spawned(nowMs: number): ServiceEffect[] {
@@ -192,7 +195,7 @@ export class ServiceCore {
    */
   probed(problem: string | undefined, nowMs: number, advice?: ReadyAdvice): ServiceEffect[] {
     if (this.#state !== 'starting' || !this.#isRunning) return []
-    if (problem === undefined) return this.#enter('ready', undefined)
+    if (problem === undefined) return this.#enterState('ready', undefined)
     if (this.#failedProbe?.problem !== problem) this.#problemSinceMs = nowMs
     const lastingMs = advice?.code === 'ready-server-error' ? LASTING_ERROR_MS : LASTING_MS
     // Listening on another port is never a lasting problem, because some programs open a metrics or
@@ -214,7 +217,7 @@ export class ServiceCore {
    */
   lostPort(nowMs: number): ServiceEffect[] {
     if (this.#state !== 'ready') return []
-    return [...this.#enter('starting', undefined), ...this.#startProbing(nowMs)]
+    return [...this.#enterState('starting', undefined), ...this.#startProbing(nowMs)]
   }
 
   /**
@@ -229,15 +232,15 @@ export class ServiceCore {
     this.#isRunning = false
     this.#isDraining = false
     this.#missedReadyDeadline = false
-    if (wasAskedToStop) return this.#enter('stopped', this.#stopTimeoutReason ?? reason)
+    if (wasAskedToStop) return this.#enterState('stopped', this.#stopTimeoutReason ?? reason)
     if (isFinalExit(this.#spec.restart, cause) || this.#jobMayHaveSucceeded(cause))
-      return this.ended(cause, output)
+      return this.exitedPermanently(cause, output)
     const ranMs = nowMs - this.#startedAtMs
     if (ranMs >= LONG_RUN_MS) this.#recentRestarts = 0
-    const delayMs = this.#policy.restartDelayMs(ranMs)
+    const delayMs = this.#policy.recordExitAndGetDelayMs(ranMs)
     this.#failure = { ...describeFailure(cause, output), ranMs }
-    if (delayMs === undefined) return this.#enter('quarantined', this.#failure.reason)
-    const effects = this.#enter('backoff', this.#failure.reason)
+    if (delayMs === undefined) return this.#enterState('quarantined', this.#failure.reason)
+    const effects = this.#enterState('backoff', this.#failure.reason)
     const isLoop = this.#recentRestarts >= CRASH_LOOP.restarts
     this.#restartAtMs = nowMs + Math.max(delayMs, isLoop ? CRASH_LOOP.periodMsMin - ranMs : 0)
     return effects
@@ -247,17 +250,17 @@ export class ServiceCore {
    * Records that the service has exited and won't be restarted. The exit may have happened under a
    * previous agent.
    */
-  ended(reason: ServiceReason, output: readonly string[] = []): ServiceEffect[] {
+  exitedPermanently(reason: ServiceReason, output: readonly string[] = []): ServiceEffect[] {
     this.#failure = isSuccessfulExit(this.#spec.restart, reason)
       ? undefined
       : describeFailure(reason, output)
-    return this.#enter('exited', this.#failure?.reason ?? reason)
+    return this.#enterState('exited', this.#failure?.reason ?? reason)
   }
 
   /** Quarantines a service that has exited, so that it isn't restarted. */
   giveUp(): ServiceEffect[] {
     if (this.#isRunning || (this.#state !== 'backoff' && this.#state !== 'starting')) return []
-    return this.#enter('quarantined', this.#failure?.reason)
+    return this.#enterState('quarantined', this.#failure?.reason)
   }
 
   /**
@@ -278,12 +281,12 @@ export class ServiceCore {
     if (this.#state === 'stopping') return drain ? [] : this.#shortenStop(nowMs, timeoutMs)
     if (this.#state === 'stopped') return []
     if (this.#state === 'backoff' || this.#state === 'quarantined' || this.#state === 'exited')
-      return this.#enter('stopped', this.#reason) // Keep the failure as the reason.
+      return this.#enterState('stopped', this.#reason) // Keep the failure as the reason.
     this.#stopSignal = settings.signal
     this.#stopTo = settings.to ?? 'main'
     this.#stopTimeoutMs = timeoutMs
     this.#mayHang = mayHang
-    const report = this.#enter('stopping', reason)
+    const report = this.#enterState('stopping', reason)
     if (!this.#isRunning) return report // The start hasn't finished yet, so `spawned` will send the signal.
     if (!drain) return [...report, ...this.#signal(nowMs)]
     this.#isDraining = true
@@ -300,14 +303,14 @@ export class ServiceCore {
    * Shortens a stop in progress, so that SIGKILL is sent within `timeoutMs`. The time counts from now
    * or, during a drain, from the end of the drain.
    */
-  limitStop(nowMs: number, timeoutMs: number): void {
+  limitStopTimeout(nowMs: number, timeoutMs: number): void {
     this.#stopTimeoutMs = Math.min(this.#stopTimeoutMs, timeoutMs)
     if (this.#killAtMs === undefined) return // The instance hasn't started yet, or was already killed.
     this.#killAtMs = Math.min(this.#killAtMs, (this.#signalAtMs ?? nowMs) + timeoutMs)
   }
 
   #shortenStop(nowMs: number, timeoutMs: number): ServiceEffect[] {
-    this.limitStop(nowMs, timeoutMs)
+    this.limitStopTimeout(nowMs, timeoutMs)
     return this.drained(nowMs)
   }
 
@@ -369,7 +372,7 @@ export class ServiceCore {
   }
 
   #spawn(): ServiceEffect[] {
-    return [...this.#enter('starting', undefined), { kind: 'spawn' }]
+    return [...this.#enterState('starting', undefined), { kind: 'spawn' }]
   }
 
   /**
@@ -381,7 +384,7 @@ export class ServiceCore {
     const spec = this.#spec
     const hasProbe =
       spec.hasAutoPort === true || reportsOwnReadiness(spec) || toProbeTarget(spec) !== undefined
-    if (!hasProbe) return this.#enter('ready', undefined)
+    if (!hasProbe) return this.#enterState('ready', undefined)
     this.#probePauseMs = PROBE_PAUSE_MS_MIN
     this.#readyByMs = startMs === undefined ? undefined : startMs + this.#readyTimeoutMs
     return [{ kind: 'probe', timeoutMs: PROBE_TIMEOUT_MS }]
@@ -403,7 +406,7 @@ export class ServiceCore {
     return [{ kind: 'signal', signal: this.#stopSignal, to: this.#stopTo }]
   }
 
-  #enter(state: ServiceState, reason: ServiceReason | undefined): ServiceEffect[] {
+  #enterState(state: ServiceState, reason: ServiceReason | undefined): ServiceEffect[] {
     this.#state = state
     this.#reason = reason
     this.#stopTimeoutReason = undefined

@@ -151,7 +151,7 @@ export function buildServiceSpec(name: string, settings: ServiceSettings, ip: st
 export function buildReplicaSpecs(name: string, settings: ServiceSettings, ip: string): ServiceSpec[] {
   const first = buildServiceSpec(name, settings, ip)
   return Array.from({ length: splitScale(settings.scale).perHost }, (_, index) =>
-    replicaSpec(first, replicaName(name, index + 1)),
+    deriveReplicaSpec(first, replicaName(name, index + 1)),
   )
 }
 
@@ -176,7 +176,7 @@ export function parseReplicaNumber(service: string, name: string): number | unde
 }
 
 /** Returns the spec for the replica called `name`, based on the spec of the service's first replica. */
-export function replicaSpec(first: ServiceSpec, name: string): ServiceSpec {
+export function deriveReplicaSpec(first: ServiceSpec, name: string): ServiceSpec {
   return name === first.name ? first : { ...first, name, replicaOf: first.name }
 }
 

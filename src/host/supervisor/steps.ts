@@ -100,7 +100,7 @@ export function planNextSteps(
   const stopped = current.filter(({ state }) => state === 'stopped')
   const startSteps = stopped.flatMap((service): Step[] => {
     const writer = findWriter(service.spec)
-    if (writer === undefined) return [startOrWait(service, outdated)]
+    if (writer === undefined) return [planStartOrWaitForPort(service, outdated)]
     const wait = { kind: 'wait-for-volume', key: service.key, holder: writer.spec.name } as const
     const mustStop = canStopSafely && writer.state !== 'stopping' && !writer.isUnknown
     return mustStop ? [wait, { kind: 'stop', key: writer.key }] : [wait]
@@ -191,7 +191,7 @@ export function findDifference(
   return isSame && !mustRestart && replaceCause === undefined ? undefined : 'changed'
 }
 
-function startOrWait(
+function planStartOrWaitForPort(
   { key, spec: { port } }: ManagedService,
   outdated: readonly ManagedService[],
 ): Step {

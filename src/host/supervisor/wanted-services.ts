@@ -1,5 +1,11 @@
 import { groupBy, HOST_REPLICAS_MAX, memoize } from '../../base/tools/index.ts'
-import { type Owner, replicaName, parseReplicaNumber, replicaSpec, type ServiceSpec } from './spec.ts'
+import {
+  type Owner,
+  replicaName,
+  parseReplicaNumber,
+  deriveReplicaSpec,
+  type ServiceSpec,
+} from './spec.ts'
 import { type Difference, findDifference } from './steps.ts'
 
 /**
@@ -89,7 +95,7 @@ export class WantedServices {
     if (template === undefined || name === undefined) return undefined
     this.#replicas.add(name)
     this.#update('configuration')
-    return replicaSpec(template, name)
+    return deriveReplicaSpec(template, name)
   }
 
   removeReplica(name: string): void {
@@ -110,7 +116,10 @@ export class WantedServices {
   }
 
   /** Returns the services that `set` would change. */
-  preview(owner: Owner, next: readonly ServiceSpec[]): { name: string; change: 'new' | Difference }[] {
+  previewChanges(
+    owner: Owner,
+    next: readonly ServiceSpec[],
+  ): { name: string; change: 'new' | Difference }[] {
     const current = this.configured(owner)
     const added = next.filter(({ name }) => !current.some(spec => spec.name === name))
     const changed = current.flatMap(spec => {
@@ -127,7 +136,7 @@ export class WantedServices {
     const wanted = unscheduled.flatMap(spec =>
       spec.scale === undefined
         ? spec
-        : (replicas.get(spec.name) ?? []).map(name => replicaSpec(spec, name)),
+        : (replicas.get(spec.name) ?? []).map(name => deriveReplicaSpec(spec, name)),
     )
     this.#wanted.set(owner, wanted)
   }

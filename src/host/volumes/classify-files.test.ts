@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { isWithin } from './mounts.ts'
-import { classifyPath, groupData } from './classify-files.ts'
+import { classifyPath, groupDataFiles } from './classify-files.ts'
 
 test.for([
   ['conf/users.php', true],
@@ -46,7 +46,7 @@ test.for([
   ['a cache without a SQLite header', ['cache/other.db'], []],
 ] as const)('%s (V18): %j is kept as %j', ([, files, expected]) => {
   const databases = new Set(['cache/app.db', 'app.cache'])
-  const groups = groupData(files, databases, NOTHING_NAMED, ([top]) => top)
+  const groups = groupDataFiles(files, databases, NOTHING_NAMED, ([top]) => top)
   expect(groups.map(({ path }) => path)).toEqual(expected)
   const kept = files.filter(file => groups.some(({ path }) => isWithin(path, file)))
   expect(kept).toEqual(expected.length > 0 ? files : [])
@@ -54,6 +54,6 @@ test.for([
 
 test('a file that is 6,000 directories deep is grouped as if it were only 16 deep (S61)', () => {
   const file = `${'d/'.repeat(6_000)}file`
-  const groups = groupData([file], new Set(), NOTHING_NAMED, directories => directories.at(-1))
+  const groups = groupDataFiles([file], new Set(), NOTHING_NAMED, directories => directories.at(-1))
   expect(groups).toMatchObject([{ path: Array(16).fill('d').join('/'), kind: 'folder' }])
 })

@@ -92,7 +92,7 @@ export type DirectoryChooser = (directories: readonly string[]) => string | unde
  * settings. A group of kind `folder` covers everything in that directory, regardless of the file names.
  * @param databases the files that have a SQLite header
  */
-export function groupData(
+export function groupDataFiles(
   files: readonly string[],
   databases: ReadonlySet<string>,
   named: NamedPaths,

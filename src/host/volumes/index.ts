@@ -73,7 +73,7 @@ export {
   classifyPath,
   compareImportance,
   listParentDirectories,
-  groupData,
+  groupDataFiles,
   type NamedPaths,
   type WrittenGroup,
   type WrittenPath,

@@ -23,7 +23,7 @@ export async function observeCluster({ join, key }: InitOptions) {
   const [first] = join
   if (first === undefined) return undefined
   for (const peer of join) {
-    const facts = await askPeer(peer, key)
+    const facts = await askPeerForMembers(peer, key)
     if (facts !== undefined) return facts
   }
   return { peer: first, state: 'silent', members: [] } as const
@@ -58,7 +58,10 @@ export function buildJoinCommand(invitation: Invitation, sudo = ''): string {
 }
 
 /** Asks one host for the members of its cluster. Returns undefined if the host doesn't respond. */
-async function askPeer(peer: string, key: string | undefined): Promise<JoinFacts | undefined> {
+async function askPeerForMembers(
+  peer: string,
+  key: string | undefined,
+): Promise<JoinFacts | undefined> {
   const { host, port } = parseHostPort(peer, GOSSIP_PORT) ?? { host: peer, port: GOSSIP_PORT }
   try {
     const keyring = new Keyring(key === undefined ? [] : [decodeBase64(key)])

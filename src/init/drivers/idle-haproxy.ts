@@ -1,7 +1,7 @@
 import { execFile } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { promisify } from 'node:util'
-import { listeningPorts, systemctl } from '../../base/tools/index.ts'
+import { findListeningPorts, systemctl } from '../../base/tools/index.ts'
 import { parseStructure } from '../../balancer/haproxy/index.ts'
 
 /**
@@ -23,7 +23,7 @@ export async function stopIdleHaproxy(): Promise<boolean> {
  * and `defaults` sections.
  */
 function isIdle(pid: number): boolean {
-  if (listeningPorts(pid)?.length !== 0) return false
+  if (findListeningPorts(pid)?.length !== 0) return false
   try {
     const args = readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0')
     // Take the configuration files from the command line, because /etc/default/haproxy can specify

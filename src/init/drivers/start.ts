@@ -15,7 +15,7 @@ const POLL_MS = 200
  * @param hasBalancer if true, also waits until the agent sees a live load balancer
  * @throws StartTimeoutError
  */
-export async function waitForStart(socket: string, hasBalancer: boolean): Promise<void> {
+export async function waitForAgentStart(socket: string, hasBalancer: boolean): Promise<void> {
   let problem = ''
   const isUp = async () => {
     const response = await apiRequest(socket, 'GET /v1/members').catch(() => undefined)

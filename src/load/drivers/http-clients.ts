@@ -42,7 +42,8 @@ export class HttpClients {
   send(kind: Exclude<Kind, 'websocket'>): void {
     const isKept = kind === 'post' ? this.#posts++ % 2 === 0 : kind !== 'close'
     const sequence = this.#recorder.start(kind)
-    if (this.#inFlight.size < this.#settings.inFlightMax) return this.#perform(kind, sequence, isKept)
+    if (this.#inFlight.size < this.#settings.inFlightMax)
+      return this.#sendRequest(kind, sequence, isKept)
     this.#recorder.finish(sequence, {
       kind: 'bad',
       error: 'too many in flight',
@@ -51,7 +52,7 @@ export class HttpClients {
     })
   }
 
-  moveTo(url: string): void {
+  setTargetUrl(url: string): void {
     this.#url = new URL(url)
   }
 
@@ -69,11 +70,11 @@ export class HttpClients {
     this.#keepAliveAgent.destroy()
   }
 
-  #perform(kind: Kind, sequence: number, isKept: boolean): void {
+  #sendRequest(kind: Kind, sequence: number, isKeepAlive: boolean): void {
     const id = this.#recorder.idOf(sequence)
-    const request = this.#newRequest(isPost(kind) ? 'POST' : 'GET', id, isKept)
+    const request = this.#newRequest(isPost(kind) ? 'POST' : 'GET', id, isKeepAlive)
     const connection = () => {
-      if (!isKept) return 'own connection'
+      if (!isKeepAlive) return 'own connection'
       return request.reusedSocket ? 'kept connection' : 'new connection, kept'
     }
     const timeout = this.#clock.after(this.#settings.timeoutMs, () =>
@@ -94,7 +95,7 @@ export class HttpClients {
     request.on('error', (failure: Error & { code?: string }) => {
       isRetried =
         kind === 'browser' && request.reusedSocket && !hasResponse && failure.code === 'ECONNRESET'
-      if (isRetried) this.#perform(kind, sequence, false)
+      if (isRetried) this.#sendRequest(kind, sequence, false)
       fail(failure)
     })
     request.on('close', () => {
@@ -105,7 +106,7 @@ export class HttpClients {
     request.end()
   }
 
-  #newRequest(method: 'GET' | 'POST', id: string, isKept: boolean): http.ClientRequest {
+  #newRequest(method: 'GET' | 'POST', id: string, isKeepAlive: boolean): http.ClientRequest {
     const { hostname, port, pathname, search } = this.#url
     const { request } = this.#isTls ? https : http
     const { clients: clientCount } = this.#settings
@@ -117,7 +118,7 @@ export class HttpClients {
       ...(port === '' ? {} : { port }),
       method,
       path: `${pathname}${search}${search === '' ? '?' : '&'}id=${id}`,
-      agent: isKept ? this.#keepAliveAgent : false,
+      agent: isKeepAlive ? this.#keepAliveAgent : false,
       headers: {
         'x-ledger-id': id,
         ...(method === 'POST' ? { 'content-length': 0 } : {}),

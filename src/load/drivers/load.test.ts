@@ -3,7 +3,7 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import type { AddressInfo } from 'node:net'
 import { expect, test, vi } from 'vitest'
 import { seededRandom, systemClock } from '../../base/tools/index.ts'
-import { findObjections } from '../verdict.ts'
+import { listFailureReasons } from '../verdict.ts'
 import { startLoad } from './load.ts'
 import type { LoadConfig } from './load-config.ts'
 
@@ -39,8 +39,8 @@ test('good responses are counted per server, for GETs and POSTs over both new an
     response.end(idOf(request))
   })
   const load = startLoad(site.config, deps)
-  await load.untilServed('web-1')
-  while (load.stats().sent < 60) await load.untilServed('web-1')
+  await load.waitForResponseFrom('web-1')
+  while (load.stats().sent < 60) await load.waitForResponseFrom('web-1')
   const stats = await load.stop()
   expect(stats).toMatchObject({ lost: 0, unknown: 0, inFlight: 0, byServer: { 'web-1': stats.sent } })
   expect([...kinds].sort()).toEqual(['GET close', 'GET keep-alive', 'POST close', 'POST keep-alive'])
@@ -55,7 +55,7 @@ test('requests that get an error, a wrong response or a broken connection count 
     else response.end(idOf(request))
   })
   const load = startLoad(site.config, deps)
-  while (load.stats().good < 10) await load.untilServed('web-1')
+  while (load.stats().good < 10) await load.waitForResponseFrom('web-1')
   const stats = await load.stop()
   expect(stats.good + stats.lost).toBe(stats.sent)
   const seen = new Set(stats.failures.map(failure => failure.what))
@@ -66,7 +66,7 @@ test('a POST whose connection is refused during a kill counts as lost, because i
   const site = await listen(() => {})
   await site[Symbol.asyncDispose]()
   const load = startLoad({ ...site.config, rates: { post: 400 } }, deps)
-  load.killBegins()
+  load.recordKillStart()
   while (load.stats().lost < 5) await new Promise(resolve => setImmediate(resolve))
   const stats = await load.stop()
   expect(stats).toMatchObject({ unknown: 0, good: 0, lost: stats.sent })
@@ -76,9 +76,9 @@ test('a POST that times out counts as lost, or as unknown if its server was bein
   await using site = await listen(() => {})
   const load = startLoad({ ...site.config, rates: { post: 400 }, timeoutMs: 50 }, deps)
   while (load.stats().lost < 3) await new Promise(resolve => setImmediate(resolve))
-  load.killBegins()
+  load.recordKillStart()
   while (load.stats().unknown < 3) await new Promise(resolve => setImmediate(resolve))
-  load.killEnds()
+  load.recordKillEnd()
   const stats = await load.stop()
   expect(stats.unknown).toBeLessThanOrEqual(stats.postsAtKills)
   expect(stats.failures[0]?.what).toBe('no response in time')
@@ -91,10 +91,10 @@ test('untilNotServed resolves once a server stops responding, and an aborted wai
     response.end(idOf(request))
   })
   const load = startLoad(site.config, deps)
-  await load.untilServed('web-1')
+  await load.waitForResponseFrom('web-1')
   name = 'web-2'
-  await load.untilNotServed('web-1', { quietMs: 30 })
-  await expect(load.untilServed('web-1', AbortSignal.timeout(20))).rejects.toThrow()
+  await load.waitUntilServerQuiet('web-1', { quietMs: 30 })
+  await expect(load.waitForResponseFrom('web-1', AbortSignal.timeout(20))).rejects.toThrow()
   await load[Symbol.asyncDispose]()
   expect(load.stats().inFlight).toBe(0)
 })
@@ -109,7 +109,7 @@ test('a browser retries a POST whose keep-alive connection closes without a resp
     response.setHeader('x-server', 'web-1').end(idOf(request))
   })
   const load = startLoad({ ...site.config, rates: { browser: 100 } }, deps)
-  while (executed.length === new Set(executed).size) await load.untilServed('web-1')
+  while (executed.length === new Set(executed).size) await load.waitForResponseFrom('web-1')
   expect(await load.stop()).toMatchObject({ lost: 0 })
   expect(load.reconcile(executed).doubled).toHaveLength(executed.length - new Set(executed).size)
 })
@@ -123,7 +123,7 @@ test('requests that the load generator cannot send do not count as lost, but the
   for (const answer of held) answer()
   const stats = await stopped
   expect(stats).toMatchObject({ sent: 5, good: 5, lost: 0, failures: [] })
-  expect(findObjections(stats)).toEqual([expect.stringMatching(/could not be sent.* --rate/)])
+  expect(listFailureReasons(stats)).toEqual([expect.stringMatching(/could not be sent.* --rate/)])
 })
 
 test('requests sent to a site that stops responding count as lost, even if other requests could not be sent', async () => {
@@ -131,5 +131,5 @@ test('requests sent to a site that stops responding count as lost, even if other
   const load = startLoad({ ...site.config, inFlightMax: 5, timeoutMs: 200 }, deps)
   await vi.waitUntil(() => load.stats().unsent > 0, LONG_TIMEOUT)
   const stats = await load.stop()
-  expect(findObjections(stats)).toContain(`${stats.sent} requests were lost`)
+  expect(listFailureReasons(stats)).toContain(`${stats.sent} requests were lost`)
 })

@@ -68,7 +68,7 @@ export class Load implements AsyncDisposable {
     else this.#tick()
   }
 
-  /** The number of kills in progress, for which `killBegins` has been called but `killEnds` hasn't. */
+  /** The number of kills in progress, for which `recordKillStart` has been called but `recordKillEnd` hasn't. */
   get kills(): number {
     return this.#log.kills
   }
@@ -85,9 +85,9 @@ export class Load implements AsyncDisposable {
    * Sends new connections to a different URL of the same site, which must use the same protocol.
    * Connections that are already open finish as usual.
    */
-  moveTo(url: string): void {
-    this.#http.moveTo(url)
-    this.#sockets?.moveTo(url)
+  setTargetUrl(url: string): void {
+    this.#http.setTargetUrl(url)
+    this.#sockets?.setTargetUrl(url)
   }
 
   /** Starts a new act. Requests that are sent from now on belong to it. */
@@ -96,22 +96,22 @@ export class Load implements AsyncDisposable {
   }
 
   /**
-   * Marks the start of a kill. Call this before killing or freezing a server, and `killEnds`
+   * Marks the start of a kill. Call this before killing or freezing a server, and `recordKillEnd`
    * afterwards. POSTs that are in flight between the two calls may be counted as `unknown`, as may
    * WebSocket messages to `server`.
    */
-  killBegins(server?: string): void {
-    this.#log.killBegins(server)
-    if (server !== undefined) this.#sockets?.killBegins(server)
+  recordKillStart(server?: string): void {
+    this.#log.recordKillStart(server)
+    if (server !== undefined) this.#sockets?.recordKillStart(server)
   }
 
   /**
-   * Marks the end of a kill that was announced with `killBegins`.
+   * Marks the end of a kill that was announced with `recordKillStart`.
    * @throws AssertionError if no such kill is in progress
    */
-  killEnds(server?: string): void {
-    this.#log.killEnds(server)
-    if (server !== undefined) this.#sockets?.killEnds(server)
+  recordKillEnd(server?: string): void {
+    this.#log.recordKillEnd(server)
+    if (server !== undefined) this.#sockets?.recordKillEnd(server)
   }
 
   /**
@@ -119,7 +119,7 @@ export class Load implements AsyncDisposable {
    * @returns how many milliseconds after the call the response arrived
    * @throws the abort reason of `signal`
    */
-  async untilServed(server: string, signal?: AbortSignal): Promise<number> {
+  async waitForResponseFrom(server: string, signal?: AbortSignal): Promise<number> {
     const startedAtMs = this.#clock.nowMs()
     for (;;) {
       await sleep(this.#clock, TICK_MS, signal)
@@ -134,7 +134,7 @@ export class Load implements AsyncDisposable {
    *   none
    * @throws the abort reason of `signal`
    */
-  async untilNotServed(
+  async waitUntilServerQuiet(
     server: string,
     { quietMs = 1000 }: { quietMs?: number } = {},
     signal?: AbortSignal,
@@ -157,8 +157,8 @@ export class Load implements AsyncDisposable {
    * Identifies the lost requests that were stuck on a hung server, given the IDs of the requests that
    * the server held. Call this after `stop`.
    */
-  recordHeld(ids: Iterable<string>): void {
-    this.#log.recordHeld(ids)
+  recordHeldRequests(ids: Iterable<string>): void {
+    this.#log.recordHeldRequests(ids)
   }
 
   /**
@@ -205,7 +205,7 @@ export class Load implements AsyncDisposable {
     const now = () => this.#clock.nowMs()
     return {
       start: (kind, server, atKill) => {
-        const sequence = this.#log.start(kind, now(), server, atKill)
+        const sequence = this.#log.recordSent(kind, now(), server, atKill)
         this.#stalledAtStartMs.set(sequence, this.#lagMeter.stalledMs(now()))
         return sequence
       },
@@ -215,7 +215,7 @@ export class Load implements AsyncDisposable {
         this.#stalledAtStartMs.delete(sequence)
         const sentAtMs = this.#log.sentAtMs(sequence)
         if (sentAtMs !== undefined) onEnd?.(outcome, now() - sentAtMs)
-        this.#log.finish(sequence, outcome, now(), { connection, stalledMs })
+        this.#log.recordOutcome(sequence, outcome, now(), { connection, stalledMs })
       },
       recordDoubleEcho: sequence => this.#log.recordDoubleEcho(sequence),
     }

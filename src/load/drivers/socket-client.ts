@@ -15,7 +15,7 @@ const CLOSING_MS_MAX = 2000
 export interface SocketDeps {
   readonly recorder: RequestRecorder
   readonly nowMs: () => number
-  /** True between `killBegins` and `killEnds` for this server. */
+  /** True between `recordKillStart` and `recordKillEnd` for this server. */
   readonly isBeingKilled: (server: string) => boolean
   readonly onClosed: (client: SocketClient) => void
 }
@@ -53,7 +53,7 @@ export class SocketClient {
    * been echoed yet.
    */
   #atKill = false
-  /** When `killEnds` was called for this connection's server. Infinity if no kill has ended yet. */
+  /** When `recordKillEnd` was called for this connection's server. Infinity if no kill has ended yet. */
   #killEndedAtMs = Number.POSITIVE_INFINITY
   /** When this client began to close the connection. */
   #closingAtMs = Number.POSITIVE_INFINITY
@@ -77,7 +77,7 @@ export class SocketClient {
       handshakeTimeout: settings.timeoutMs,
       ...(settings.insecure ? { rejectUnauthorized: false } : {}),
     })
-    this.#listen()
+    this.#addSocketListeners()
   }
 
   /** True if `send` may be called. While the connection is still opening, messages are queued. */
@@ -95,13 +95,13 @@ export class SocketClient {
   }
 
   /** Call this before the server is killed. */
-  killBegins(server: string): void {
+  recordKillStart(server: string): void {
     if (this.#server !== server || this.#state === 'closed') return
     this.#atKill = true
     this.#killEndedAtMs = Number.POSITIVE_INFINITY
   }
 
-  killEnds(server: string): void {
+  recordKillEnd(server: string): void {
     if (this.#server === server) this.#killEndedAtMs = this.#deps.nowMs()
   }
 
@@ -125,7 +125,7 @@ export class SocketClient {
     this.#socket.terminate()
   }
 
-  #listen(): void {
+  #addSocketListeners(): void {
     const socket = this.#socket
     const { serverHeader } = this.#settings
     let refusal: BadOutcome | undefined
@@ -198,7 +198,7 @@ export class SocketClient {
     this.#state = 'closed'
     if (!this.wasOpened) {
       this.#deps.recorder.finish(this.#openingSequence, outcome)
-      for (const message of this.#pending.splice(0)) this.#finishBad(message, outcome, 'opening')
+      for (const message of this.#pending.splice(0)) this.#recordBadOutcome(message, outcome, 'opening')
     } else if (!isPlanned) {
       if (this.#pending.length === 0) this.#startMessage()
       const seconds = ((this.#deps.nowMs() - this.#openedAtMs) / 1000).toFixed(1)
@@ -216,10 +216,10 @@ export class SocketClient {
 
   #fail(message: PendingMessage, error: string): void {
     const outcome = { kind: 'bad', error, mayHaveRun: true, server: this.#server } as const
-    this.#finishBad(message, outcome, 'WebSocket')
+    this.#recordBadOutcome(message, outcome, 'WebSocket')
   }
 
-  #finishBad({ sequence }: PendingMessage, outcome: BadOutcome, connection: string): void {
+  #recordBadOutcome({ sequence }: PendingMessage, outcome: BadOutcome, connection: string): void {
     const { recorder } = this.#deps
     recorder.finish(
       sequence,

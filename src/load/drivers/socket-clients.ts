@@ -71,19 +71,19 @@ export class SocketClients {
     for (let count = this.#listUsableClients().length; count < this.#connections; count++) this.#open()
   }
 
-  moveTo(url: string): void {
+  setTargetUrl(url: string): void {
     this.#url = this.#toSocketUrl(url)
   }
 
-  killBegins(server: string): void {
+  recordKillStart(server: string): void {
     this.#killing.push(server)
-    for (const client of this.#clients) client.killBegins(server)
+    for (const client of this.#clients) client.recordKillStart(server)
   }
 
-  killEnds(server: string): void {
+  recordKillEnd(server: string): void {
     const index = this.#killing.indexOf(server)
     if (index >= 0) this.#killing.splice(index, 1)
-    for (const client of this.#clients) client.killEnds(server)
+    for (const client of this.#clients) client.recordKillEnd(server)
   }
 
   /** Closes each connection after its last echo. Resolves when all are closed. */

@@ -1,7 +1,7 @@
 /** Formats numbers, times and untrusted text for display. */
 
 import type { Range } from '../../cluster/api/index.ts'
-import { shorten, unquoteAgents } from '../../base/tools/format.ts'
+import { shorten, unquoteAgentMessages } from '../../base/tools/format.ts'
 
 export const RANGE_NAMES: Readonly<Record<Range, string>> = {
   '10m': '10 min',
@@ -28,7 +28,7 @@ export function toDisplayText(text: string): string {
  * the end instead, as in `… (says web-1)`.
  */
 export function moveSourcesToEnd(marked: string): string {
-  const { text, sources } = unquoteAgents(marked)
+  const { text, sources } = unquoteAgentMessages(marked)
   return sources.length === 0
     ? text
     : `${shorten(text, CHARACTERS_MAX / 2)} (says ${sources.join(', ')})`
@@ -66,7 +66,7 @@ export function formatAmount(value: number | undefined): string {
   return String(value > 0 && value < 1 ? Math.max(0.1, Number(value.toFixed(1))) : Math.round(value))
 }
 
-export function percent(share: number): string {
+export function formatPercent(share: number): string {
   return `${Math.round(share * 100)}%`
 }
 

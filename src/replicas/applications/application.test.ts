@@ -40,7 +40,7 @@ test('workers start after a boot even if a member has filled up the shared state
 
 test('a host refuses a deploy whose number is so high that no later deploy could exceed it', async () => {
   const { application, next } = booted()
-  const offer = application.offer({ ...next, number: Number.MAX_SAFE_INTEGER })
+  const offer = application.recordOffer({ ...next, number: Number.MAX_SAFE_INTEGER })
   await expect(offer).rejects.toThrow(RefusedError)
   expect(application.saved.offers).toEqual([])
 })
@@ -48,7 +48,7 @@ test('a host refuses a deploy whose number is so high that no later deploy could
 test('a host that is about to complete a deploy is not considered outdated', async () => {
   let inCluster: typeof OLD | undefined
   const { application, next } = booted({ completeInCluster: () => inCluster })
-  await application.offer(next)
+  await application.recordOffer(next)
   inCluster = next
   expect(application.report().isOutdated).toBe(false)
   inCluster = { ...next, number: 3 }
@@ -60,7 +60,7 @@ test('a host that is slow to switch releases says so, keeps its lease, and repor
   const { application, next, clock } = booted({
     apply: releaseSet => (releaseSet?.tried ? reload.promise : Promise.resolve()),
   })
-  await application.offer(next)
+  await application.recordOffer(next)
   const request = { ...next, application: 'shop', job: 'lb', stage: 'servers' } as const
   for (let seconds = 0; seconds < 60; seconds++) {
     const response = application.handleLeaseRequest(request)
@@ -77,7 +77,7 @@ test('a host that is slow to switch releases says so, keeps its lease, and repor
 test("a host that rolls back keeps announcing the failed deploy until that deploy's servers are gone", async () => {
   let hasOldServers = true
   const { application, next } = booted({ hasOldServers: () => hasOldServers })
-  await application.offer(next)
+  await application.recordOffer(next)
   for (const stage of ['servers', 'closed'] as const)
     await application.handleLeaseRequest({ ...next, application: 'shop', job: 'web-1', stage })
   expect(application.announced).toBe(next.number)
@@ -88,7 +88,7 @@ test("a host that rolls back keeps announcing the failed deploy until that deplo
 
 test('a member cannot complete a deploy that only runs databases for a build', async () => {
   const { application, next } = booted()
-  await application.offer({ ...next, isForBuild: true })
+  await application.recordOffer({ ...next, isForBuild: true })
   await application.handleLeaseRequest({
     ...next,
     application: 'shop',

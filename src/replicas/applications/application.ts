@@ -184,7 +184,7 @@ export class Application {
    *   in the future
    * @throws any error from `pass`
    */
-  offer(deploy: Deploy): Promise<void> {
+  recordOffer(deploy: Deploy): Promise<void> {
     return this.#queue.run(async () => {
       const { complete, offers } = this.#saved
       const isRival = ({ number, release }: Deploy) =>
@@ -292,7 +292,7 @@ export class Application {
       if (!isDeepStrictEqual(releaseSet, this.#active))
         await apply(releaseSet, (this.#lease?.deploy ?? localDeploy)?.user ?? 'deploy')
       this.#active = releaseSet
-      this.#announce()
+      this.#announceDeployNumbers()
       this.#problem = undefined
     } catch (failure) {
       this.#problem = messageOf(failure)
@@ -399,7 +399,7 @@ export class Application {
    * requests. A host that is rolling back waits in the same way, because the load balancers must know
    * that two releases are serving.
    */
-  #announce(): void {
+  #announceDeployNumbers(): void {
     const { completeInCluster, hasOldServers, announce } = this.#deps
     const tried = hasReachedStage(this.#lease?.stage, 'servers') ? this.#lease?.deploy : undefined
     const numbers = [this.#saved.complete[0]?.number, tried?.number] as const

@@ -23,7 +23,7 @@ export { DataReports } from './drivers/data-reports.ts'
 export { findStoredVolumes, listServicesUsingVolume } from './drivers/stored-volumes.ts'
 export { DiskWatch } from './drivers/disk-watch.ts'
 export { UsageMeter } from './drivers/usage.ts'
-export { gidsInUse, killInLayers } from './drivers/leftovers.ts'
+export { gidsInUse, killProcessesInLayers } from './drivers/leftovers.ts'
 export { describeSinglePointsOfFailure } from './single-points.ts'
 export type { Topology } from './topology.ts'
 export {
@@ -35,7 +35,7 @@ export {
   runsDatabase,
   listServiceChanges,
   computeReleaseSetSettings,
-  splitReleasedKeys,
+  splitReleaseOnlySettings,
   listAffectedDatabases,
   withDatabases,
   withoutServices,

@@ -73,7 +73,7 @@ export function computeReleaseSetSettings(releaseSet: ReleaseSet, read: ReadRele
   const balancer = mergeBalancerSettings(
     old,
     next,
-    hasReachedStage(stage, renamesWriter(next, old) ? 'servers' : 'domains'),
+    hasReachedStage(stage, renamesVolumeWriter(next, old) ? 'servers' : 'domains'),
   )
   return {
     ...next.settings,
@@ -136,7 +136,7 @@ export function withDatabases(release: Release, newer: Release): Release {
  * @returns the remaining `settings`, and in `released` the original services, which still have these
  *   keys
  */
-export function splitReleasedKeys(settings: Settings) {
+export function splitReleaseOnlySettings(settings: Settings) {
   const services: Settings['services'] = {}
   const released = new Map<string, Service>()
   for (const [name, whole] of Object.entries(settings.services)) {
@@ -256,7 +256,7 @@ function hasDataMoved(
  * Returns true if the deploy renames a server that writes to a volume. The old server must exit before
  * the renamed one starts, so its domains have to move right away rather than in the last stage.
  */
-function renamesWriter(next: Release, old: Release): boolean {
+function renamesVolumeWriter(next: Release, old: Release): boolean {
   const writers = (old.volumes ?? []).flatMap(({ users }) => users.map(({ service }) => service))
   const names = next.origin?.services.map(({ name }) => name) ?? writers
   return (old.origin?.services ?? []).some(

@@ -37,8 +37,8 @@ interface ScaleRequest {
 /** Returns the API handlers that set and remove a manual replica count. */
 export function createScaleHandlers(deps: CommandDeps): Partial<Handlers> {
   return {
-    'POST /v1/scale': request => runAndRecord(request, deps),
-    'DELETE /v1/scale': request => runAndRecord(request, deps),
+    'POST /v1/scale': request => runAndRecordScaleCommand(request, deps),
+    'DELETE /v1/scale': request => runAndRecordScaleCommand(request, deps),
   }
 }
 
@@ -71,7 +71,7 @@ export function requireReplicas(
   )
 }
 
-async function runAndRecord(request: ScaleRequest, deps: CommandDeps) {
+async function runAndRecordScaleCommand(request: ScaleRequest, deps: CommandDeps) {
   const { service, number, force, reason, user: actor = 'operator' } = request
   const command =
     (number === undefined ? shell`scale ${service} --auto` : shell`scale ${service} ${number}`) +
@@ -79,8 +79,8 @@ async function runAndRecord(request: ScaleRequest, deps: CommandDeps) {
   const record = { kind: 'command', actor, command, reason } as const
   try {
     if (number !== undefined) deps.state.assertCanWrite()
-    const replicas = requireReplicas(await deps.overview.ask(service), service, deps)
-    assertAllowed(replicas, request)
+    const replicas = requireReplicas(await deps.overview.fetchReplicas(service), service, deps)
+    assertReplicaCountAllowed(replicas, request)
     // Logged first, so that it precedes the records of its effects.
     deps.eventLog.append({ ...record, outcome: 'done' })
     await deps.overrides.set(replicas.name, number)
@@ -97,7 +97,7 @@ async function runAndRecord(request: ScaleRequest, deps: CommandDeps) {
  * @throws RefusedError if a pool would be scaled to 0 without `force`, or if the count exceeds the
  *   `scale.max` that the load balancers set for the pool
  */
-function assertAllowed(
+function assertReplicaCountAllowed(
   { name, pool, max, hosts, lostHosts }: Replicas,
   { number, force }: ScaleRequest,
 ): void {

@@ -5,7 +5,7 @@
  */
 export type { Demand, DemandReason, DemandAlert } from './responses.ts'
 export { HostUsage } from './host-usage.ts'
-export { commandOrchestrator } from './orchestrators/command.ts'
+export { createCommandOrchestrator } from './orchestrators/command.ts'
 export { Orchestration } from './orchestrators/orchestration.ts'
 export { Overrides, listScaledNames } from './overrides.ts'
 export { type Recommendation, type RuleSettings, ScalingRule, type PoolSecond } from './rule.ts'

@@ -41,23 +41,23 @@ export class Overview {
    * Returns this node's replica demands and start problems, for other agents. These details aren't
    * included in the tags.
    */
-  own(): OwnScale {
+  reportOwnScale(): OwnScale {
     const { demands, problems } = this.#deps
     const details = problems().flatMap(({ service, detail }) => (detail ? { service, detail } : []))
     return { demands: demands?.() ?? [], problems: details }
   }
 
   /** Lists the replicas of all scaled services, using only what this node already knows. */
-  known(): Replicas[] {
+  listKnownReplicas(): Replicas[] {
     return listReplicas(this.#sources())
   }
 
   /**
-   * Like `known`, but also asks the load balancers about their traffic, and asks hosts why their
+   * Like `listKnownReplicas`, but also asks the load balancers about their traffic, and asks hosts why their
    * replicas fail to start. Never throws.
    * @param name the service or pool to ask about. Defaults to all of them.
    */
-  async ask(name = ''): Promise<Replicas[]> {
+  async fetchReplicas(name = ''): Promise<Replicas[]> {
     const options = { timeoutMs: RESPONSE_TIMEOUT_MS, purpose: 'scale' } as const
     const { responses } = await this.#deps.peers.askEach(
       this.#nodesToAsk(name),
@@ -98,7 +98,7 @@ export class Overview {
     const balancers = this.#sources().members.filter(
       ({ status, balancer }) => demands === undefined && status === 'alive' && balancer?.wanted.size,
     )
-    const failing = this.known()
+    const failing = this.listKnownReplicas()
       .filter(replicas => ['', replicas.name, replicas.pool].includes(name))
       .flatMap(({ hosts }) => hosts)
       .filter(({ unschedulable }) => unschedulable === 'no-image' || unschedulable === 'starts-fail')

@@ -114,7 +114,7 @@ test("a member's replica count is adopted only once, so repeating it does not ke
 test('a waiting request wakes a sleeping pool immediately, without waiting for the next second', () => {
   const scaler = scalerOf([host('a', { min: 0, serving: 0 })])
   expect(run(scaler, 1, { ready: 0 })).toMatchObject({ wanted: 0, reason: { code: 'asleep' } })
-  expect([scaler.wake(), scaler.wake()]).toEqual([true, false])
+  expect([scaler.scaleUpFromZero(), scaler.scaleUpFromZero()]).toEqual([true, false])
   expect(scaler.demand()).toMatchObject({ wanted: 1, reason: { code: 'woken' } })
   expect(run(scaler, 1, { ready: 0 })?.wanted).toBe(1)
 })
@@ -132,7 +132,7 @@ test('requests wait for the first server from a scale command until scale.timeou
   const scaler = scalerOf([], { ...WEB, scale })
   run(scaler, 1, { ready: 0 })
   expect(scaler.isStarting()).toBe(false)
-  scaler.wake()
+  scaler.scaleUpFromZero()
   run(scaler, 119, { ready: 0, inFlight: 1 })
   expect(scaler.isStarting()).toBe(true)
   run(scaler, 1, { ready: 0, inFlight: 1 })

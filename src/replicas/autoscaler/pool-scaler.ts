@@ -110,7 +110,7 @@ export class PoolScaler {
   }
 
   /** Forgets the members that aren't in `names`, because they are no longer in the cluster. */
-  keepMembers(names: ReadonlySet<string>): void {
+  forgetMembersExcept(names: ReadonlySet<string>): void {
     this.#adoptedMembers = new Set([...this.#adoptedMembers].filter(name => names.has(name)))
   }
 
@@ -118,7 +118,7 @@ export class PoolScaler {
    * Immediately scales a pool from zero to one replica, because a request is waiting.
    * @returns false if the pool wasn't at zero, or if its `max` is 0
    */
-  wake(): boolean {
+  scaleUpFromZero(): boolean {
     if (this.#recommendation?.wanted !== 0 || this.pool.max === 0) return false
     this.raiseTo(1)
     // The waiting request hasn't been counted as traffic yet.

@@ -168,7 +168,7 @@ export class ScalingRule {
     const sample = toSample(second, settings)
     this.#samples = [...this.#samples, sample].slice(-FULL_SECONDS)
     const mean = averageSamples(this.#samples, RATE_SECONDS)
-    const isFull = second.ready > 0 && this.#wasFull()
+    const isFull = second.ready > 0 && this.#wereReplicasSaturated()
     const isFailing = mean.failed > mean.good
     const isDeploying = second.isDeploying === true
     const isMeasured = second.cpu !== undefined || settings.concurrency !== undefined
@@ -177,7 +177,8 @@ export class ScalingRule {
     const isOverloaded = this.#secondsNotFull < RECOVERY_SECONDS
     // Don't update the cost of a request during an overload, an outage or a deploy, because it would be
     // distorted.
-    if (isMeasured && !isOverloaded && !isFailing && !isDeploying) this.#learnCost(sample, second)
+    if (isMeasured && !isOverloaded && !isFailing && !isDeploying)
+      this.#updateRequestCost(sample, second)
     if (isDeploying || (!isStrained && !isOverloaded && !isFailing)) this.#trial = undefined
     else if (isStrained) this.#continueTrial(mean, this.#countEffectiveReplicas(second))
 
@@ -225,7 +226,7 @@ export class ScalingRule {
     return good === 0 || (2 * HEADROOM_FACTOR * arrived * busy) / Math.max(1, good) >= this.#wanted
   }
 
-  #wasFull(): boolean {
+  #wereReplicasSaturated(): boolean {
     const { busy, ready } = averageSamples(this.#samples, FULL_SECONDS)
     return this.#samples.length === FULL_SECONDS && busy >= FULL_SHARE * ready
   }
@@ -234,7 +235,7 @@ export class ScalingRule {
    * Updates the average cost of a request. Seconds without requests are skipped, because the idle load
    * of a quiet night would otherwise be attributed to the first request.
    */
-  #learnCost({ busy }: Sample, { good, inFlight, tunnels = 0, ready }: PoolSecond): void {
+  #updateRequestCost({ busy }: Sample, { good, inFlight, tunnels = 0, ready }: PoolSecond): void {
     if (ready === 0 || good + inFlight + tunnels === 0) return
     this.#cost.open += inFlight + tunnels - this.#cost.open / COST_SECONDS
     this.#cost.busy += busy - this.#cost.busy / COST_SECONDS

@@ -36,14 +36,14 @@ import type { ScalingAlert } from './sentences.ts'
 
 interface ScalingDeps {
   readonly metrics: Pick<Metrics, 'onSample'>
-  readonly counts: Pick<CountsExchange, 'loads' | 'ask' | 'latestFromOthers'>
+  readonly counts: Pick<CountsExchange, 'loads' | 'refreshFromOthers' | 'latestFromOthers'>
   readonly clock: Clock
   readonly log: Log
   readonly serf: Pick<Serf, 'members' | 'local' | 'onChange'>
   readonly peers: Pick<PeerRequests, 'askEach'>
   readonly tags: Pick<NodeTags, 'setEntries'>
   readonly overrides: Pick<Overrides, 'get'>
-  readonly balancer: Pick<Balancer, 'onWait' | 'setStartingPools' | 'status'>
+  readonly balancer: Pick<Balancer, 'onRequestQueued' | 'setStartingPools' | 'status'>
   /** Returns the current settings of the load balancer's pools. */
   readonly pools: () => Readonly<Record<string, ScaledSettings>>
   readonly onSettings: (listener: () => void) => () => void
@@ -80,12 +80,12 @@ export class Scaling {
     const logFailure = (failure: unknown) =>
       deps.log.error({ reason: messageOf(failure) }, 'autoscaling failed')
     scope.defer(() => scaling.#scalers.clear())
-    scope.defer(deps.metrics.onSample(sample => void scaling.#runSecond(sample).catch(logFailure)))
+    scope.defer(deps.metrics.onSample(sample => void scaling.#processSample(sample).catch(logFailure)))
     scope.defer(deps.serf.onChange(() => scaling.#updateScalers()))
     scope.defer(deps.onSettings(() => scaling.#updateScalers()))
     scope.defer(
-      deps.balancer.onWait(pool => {
-        if (scaling.#scalers.get(pool)?.wake() === true) scaling.#announce()
+      deps.balancer.onRequestQueued(pool => {
+        if (scaling.#scalers.get(pool)?.scaleUpFromZero() === true) scaling.#announceDemands()
       }),
     )
     scaling.#updateScalers()
@@ -118,7 +118,7 @@ export class Scaling {
    */
   raiseTo(pool: string, replicas: number): void {
     this.#scalers.get(pool)?.raiseTo(replicas)
-    this.#announce()
+    this.#announceDemands()
   }
 
   alerts(): ScalingAlert[] {
@@ -137,10 +137,10 @@ export class Scaling {
       const scaler = this.#scalers.get(pool.name) ?? new PoolScaler(pool)
       this.#scalers.set(pool.name, scaler)
       scaler.pool = pool
-      scaler.keepMembers(new Set(members.map(({ name }) => name)))
+      scaler.forgetMembersExcept(new Set(members.map(({ name }) => name)))
       scaler.adoptReplicaCounts(this.#readAnnouncedCounts(pool, members))
     }
-    this.#announce()
+    this.#announceDemands()
   }
 
   /**
@@ -171,7 +171,7 @@ export class Scaling {
     return this.#deps.overrides.get(service ?? name) !== undefined
   }
 
-  async #runSecond({ pools, servers, spanMs, serverSpanMs }: Sample): Promise<void> {
+  async #processSample({ pools, servers, spanMs, serverSpanMs }: Sample): Promise<void> {
     const { balancer, counts, serf } = this.#deps
     if (serverSpanMs > 0) this.#servers = servers
     const serversOf = groupBy(this.#servers, ({ pool }) => pool)
@@ -185,7 +185,7 @@ export class Scaling {
     }
     counts.loads = localCounts
     if (localCounts.size === 0) return this.#markStartingPools()
-    await counts.ask(false, 'scale')
+    await counts.refreshFromOthers(false, 'scale')
     if (this.#scalers.size === 0) return // the agent stopped in the meantime
     let statuses: BalancerStatus['pools'] | undefined
     const allowed = listOtherBalancers(serf)
@@ -209,12 +209,12 @@ export class Scaling {
             (statuses ??= balancer.status().pools).find(pool => pool.name === name)?.servers ?? [],
           ),
         })
-      this.#askHosts(scaler)
+      this.#askHostsForUsage(scaler)
     }
-    this.#announce()
+    this.#announceDemands()
   }
 
-  #askHosts(scaler: PoolScaler): void {
+  #askHostsForUsage(scaler: PoolScaler): void {
     const request = scaler.nextUsageRequest()
     if (request === undefined) return
     const { serf, peers } = this.#deps
@@ -231,7 +231,7 @@ export class Scaling {
     balancer.setStartingPools([...waking, ...awaited])
   }
 
-  #announce(): void {
+  #announceDemands(): void {
     this.#markStartingPools()
     const demands = this.demands()
     const json = JSON.stringify(

@@ -26,7 +26,7 @@ export class FlapDetector {
     return oldestMs !== undefined && !pass.hasReached(oldestMs + WINDOW_MS)
   }
 
-  msAgo(nowMs: number): number[] {
+  listRecentAgesMs(nowMs: number): number[] {
     return this.#timesMs.map(atMs => nowMs - atMs).filter(msAgo => msAgo < WINDOW_MS)
   }
 }

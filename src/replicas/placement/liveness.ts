@@ -70,11 +70,11 @@ export class PeerLiveness {
       pass.wakeAt(probe.nextAtMs)
       due.push(peer)
     }
-    for (const [service, peers] of groupBy(due, peer => this.#sharedService(peer))) {
+    for (const [service, peers] of groupBy(due, peer => this.#findSharedService(peer))) {
       const names = peers.map(peer => peer.name)
       // If the peer is a load balancer that shares no service with this host, ask about any service.
       // The peer then responds with no local replicas.
-      pass.ask(service ?? this.#world?.services[0]?.name ?? '', names)
+      pass.askForLocalReplicas(service ?? this.#world?.services[0]?.name ?? '', names)
     }
   }
 
@@ -164,7 +164,7 @@ export class PeerLiveness {
       .map(({ name, balancer }) => ({ name, saysDown: balancer?.isDown(host) === true }))
   }
 
-  #sharedService(peer: Peer): string | undefined {
+  #findSharedService(peer: Peer): string | undefined {
     return this.#world?.services.find(service => peer.locals.has(service.name))?.name
   }
 }

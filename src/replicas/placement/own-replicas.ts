@@ -46,7 +46,7 @@ export class OwnReplicas {
   #deploy: number | undefined
   #isDeploying = false
 
-  sort(service: OwnService, pass: Pass): SortedReplicas {
+  classifyReplicas(service: OwnService, pass: Pass): SortedReplicas {
     const hasDeployFinished = this.#isDeploying && service.isDeploying !== true
     // Earlier failures don't count against a new release.
     if (hasDeployFinished || service.deploy !== this.#deploy) this.#backoff = undefined

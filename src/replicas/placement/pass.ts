@@ -29,7 +29,7 @@ export class Pass {
   }
 
   /** Asks hosts for their local replicas, and returns the id that their responses will have. */
-  ask(service: string, hosts: readonly string[]): number {
+  askForLocalReplicas(service: string, hosts: readonly string[]): number {
     const id = this.#nextId()
     this.effects.push({ kind: 'ask', id, service, hosts })
     return id

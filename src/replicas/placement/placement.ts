@@ -104,7 +104,7 @@ export class Placement {
       desired,
       hosts: this.#knownHosts.get(name) ?? this.#saved.get(name)?.hosts ?? 0,
     }))
-    return { returnsMsAgo: this.#returns.msAgo(nowMs), services }
+    return { returnsMsAgo: this.#returns.listRecentAgesMs(nowMs), services }
   }
 
   #getOrAddService({ name }: OwnService): ServicePlacement {

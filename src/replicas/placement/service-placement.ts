@@ -105,7 +105,7 @@ export class ServicePlacement {
    *   other hosts.
    */
   decide(own: OwnService, situation: PassContext, startsMax: number): LocalReplicas {
-    const replicas = this.#replicas.sort(own, situation.pass)
+    const replicas = this.#replicas.classifyReplicas(own, situation.pass)
     const local = this.#buildLocalReplicas(own, replicas, situation, startsMax)
     const view = this.#buildView(own, local, situation)
     const { pass } = view
@@ -130,7 +130,7 @@ export class ServicePlacement {
     // If this is the service's only host, it doesn't need to wait for gossip after a reboot.
     const isAlone = this.#wasAlone && view.hosts.length === 1 && local.serving === 0
     if (!situation.isSettling || isAlone)
-      start(this.#shortage.countDueStarts(view), this.#shortage.cause(view))
+      start(this.#shortage.countDueStarts(view), this.#shortage.determineCause(view))
     if (own.keepsOne && countHere() === 0) start(1, { code: 'deploy' })
     if (situation.isSettling) return next
 
@@ -142,11 +142,11 @@ export class ServicePlacement {
     // drained as usual.
     const isReplacing = own.isDeploying && own.replicas.some(({ state }) => state === 'restarting')
     if (!isReplacing) stop('starting', local.starting - startsNeeded, { code: 'not-needed' })
-    stop('failed', countFailedToStop(view), { code: 'starts-fail' })
+    stop('failed', countFailedReplicasToStop(view), { code: 'starts-fail' })
     stop('serving', this.#surplus.countDueDrains(view), chooseDrainCause(view))
 
     const receiver = chooseRebalanceTarget(own.name, view.hosts, view.desired)
-    if (receiver === view.self.name && this.#mayMove(view, situation.world)) {
+    if (receiver === view.self.name && this.#mayMoveReplicaHere(view, situation.world)) {
       this.#isMoving = true
       start(1, { code: 'rebalance' })
     }
@@ -283,7 +283,7 @@ export class ServicePlacement {
    * - No replica moves here while this host is starting a replica of any service. If a single host runs
    *   all replicas, up to `URGENT_MOVES_MAX` may start at once.
    */
-  #mayMove({ hosts, self, pass }: PlacementView, world: PlacementInput): boolean {
+  #mayMoveReplicaHere({ hosts, self, pass }: PlacementView, world: PlacementInput): boolean {
     const isVetoed = hosts.some(
       host => host.local.vetoesMove && (host === self || !host.local.isUnstable),
     )
@@ -317,7 +317,7 @@ function countMissingReplicas({ hosts, self, desired }: PlacementView): number {
  * the replacement fails too, both are stopped before the next replica starts, so that failed replicas
  * don't pile up.
  */
-function countFailedToStop(view: PlacementView): number {
+function countFailedReplicasToStop(view: PlacementView): number {
   const { hosts, self } = view
   if (self.local.failed === 0) return 0
   const open = countMissingReplicas(view)

@@ -50,7 +50,7 @@ export class Shortage {
     return this.#distributeAndMonitor(view).get(view.self.name) ?? 0
   }
 
-  cause({ hosts, desired }: PlacementView): ReplicaCause {
+  determineCause({ hosts, desired }: PlacementView): ReplicaCause {
     if (this.#lostHost !== undefined) return { code: 'host-lost', host: this.#lostHost }
     if (countReplicas(hosts, 'failed') > 0) return { code: 'starts-fail' }
     const leaving = hosts.find(({ local }) => computeEvictionRank(local) > 0 && local.serving > 0)
@@ -75,7 +75,7 @@ export class Shortage {
       if (!hosts.some(host => host.name === name)) this.#passedOver.delete(name)
     for (const [name, { sinceMs }] of this.#expectedHosts)
       if (pass.nowMs >= sinceMs + PASS_OVER_AFTER_MS) this.#passedOver.add(name)
-    const dealt = distributeMissing(
+    const dealt = distributeMissingReplicas(
       view,
       ({ name }) => !this.#passedOver.has(name) && !liveness.isSilent(name),
     )
@@ -100,7 +100,7 @@ export class Shortage {
  * - hosts whose starts failed recently,
  * - outdated hosts.
  */
-function distributeMissing(
+function distributeMissingReplicas(
   { service, hosts, desired }: PlacementView,
   isEligible: (host: PlacementHost) => boolean,
 ): Map<string, number> {

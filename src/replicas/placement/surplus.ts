@@ -56,7 +56,7 @@ export class Surplus {
 
     this.#round ??= { ids: [], asks: 0, nextAskAtMs: pass.nowMs, responses: new Map() }
     const drains = Math.max(0, Math.min(count, countConfirmedSurplus(view, this.#round)))
-    if (drains < count) askAgain(view, this.#round)
+    if (drains < count) repeatQueryIfDue(view, this.#round)
     this.#due.count -= drains
     return drains
   }
@@ -104,7 +104,10 @@ function countConfirmedSurplus(
  * Repeats the query when it is due, but only to the hosts that block the drain. If each lost packet
  * caused a new query to all hosts, a round with 50 hosts would never complete.
  */
-function askAgain({ service, hosts, self, desired, pass }: PlacementView, round: QueryRound): void {
+function repeatQueryIfDue(
+  { service, hosts, self, desired, pass }: PlacementView,
+  round: QueryRound,
+): void {
   if (!pass.hasReached(round.nextAskAtMs)) return
   const holdsUp = ({ name, local }: PlacementHost) => {
     const response = round.responses.get(name)
@@ -116,7 +119,8 @@ function askAgain({ service, hosts, self, desired, pass }: PlacementView, round:
     )
   }
   const names = hosts.filter(host => host !== self && holdsUp(host)).map(host => host.name)
-  if (names.length > 0) round.ids = [...round.ids.slice(-ASKS_MAX), pass.ask(service, names)]
+  if (names.length > 0)
+    round.ids = [...round.ids.slice(-ASKS_MAX), pass.askForLocalReplicas(service, names)]
   round.nextAskAtMs = pass.nowMs + (++round.asks > ASKS_MAX ? ASK_AGAIN_LATE_MS : ASK_AGAIN_MS)
   pass.wakeAt(round.nextAskAtMs)
 }

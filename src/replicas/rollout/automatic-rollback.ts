@@ -43,7 +43,7 @@ export class AutomaticRollback {
   }
 
   /** Stops watching. No rollback starts after this call. */
-  end(): void {
+  stopWatching(): void {
     this.#isWatching = false
   }
 
@@ -51,7 +51,7 @@ export class AutomaticRollback {
    * Returns the progress of a service's rollout. A failure is reported only after the rollback has
    * finished. Later calls still report that failure, although the old version works again.
    */
-  async rollout(service: string): Promise<RolloutReport> {
+  async reportRollout(service: string): Promise<RolloutReport> {
     const report = await (this.#failure ?? this.#deps.rolloutOf(service))
     if (this.#isWatching && hasFailed(report)) this.#failure = this.#undo(report)
     const failure = await this.#failure
@@ -62,7 +62,7 @@ export class AutomaticRollback {
   }
 
   async #undo(report: RolloutReport): Promise<RolloutReport> {
-    this.end()
+    this.stopWatching()
     await this.#deps.undo(`${report.service} failed with the new configuration: ${report.sentence}`)
     return report
   }
@@ -72,10 +72,11 @@ export class AutomaticRollback {
       await sleep(this.#deps.clock, POLL_MS)
       if (!this.#isWatching) return
       // Ignore errors, because the supervisor no longer knows any service once the agent has stopped.
-      const reports = this.services.map(service => this.rollout(service).catch(() => undefined))
+      const reports = this.services.map(service => this.reportRollout(service).catch(() => undefined))
       const isSettled = (report: RolloutReport | undefined) =>
         report?.state !== 'running' || WAITS_FOR_OTHERS.includes(report.why.code)
-      if ((await Promise.all(reports)).every(isSettled) && !this.#deps.hasOutdated()) this.end()
+      if ((await Promise.all(reports)).every(isSettled) && !this.#deps.hasOutdated())
+        this.stopWatching()
     }
   }
 }

@@ -108,7 +108,7 @@ export class CanaryCheck {
 
   /** True while most clients get errors, but there is too little data to fail the release. */
   get isInconclusive(): boolean {
-    return [...this.#rates.values()].some(rates => rates.verdict().state === 'doubtful')
+    return [...this.#rates.values()].some(rates => rates.evaluateRelease().state === 'doubtful')
   }
 
   /**
@@ -131,7 +131,7 @@ export class CanaryCheck {
       this.#oldStatuses.set(urlOf(page), this.#send(this.#chooseServer(domain.oldPool, 'old'), page))
     }
     const limit = { clock, signal, timeoutMs: OLD_RESPONSE_MS, timeoutError: () => new Error('late') }
-    // This only rejects on a timeout or an abort. `#compare` can still use a response that arrives
+    // This only rejects on a timeout or an abort. `#compareOldAndNew` can still use a response that arrives
     // late.
     await withTimeout(Promise.all(this.#oldStatuses.values()), limit).catch(() => undefined)
   }
@@ -144,10 +144,10 @@ export class CanaryCheck {
     return this.#evaluations.run(async () => {
       const hasAnswer = await this.#readTraffic()
       for (const [pool, rates] of this.#rates) {
-        if (rates.verdict().state !== 'bad') continue
+        if (rates.evaluateRelease().state !== 'bad') continue
         // Wait for the replayed requests, which may show that a page fails in both releases.
         await Promise.all(this.#pendingReplays)
-        const { state, errors } = rates.verdict()
+        const { state, errors } = rates.evaluateRelease()
         if (state === 'bad') this.#fail(pool, `the new servers answered with ${describeErrors(errors)}`)
       }
       return hasAnswer
@@ -163,7 +163,7 @@ export class CanaryCheck {
     if (open.length === 0) return
     await this.#waitForBalancer()
     const ask = async (domain: Domain) => {
-      const { status, oldStatus = 500 } = await this.#compare(buildRootRequest(domain), domain)
+      const { status, oldStatus = 500 } = await this.#compareOldAndNew(buildRootRequest(domain), domain)
       if (status === undefined) return
       this.#statuses.set(domain.name, status)
       if (isError({ status }) && oldStatus < 500)
@@ -312,18 +312,20 @@ export class CanaryCheck {
     if (this.#chooseServer(oldPool, 'old') === undefined) return
     this.#replayed.set(urlOf(visit), visitor)
     const rates = this.#rates.get(pool) as ErrorRates
-    const repeating = this.#compare({ host, path, isHttps }, { pool, oldPool }).then(comparison => {
-      const { status = 0, oldStatus } = comparison
-      this.#pendingReplays.delete(repeating)
-      if (!isError({ status }) || oldStatus === undefined) return
-      if (oldStatus >= 500) rates.markBrokenOnOldServer(visit)
-      // A 4xx from the old server suggests that the page is new. One client's bad request for a new
-      // page must not fail the release.
-      else if (oldStatus < 400) {
-        const errors = describeErrors(rates.errors())
-        this.#fail(pool, `${describeDifference(visit.page, comparison)}. Live traffic had ${errors}`)
-      }
-    })
+    const repeating = this.#compareOldAndNew({ host, path, isHttps }, { pool, oldPool }).then(
+      comparison => {
+        const { status = 0, oldStatus } = comparison
+        this.#pendingReplays.delete(repeating)
+        if (!isError({ status }) || oldStatus === undefined) return
+        if (oldStatus >= 500) rates.markBrokenOnOldServer(visit)
+        // A 4xx from the old server suggests that the page is new. One client's bad request for a new
+        // page must not fail the release.
+        else if (oldStatus < 400) {
+          const errors = describeErrors(rates.errors())
+          this.#fail(pool, `${describeDifference(visit.page, comparison)}. Live traffic had ${errors}`)
+        }
+      },
+    )
     this.#pendingReplays.add(repeating)
   }
 
@@ -331,7 +333,7 @@ export class CanaryCheck {
    * Requests a page from a new and an old server alternately. Stops as soon as the new server succeeds
    * or the old server fails too, or after `ROUNDS` rounds.
    */
-  async #compare(
+  async #compareOldAndNew(
     page: TestRequest,
     { pool, oldPool }: Pick<Domain, 'pool' | 'oldPool'>,
   ): Promise<Comparison> {

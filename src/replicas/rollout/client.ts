@@ -35,7 +35,7 @@ export interface DeployTarget {
  * Returns an `ask` function that reaches a host through the socket of the local agent.
  * @param node the host to reach. Default: the local host
  */
-export function createSocketAsk(socket: string, node: string | undefined): DeployTarget['ask'] {
+export function createAskViaSocket(socket: string, node: string | undefined): DeployTarget['ask'] {
   return (endpoint, request, signal) =>
     apiRequest(socket, endpoint, ...([{ ...(request as object), node }, signal] as never))
 }

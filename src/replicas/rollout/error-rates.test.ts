@@ -31,31 +31,32 @@ test('errors for several client addresses mark a release as bad, and the message
   const { state, errors } = ratesOf({
     before: [worked('POST /pay/4712/__')],
     new: [visits(crowd(3), 'POST /pay/4711/\u001b"?key=1', 502)],
-  }).verdict()
+  }).evaluateRelease()
   expect(state).toBe('bad')
   expect(describeErrors(errors)).toBe('30 errors for 3 client addresses: POST /pay/*/__ (502)')
 })
 
 test('a single client cannot mark a release as bad, even with a whole IPv6 network', () => {
   const network = ['2001:db8::1', '2001:db8:0:1::2', '2001:db8:0:ffff::3']
-  expect(ratesOf({ new: flood('10.9.9.9', 500) }).verdict().state).toBe('good')
+  expect(ratesOf({ new: flood('10.9.9.9', 500) }).evaluateRelease().state).toBe('good')
   expect(
-    ratesOf({ before: [worked('POST /')], new: [visits(network, 'POST /', 500)] }).verdict().state,
+    ratesOf({ before: [worked('POST /')], new: [visits(network, 'POST /', 500)] }).evaluateRelease()
+      .state,
   ).toBe('good')
 })
 
 test('a single client cannot hide a bad release by causing errors on the old servers or by flooding the new ones', () => {
   const old = [worked('POST /pay'), visits(['10.9.9.9'], 'POST /pay', 500), ...flood('10.9.9.9', 500)]
   const fresh = [visits(crowd(3), 'POST /pay', 500), ...flood('10.9.9.9', 200)]
-  expect(ratesOf({ before: old, old, new: fresh }).verdict().state).toBe('bad')
+  expect(ratesOf({ before: old, old, new: fresh }).evaluateRelease().state).toBe('bad')
 })
 
 test('a page that fails in both releases is ignored, and does not hide errors on other pages', () => {
   const broken = visits(crowd(9), 'GET /icon', 500)
   const pay = visits(crowd(3), 'POST /pay', 500)
-  expect(ratesOf({ before: [broken], new: [broken] }).verdict().state).toBe('good')
+  expect(ratesOf({ before: [broken], new: [broken] }).evaluateRelease().state).toBe('good')
   expect(
-    ratesOf({ before: [broken, worked('POST /pay')], new: [broken, pay] }).verdict(),
+    ratesOf({ before: [broken, worked('POST /pay')], new: [broken, pay] }).evaluateRelease(),
   ).toMatchObject({
     state: 'bad',
     errors: { length: 3 },
@@ -67,7 +68,7 @@ test("a page is ignored if an old server also fails Muster's request for it, unl
   const stateAfter = (before: ReturnType<typeof visits>) => {
     const rates = ratesOf({ before: [before], new: [failed] })
     for (const visit of failed) rates.markBrokenOnOldServer(visit)
-    return rates.verdict().state
+    return rates.evaluateRelease().state
   }
   expect([stateAfter([]), stateAfter(visits(crowd(2), 'GET /search', 200))]).toEqual(['good', 'bad'])
 })
@@ -75,12 +76,12 @@ test("a page is ignored if an old server also fails Muster's request for it, unl
 test('an outage that affects both releases on different pages is ignored', () => {
   const outage = (name: string) =>
     crowd(9).map(client => visits([client], `GET /${name}${client}`, 500))
-  expect(ratesOf({ old: outage('a'), new: outage('b') }).verdict().state).toBe('good')
+  expect(ratesOf({ old: outage('a'), new: outage('b') }).evaluateRelease().state).toBe('good')
 })
 
 test('errors for only a few out of many clients are ignored', () => {
   const fresh = [visits(crowd(100), 'GET /', 200), visits(crowd(3), 'GET /odd', 500)]
-  expect(ratesOf({ before: [worked('GET /odd')], new: fresh }).verdict().state).toBe('good')
+  expect(ratesOf({ before: [worked('GET /odd')], new: fresh }).evaluateRelease().state).toBe('good')
 })
 
 test.each([
@@ -92,6 +93,6 @@ test.each([
   'if %i addresses get %i for POST /pay, and %s worked before, the release is %s',
   (count, status, page, state) => {
     const rates = ratesOf({ before: [worked(page)], new: [visits(crowd(count), 'POST /pay', status)] })
-    expect(rates.verdict().state).toBe(state)
+    expect(rates.evaluateRelease().state).toBe(state)
   },
 )

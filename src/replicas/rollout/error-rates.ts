@@ -63,7 +63,10 @@ export class ErrorRates {
    * Evaluates the new release, and returns the errors that it is blamed for. `doubtful` means that most
    * clients get errors, but there is too little data to be sure.
    */
-  verdict(): { readonly state: 'good' | 'doubtful' | 'bad'; readonly errors: readonly Visit[] } {
+  evaluateRelease(): {
+    readonly state: 'good' | 'doubtful' | 'bad'
+    readonly errors: readonly Visit[]
+  } {
     const errors = this.errors().length === 0 ? [] : this.#findNewErrors()
     if (errors.length === 0) return { state: 'good', errors }
     const shareOf = (some: readonly Visit[]) =>

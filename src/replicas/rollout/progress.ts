@@ -84,7 +84,7 @@ export class ProgressReporter implements Disposable {
       const { signal } = this.#ended
       const { stoppedBy } =
         node === this.#deps.node
-          ? reported.report(progress)
+          ? reported.handleProgressReport(progress)
           : await hosts.ask(node, 'POST /internal/deploy-progress', progress, { signal })
       this.stoppedBy ??= stoppedBy
       this.#late.delete(node)

@@ -174,7 +174,7 @@ export class ReleaseDeploy {
   async #runStages(): Promise<void> {
     for (const host of this.#hosts) await this.#openLease(host)
     await this.#advance(this.#hosts, 'prepared')
-    await this.#migrate()
+    await this.#runPreDeployCommands()
     await this.#startCanaryCheck()
     let trials: Promise<unknown> | undefined
     for (const { hosts, stage } of this.#planSwitchOrder()) {
@@ -200,7 +200,7 @@ export class ReleaseDeploy {
     await this.#advance(this.#hosts, 'all')
     await this.#canaryCheck?.testDomains()
     await this.#moveDomains()
-    await Promise.all(this.#hosts.map(host => this.#waitFor(host, listChangedServices(host))))
+    await Promise.all(this.#hosts.map(host => this.#waitForServices(host, listChangedServices(host))))
     await this.#evaluateTraffic()
     this.#signal.throwIfAborted()
     if (this.#canaryCheck !== undefined) this.#deps.record.add(this.#canaryCheck.summarize())
@@ -214,7 +214,7 @@ export class ReleaseDeploy {
    * immediately.
    */
   async #finishWorkerTrials(host: Host): Promise<void> {
-    await this.#waitFor(host, this.#listServicesToTest(host, 'all'), { isHalfEnough: false })
+    await this.#waitForServices(host, this.#listServicesToTest(host, 'all'), { isHalfEnough: false })
     if (host.loss.signal.aborted) this.#fail(`${host.node}: ${describeLostContact(host)}`)
   }
 
@@ -306,7 +306,7 @@ export class ReleaseDeploy {
         if (!host.signal.aborted) this.#fail(`${host.node}: ${messageOf(failure)}`)
       })
       const services = listSwitchedServices(host).filter(service => !before.includes(service))
-      await this.#waitFor(host, services, { reports: true })
+      await this.#waitForServices(host, services, { reports: true })
       if (!hasServers || host.signal.aborted) return
       host.servers = 'done'
       this.#recordHostOutcome({ ...buildSwitchedOutcome(this.#request.application), node: host.node })
@@ -319,7 +319,7 @@ export class ReleaseDeploy {
    * Runs the `pre_deploy` command of each changed service once. The command is skipped if some host
    * already has that version of the service, because it has then run before.
    */
-  async #migrate(): Promise<void> {
+  async #runPreDeployCommands(): Promise<void> {
     const { record, reporter, interrupt, agentStop, save } = this.#deps
     const all = this.#hosts.flatMap(host => host.services.map(service => ({ ...service, host })))
     for (const service of new Set(this.#request.skipsPreDeploy ? [] : all.map(({ name }) => name))) {
@@ -358,7 +358,7 @@ export class ReleaseDeploy {
     }
     for (const { node } of watched) record.add({ code: 'host-watched', node, forMs: watchFor ?? 0 })
     const look = async () => {
-      await Promise.all(watched.map(host => this.#waitFor(host, listSwitchedServices(host))))
+      await Promise.all(watched.map(host => this.#waitForServices(host, listSwitchedServices(host))))
       return watched.length === 0 || isOver()
     }
     await poll(look, { pauseMs: POLL_MS, clock, signal: this.#signal })
@@ -400,7 +400,7 @@ export class ReleaseDeploy {
   }
 
   /** Waits until the given services work on a host. If a service fails, the deploy is aborted. */
-  async #waitFor(
+  async #waitForServices(
     host: Host,
     services: Host['services'],
     { reports = false, isHalfEnough = true } = {},
@@ -449,7 +449,7 @@ export class ReleaseDeploy {
   ): Promise<LeaseReport> {
     const { clock, record } = this.#deps
     if (host.unanswered === undefined)
-      void this.#runPeriodically(RENEW_MS, async () => this.#renew(host), this.#ended.signal)
+      void this.#runPeriodically(RENEW_MS, async () => this.#renewLease(host), this.#ended.signal)
     host.unanswered ??= 0
     let slowResponses = 0
     const attempt = async () => {
@@ -477,7 +477,7 @@ export class ReleaseDeploy {
    * Renews a host's lease without waiting for earlier renewals. Marks the host as lost if it hasn't
    * responded for `SILENCE_MS`.
    */
-  #renew(host: Host): void {
+  #renewLease(host: Host): void {
     const { node, loss, unanswered = 0 } = host
     if (loss.signal.aborted) return
     if (unanswered < SILENCE_MS / RENEW_MS || node === this.#deps.node) {

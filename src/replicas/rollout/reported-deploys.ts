@@ -74,7 +74,7 @@ export class ReportedDeploys implements Disposable {
    * @returns The user who stopped the deploy, if any.
    * @throws `RefusedError` if too many deploys are running.
    */
-  report(next: DeployProgress): Pick<DeployProgress, 'stoppedBy'> {
+  handleProgressReport(next: DeployProgress): Pick<DeployProgress, 'stoppedBy'> {
     const deploy = this.#deploys.get(next.id) ?? this.#add(next)
     if (deploy.progress.end !== undefined) return {}
     const before = JSON.stringify(this.jobs())

@@ -51,9 +51,9 @@ export class Restarts {
 
   /**
    * Returns the progress of a service's rollout on this host, or undefined if the caller must derive
-   * the progress from the replicas with `rolloutOf`.
+   * the progress from the replicas with `buildRolloutReport`.
    */
-  rollout({ name: service, scale }: ServiceSpec): RolloutReport | undefined {
+  reportRollout({ name: service, scale }: ServiceSpec): RolloutReport | undefined {
     const { supervisor, scheduler } = this.#deps
     const { isRunning, problem } = this.#pulls.get(service) ?? {}
     const report = (rolloutState: RolloutReport['state'], why: Rollout): RolloutReport => {
@@ -72,7 +72,8 @@ export class Restarts {
     const trial = scheduler.getTrialState(service)
     const placing = report('running', { code: 'rollout-placing' })
     const isShort =
-      localReplicas === undefined || mayStartMissingReplica(localReplicas, this.#otherHosts(service))
+      localReplicas === undefined ||
+      mayStartMissingReplica(localReplicas, this.#listOtherHostsReplicas(service))
     // A deploy must not complete while a new service still has too few replicas.
     if (instances.length > 0) return trial === 'on' && isSettled && isShort ? placing : undefined
     if (trial === 'off') return report('done', { code: 'rollout-scaled-to-zero' })
@@ -102,7 +103,7 @@ export class Restarts {
     pull.isRunning = false
   }
 
-  #otherHosts(service: string): LocalReplicas[] {
+  #listOtherHostsReplicas(service: string): LocalReplicas[] {
     const { serf } = this.#deps
     const self = serf.local()
     const alive = serf.members().filter(({ name, status }) => status === 'alive' && name !== self.name)

@@ -58,7 +58,7 @@ export async function buildRolloutReport(name: string, deps: RolloutDeps): Promi
   const rotationReport =
     hasNoCheck && spec.application !== undefined
       ? report({ code: 'rollout-running', forMs: startupMs }, { state: 'done' })
-      : await reportRotation(successor, deps, report)
+      : await buildInRotationReport(successor, deps, report)
   // A deploy must not complete while an old replica still gets requests.
   const isOldInUse = deps.instances.some(old => old.difference !== undefined && old.state === 'ready')
   if (rotationReport.state !== 'done' || spec.scale === undefined || !isOldInUse) return rotationReport
@@ -113,7 +113,7 @@ function reportFailureOrExit(name: string, successor: ServiceStatus): RolloutRep
  * Asks the load balancers whether the new instance is in rotation, and returns the resulting rollout
  * report.
  */
-async function reportRotation(
+async function buildInRotationReport(
   { endpoint, instance, spec, checkLimit: also }: ServiceStatus,
   { serf, peers, course }: RolloutDeps,
   report: BuildReport,

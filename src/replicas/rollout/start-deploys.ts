@@ -1,5 +1,11 @@
 import type { Handlers } from '../../cluster/api/index.ts'
-import { type Clock, type Log, quoteAgent, type Scope, StateFile } from '../../base/tools/index.ts'
+import {
+  type Clock,
+  type Log,
+  quoteAgentMessage,
+  type Scope,
+  StateFile,
+} from '../../base/tools/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
 import type { Applications } from '../applications/index.ts'
 import type { DeployHosts } from './hosts.ts'
@@ -30,7 +36,7 @@ interface Deploys {
 /**
  * Sets up this agent to run deploys and their migrations, and to receive the progress of other hosts' deploys.
  */
-export async function startDeploys(deps: DeploysDeps, scope: Scope): Promise<Deploys> {
+export async function startDeployHandling(deps: DeploysDeps, scope: Scope): Promise<Deploys> {
   const reported = scope.use(new ReportedDeploys(deps))
   const preDeploys = new PreDeploys(deps)
   const jobs = new DeployJobs({ ...deps, reported, file: new StateFile(deps.path, SavedDeploys) })
@@ -45,10 +51,10 @@ export async function startDeploys(deps: DeploysDeps, scope: Scope): Promise<Dep
       return { stop: 'begun' }
     },
     'POST /internal/deploy-progress': (progress, { ip }) => {
-      const quote = (text?: string) => (text && ip !== undefined ? quoteAgent(ip, text) : text)
+      const quote = (text?: string) => (text && ip !== undefined ? quoteAgentMessage(ip, text) : text)
       const isName = /^[\w.-]*$/.test(progress.now ?? '')
       const now = isName ? progress.now : quote(progress.now)
-      return reported.report({ ...progress, now, problem: quote(progress.problem) })
+      return reported.handleProgressReport({ ...progress, now, problem: quote(progress.problem) })
     },
     'DELETE /v1/deploy': ({ service, user }) => {
       reported.stop(service, user)

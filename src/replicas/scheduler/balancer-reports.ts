@@ -3,7 +3,7 @@ import type { OutlierOpinion } from './responses.ts'
 import { formatAddress, groupBy, type Scope } from '../../base/tools/index.ts'
 import { getLocalReplicas } from '../../cluster/tags/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
-import { isListed, toMemberName, type Source } from '../../balancer/pool/index.ts'
+import { isFromServerList, toMemberName, type Source } from '../../balancer/pool/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import { countServersInRotation } from './in-rotation.ts'
 import { outlierEntry } from './outliers.ts'
@@ -61,7 +61,8 @@ export function announceDownServers(deps: ReportDeps, scope: Scope): void {
     const outliers = all.flatMap(({ name, servers }) =>
       servers
         .filter(
-          server => !isListed(server) && opinionOf(name, formatAddress(server)).cause !== undefined,
+          server =>
+            !isFromServerList(server) && opinionOf(name, formatAddress(server)).cause !== undefined,
         )
         .map(server => outlierEntry(toMemberName(server), server.port)),
     )
@@ -86,7 +87,7 @@ export function createHostQueryHandlers({
     'GET /internal/in-traffic': ({ pool }) => countServersInRotation(serversOf(pool)),
     'GET /internal/outlier': ({ pool, host, port }) => {
       const server = serversOf(pool).find(
-        server => !isListed(server) && toMemberName(server) === host && server.port === port,
+        server => !isFromServerList(server) && toMemberName(server) === host && server.port === port,
       )
       return opinionOf(pool, server === undefined ? '' : formatAddress(server))
     },

@@ -27,7 +27,7 @@ function hostWith(balancers: Record<string, Record<string, string> | 'silent'>) 
     serf: { members: () => members, local: () => ({ name: 'a' }) } as unknown as Serf,
     peers: { askEach: async () => ({ responses: new Map(responses) as never, failures: new Map() }) },
   })
-  return { time, countOf: async (host: string) => (await inTraffic.ask('web'))(host) }
+  return { time, countOf: async (host: string) => (await inTraffic.fetchServerCounts('web'))(host) }
 }
 
 test('a replica counts only once every load balancer has it in rotation', async () => {

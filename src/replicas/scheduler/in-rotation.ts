@@ -59,7 +59,7 @@ export class RotationCounter {
    *   in rotation. It returns Infinity if all load balancers are ignored, and 0 while a load balancer
    *   has been unresponsive for less than `SILENT_MS_MAX`.
    */
-  async ask(pool: string): Promise<(host: string) => number> {
+  async fetchServerCounts(pool: string): Promise<(host: string) => number> {
     const { clock, serf, peers } = this.#deps
     const options = { timeoutMs: RESPONSE_MS_MAX, purpose: 'scale' } as const
     const { responses } = await peers.askEach(

@@ -190,7 +190,7 @@ export class ScaledService {
     }
   }
 
-  saved(): SavedService {
+  toSaved(): SavedService {
     return { name: this.name, bytes: this.#measuredBytes }
   }
 

@@ -308,7 +308,8 @@ export class Scheduler {
     this.#isWoken = false
     const hadServices = this.#services.size > 0
     this.#syncWithConfiguration()
-    if (this.#services.size === 0 && !hadServices) return this.#deps.supervisor.allowRemoving()
+    if (this.#services.size === 0 && !hadServices)
+      return this.#deps.supervisor.allowStoppingRemovedServices()
     this.#peers = this.#observePeers()
     const mayStart = !this.#recordWait.isWaiting(this.#deps.serf.members(), startMs)
     const perform = (effect: PlacementEffect) =>
@@ -318,7 +319,7 @@ export class Scheduler {
     // another host queries them.
     while (decision.effects.map(perform).includes(true))
       decision = this.#placement.decide(this.#observe(), clock.nowMs())
-    this.#measureIfDue(decision.locals)
+    this.#measureMemoryIfDue(decision.locals)
     this.#locals = new Map(
       [...decision.locals].map(([name, local]) => [
         name,
@@ -361,7 +362,9 @@ export class Scheduler {
     for (const [name, service] of this.#services) {
       service.isRemoved = !names.has(name)
       if (!service.isRemoved) continue
-      const hasLostScale = supervisor.wanted('configuration').some(spec => spec.name === name)
+      const hasLostScale = supervisor
+        .configuredServices('configuration')
+        .some(spec => spec.name === name)
       if (!hasLostScale && service.instances().length > 0) continue
       service.stop()
       this.#services.delete(name)
@@ -426,14 +429,14 @@ export class Scheduler {
   #perform(effect: PlacementEffect): boolean {
     const { supervisor, eventLog, log } = this.#deps
     if (effect.kind === 'ask') {
-      void this.#ask(effect)
+      void this.#askForLocalReplicas(effect)
       return false
     }
     const { service, cause } = effect
     const replica = effect.kind === 'start' ? supervisor.addReplica(service) : effect.replica
     if (replica === undefined) return false
     if (effect.kind === 'stop') supervisor.removeReplica(replica, toUrgency(cause))
-    else this.#keepBelowMax(service)
+    else this.#shortenDrainsAboveMax(service)
     const why = {
       code: effect.kind === 'start' ? 'replica-starts' : 'replica-stops',
       replica,
@@ -451,13 +454,17 @@ export class Scheduler {
     return true
   }
 
-  async #ask({ id, service, hosts }: Extract<PlacementEffect, { kind: 'ask' }>): Promise<void> {
+  async #askForLocalReplicas({
+    id,
+    service,
+    hosts,
+  }: Extract<PlacementEffect, { kind: 'ask' }>): Promise<void> {
     const { clock, peers } = this.#deps
     const deliverResponse = (host: string, local: LocalReplicas) => {
       this.#placement.handleResponse(id, host, local, clock.nowMs())
       this.wake()
     }
-    let counted: ReturnType<RotationCounter['ask']> | undefined
+    let counted: ReturnType<RotationCounter['fetchServerCounts']> | undefined
     const onResponse = (host: string, local: LocalReplicas) => {
       const { pool, marked = 0 } = this.#locals.get(service) ?? {}
       if (pool === undefined || marked === 0) return deliverResponse(host, local)
@@ -465,7 +472,7 @@ export class Scheduler {
       // meantime, report zero serving replicas, so that placement immediately learns that the host is
       // alive.
       deliverResponse(host, { ...local, serving: 0 })
-      counted ??= this.#rotationCounter.ask(pool)
+      counted ??= this.#rotationCounter.fetchServerCounts(pool)
       void counted.then(countOf =>
         deliverResponse(host, { ...local, serving: Math.min(local.serving, countOf(host)) }),
       )
@@ -492,11 +499,11 @@ export class Scheduler {
    * for hours, so every traffic spike would otherwise leave more replicas behind. Workers are exempt,
    * so that they can finish their jobs.
    */
-  #keepBelowMax(service: string): void {
+  #shortenDrainsAboveMax(service: string): void {
     const { pool, scale } = this.#services.get(service)?.template ?? {}
     if (pool === undefined || scale === undefined) return
     const others = listUndrainedPeerReplicas(this.#peers, service)
-    this.#deps.supervisor.hurryExcessReplicas(
+    this.#deps.supervisor.endExcessGracePeriods(
       service,
       scale.max - sumOf(others, 'serving') - sumOf(others, 'starting'),
     )
@@ -512,7 +519,7 @@ export class Scheduler {
       const locals = [own, ...listUndrainedPeerReplicas(this.#peers, service)]
       const isShort = sumOf(locals, 'serving') + sumOf(locals, 'starting') < own.desired
       if (isShort && !own.isDrained && sumOf(locals, 'capacity') === 0)
-        this.#deps.supervisor.hurry(service)
+        this.#deps.supervisor.endGracePeriods(service)
     }
   }
 
@@ -530,10 +537,10 @@ export class Scheduler {
     }
     const isSafe = (service: ScaledService) =>
       service.isRemoved ? !this.#isHandingOver(service.name) : this.#placed.has(service)
-    if (services.every(isSafe)) this.#deps.supervisor.allowRemoving()
+    if (services.every(isSafe)) this.#deps.supervisor.allowStoppingRemovedServices()
   }
 
-  #measureIfDue(locals: ReadonlyMap<string, LocalReplicas>): void {
+  #measureMemoryIfDue(locals: ReadonlyMap<string, LocalReplicas>): void {
     const { clock, memory, log } = this.#deps
     const hasNewReplica = [...locals].some(
       ([name, { serving }]) => serving > (this.#locals.get(name)?.serving ?? 0),
@@ -556,7 +563,7 @@ export class Scheduler {
     const { clock, log, path } = this.#deps
     const facts = {
       hasKnownPeers: this.#hasKnownPeers,
-      services: [...this.#services.values()].map(service => service.saved()),
+      services: [...this.#services.values()].map(service => service.toSaved()),
     }
     // Use a fixed time (0) for the comparison, because the durations in placement's state would
     // otherwise differ on every pass.
@@ -582,5 +589,7 @@ function toUrgency({ code }: ReplicaCause): Urgency {
 }
 
 function listScaledTemplates(supervisor: Supervisor): Template[] {
-  return supervisor.wanted('configuration').filter((spec): spec is Template => spec.scale !== undefined)
+  return supervisor
+    .configuredServices('configuration')
+    .filter((spec): spec is Template => spec.scale !== undefined)
 }

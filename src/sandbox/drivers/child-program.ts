@@ -42,7 +42,7 @@ export class ChildProgram {
   }
 
   /** Sends a signal, and waits until the process has exited. */
-  async end(signal: NodeJS.Signals): Promise<number | null> {
+  async killAndWait(signal: NodeJS.Signals): Promise<number | null> {
     if (this.child.exitCode === null && this.child.signalCode === null) this.child.kill(signal)
     return await this.exited
   }

@@ -1,12 +1,12 @@
 import { readFileSync, readlinkSync } from 'node:fs'
-import { type ProcessIdentity, processIds } from '../../base/tools/index.ts'
+import { type ProcessIdentity, listProcessIds } from '../../base/tools/index.ts'
 
 /**
  * Returns the PIDs of HAProxy's workers, including old workers that are finishing their connections
  * after a reload.
  */
 export function listWorkerPids(master: ProcessIdentity): number[] {
-  const children = readChildPids(master.pid) ?? processIds()
+  const children = readChildPids(master.pid) ?? listProcessIds()
   return children.filter(pid => readParentPid(pid) === master.pid)
 }
 

@@ -18,7 +18,7 @@ const SWEEP_EVERY_MS = 50
 
 /** Kills all processes of the demo with the ID `run`, and deletes its directory. */
 export async function cleanUpDemo(run: string, directory: string, clock: Clock): Promise<void> {
-  await killMarked(run, clock)
+  await killMarkedProcesses(run, clock)
   rmSync(directory, { recursive: true, force: true, maxRetries: 3 })
 }
 
@@ -26,7 +26,7 @@ export async function cleanUpDemo(run: string, directory: string, clock: Clock):
  * Kills all processes whose `DEMO_MARKER_ENV` environment variable equals `run`, including orphaned
  * ones.
  */
-export async function killMarked(run: string, clock: Clock): Promise<void> {
+export async function killMarkedProcesses(run: string, clock: Clock): Promise<void> {
   const untilMs = clock.nowMs() + SWEEP_MS_MAX
   for (;;) {
     const found = findProcessesWithEnv(DEMO_MARKER_ENV, run)
@@ -62,7 +62,7 @@ function readEnvironment(pid: string): string[] {
  * @returns A function that stops the guard. The guard still runs its cleanup, but should find nothing
  *   left.
  */
-export function startGuard(program: string, run: string, directory: string): () => void {
+export function startCleanupGuard(program: string, run: string, directory: string): () => void {
   const guard = spawn(process.execPath, [program, 'demo', GUARD_FLAG, run, directory], {
     detached: true,
     stdio: ['pipe', 'ignore', 'ignore'],
@@ -78,7 +78,7 @@ export const GUARD_FLAG = '--guard'
 /**
  * Runs the guard process, which waits until its standard input is closed and then cleans up the demo.
  */
-export async function runGuard(run: string, directory: string, clock: Clock): Promise<void> {
+export async function runCleanupGuard(run: string, directory: string, clock: Clock): Promise<void> {
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => {})
   await new Promise<void>(resolve =>
     process.stdin

@@ -5,7 +5,7 @@ import { type Clock, messageOf, type Random, type Scope, sleep } from '../../bas
 import { withDeadline } from '../deadline.ts'
 import { MUSTER } from '../programs.ts'
 import { get } from './get.ts'
-import { startGuard } from './leftovers.ts'
+import { startCleanupGuard } from './leftovers.ts'
 import { findFreePorts } from './ports.ts'
 import { Sandbox, type SandboxTemplate } from './sandbox.ts'
 
@@ -89,7 +89,7 @@ export async function createSandbox(
   const run = Buffer.from(random.bytes(8)).toString('hex')
   const { diesAtOnce = false } = options
   const sandbox = new Sandbox({ directory, run, ports, diesAtOnce }, clock)
-  scope.defer(startGuard(MUSTER, run, directory))
+  scope.defer(startCleanupGuard(MUSTER, run, directory))
   return scope.use(sandbox)
 }
 

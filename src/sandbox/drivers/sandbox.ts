@@ -172,7 +172,7 @@ export class Sandbox implements AsyncDisposable {
 
   /** Starts another server and its agent on the next loopback address whose ports are free. */
   async addServer(): Promise<SandboxServer> {
-    const { host, name } = await this.#nextServer()
+    const { host, name } = await this.#allocateServerHost()
     const command = [process.execPath, WEBAPP]
     const env = this.#webEnv(name, host)
     const web = { command, env, pool: 'web', port: this.ports.web, ready: { http: '/' } }
@@ -185,7 +185,7 @@ export class Sandbox implements AsyncDisposable {
    * agent's tags, as with a plain Serf agent.
    */
   async addPlainServer(): Promise<SandboxServer> {
-    const { host, name } = await this.#nextServer()
+    const { host, name } = await this.#allocateServerHost()
     const plain = this.#run(`${name}-web`, [process.execPath, WEBAPP], this.#webEnv(name, host))
     const node = { tags: this.#plainTags(1) }
     const agent = this.#startAgent(name, host, { node })
@@ -237,7 +237,7 @@ export class Sandbox implements AsyncDisposable {
   }
 
   /** Returns HAProxy's master process, as reported by the load balancer's agent. */
-  async haproxy(): Promise<ProcessIdentity> {
+  async findHaproxyProcess(): Promise<ProcessIdentity> {
     const pid = (await this.balancerAgent.status()).balancer?.haproxy.pid
     const identity = pid === undefined ? undefined : identifyProcess(pid)
     if (identity === undefined) throw new Error('HAProxy is not running')
@@ -407,7 +407,7 @@ export class Sandbox implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     // Kill the direct children first. A child that was only just forked doesn't have the `DEMO_MARKER_ENV`
     // environment variable yet, so `cleanUpDemo` could miss it.
-    await Promise.all(this.#children.map(child => child.end('SIGKILL')))
+    await Promise.all(this.#children.map(child => child.killAndWait('SIGKILL')))
     await cleanUpDemo(this.#config.run, this.directory, this.#clock)
   }
 
@@ -508,7 +508,7 @@ export class Sandbox implements AsyncDisposable {
   }
 
   /** Finds the next host whose ports are free. */
-  async #nextServer(): Promise<Pick<SandboxServer, 'name' | 'host'>> {
+  async #allocateServerHost(): Promise<Pick<SandboxServer, 'name' | 'host'>> {
     const { web, gossip } = this.ports
     while (this.#nextHost < HOST_LAST) {
       const host = this.#nextHost++

@@ -42,7 +42,7 @@ test('no request is lost when balancer.config changes, the state directory is lo
     // Wait for the reload that the previous change requires, because HAProxy dies if it loses its
     // directory during a reload.
     await apiRequest(join(lb.directory, 'a.sock'), 'POST /v1/apply')
-    await lb.process.end('SIGKILL')
+    await lb.process.killAndWait('SIGKILL')
     if (change !== 'config')
       rmSync(join(lb.directory, change[0] as string), { recursive: true, force: true })
     lb = start(change === 'config' ? { config: join(lb.directory, 'other.cfg') } : {})

@@ -38,7 +38,7 @@ test('an agent sets a damaged keyring file aside and uses the last good one', as
   const peer = await cluster.start('muster', 'peer', 4, [`-encrypt=${key}`])
   const flags = [`-keyring-file=${path}`, `-join=${peer.address}`]
   const first = await cluster.start('muster', 'k', 5, flags)
-  expect(await first.process.end('SIGTERM')).toBe(0)
+  expect(await first.process.killAndWait('SIGTERM')).toBe(0)
   writeFileSync(path, `["${key.slice(0, 9)}`)
   const second = await cluster.start('muster', 'k', 5, flags)
   const alive = () => members(second)

@@ -39,7 +39,7 @@ beforeAll(async () => {
   await agent.untilOutput('Log data will now stream in')
 })
 
-afterAll(async () => void (await agent.end('SIGKILL')))
+afterAll(async () => void (await agent.killAndWait('SIGKILL')))
 
 test('muster prints data to standard output and messages to standard error, and -o json prints a document', async () => {
   expect(await muster('members')).toEqual({
@@ -122,7 +122,7 @@ test('muster members -watch runs until Ctrl-C and exits with 0', async () => {
   expect(watch.output).toMatch(
     /^n1 {2}127\.0\.72\.1:7946 {2}alive {2}role=web\n\S+Z {2}n1 {2}updated .*release=7/,
   )
-  expect(await watch.end('SIGINT')).toBe(0)
+  expect(await watch.killAndWait('SIGINT')).toBe(0)
 })
 
 test("muster reports output that it can't write, but exits silently if the reader has closed the pipe", () => {

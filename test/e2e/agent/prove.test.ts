@@ -31,7 +31,7 @@ beforeAll(async () => {
 })
 
 afterAll(async () => {
-  await app.end('SIGKILL')
+  await app.killAndWait('SIGKILL')
   rmSync(directory, { recursive: true })
 })
 
@@ -183,7 +183,7 @@ test('when muster prove is interrupted, it stops its command and prints the resu
     'echo up; sleep 60',
   ])
   await run.untilOutput(/^up$/m)
-  expect(await run.end('SIGINT')).toBe(130)
+  expect(await run.killAndWait('SIGINT')).toBe(130)
   expect(run.output).toMatch(/^total +all /m)
 })
 

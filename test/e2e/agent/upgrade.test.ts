@@ -98,7 +98,7 @@ test('replacing the agents on the load balancer and servers by handover or kill 
   await using tier = await Tier.open()
   const { agents, pids } = await standUp(tier)
   await using load = loadOn(tier, { rates: RATES })
-  await load.untilServed('web-2')
+  await load.waitForResponseFrom('web-2')
   const again = (name: string): TierAgent =>
     name === 'lb'
       ? tier.balancer(LOCAL, siteOf(tier))
@@ -127,7 +127,7 @@ test("HAProxy's binary is replaced under load without a new master process, and 
   const fileOf = async () => Number(await tier.exec('stat', '-L', '-c', '%i', `/proc/${pids[0]}/exe`))
   expect(await fileOf()).toBe(statSync(program).ino)
   await using load = loadOn(tier, { rates: RATES })
-  await load.untilServed('web-3')
+  await load.waitForResponseFrom('web-3')
 
   const good = `${program}.good`
   copyFileSync(program, good)
@@ -151,7 +151,7 @@ test("HAProxy's binary is replaced under load without a new master process, and 
   await eventually(fileOf, file => file === statSync(program).ino) // The agent reloads HAProxy by itself.
   expect(await tier.ask(lb, 'apply', '--reload')).toMatch(/^applied with a hitless reload in \d+ ms/m)
   expect(await pidsOf(agents)).toEqual(pids)
-  await load.untilServed('web-2')
+  await load.waitForResponseFrom('web-2')
   await eventually(
     () => lb.status(),
     status => status.balancer?.haproxy.oldWorkers?.length === 0,
@@ -171,13 +171,13 @@ test('new certificates are served after an apply without a reload', async () => 
   const before = await servedBy(tier)
   const reloads = (await lb.status()).balancer?.haproxy.reloads
   await using load = loadOn(tier, { url: `https://${tier.ip(1)}:8443/`, rates: RATES, insecure: true })
-  await load.untilServed('web-2')
+  await load.waitForResponseFrom('web-2')
   for (let time = 0; time < 3; time++) {
     const shown = await servedBy(tier)
     makeCertificate(pem)
     expect(await tier.ask(lb, 'apply')).toMatch(/^applied (?!with a hitless reload)/m)
     expect(await servedBy(tier)).not.toBe(shown)
-    await load.untilServed('web-3')
+    await load.waitForResponseFrom('web-3')
   }
   expect(await servedBy(tier)).not.toBe(before)
   expect((await lb.status()).balancer?.haproxy.reloads).toBe(reloads)
@@ -191,7 +191,7 @@ test('agents that s6 starts or restarts adopt the running processes, and stoppin
   await using tier = await Tier.open()
   const { agents, pids } = await standUp(tier)
   await using load = loadOn(tier, { rates: RATES })
-  await load.untilServed('web-2')
+  await load.waitForResponseFrom('web-2')
   for (const agent of agents) {
     await tier.ask(agent, 'handover')
     await agent.process.exited
@@ -304,7 +304,7 @@ test('the systemd unit is valid, and the signals with which it restarts or reloa
   const { agents, pids } = await standUp(tier)
   const [lb, first] = agents as [TierAgent, TierAgent]
   await using load = loadOn(tier, { rates: RATES })
-  await load.untilServed('web-2')
+  await load.waitForResponseFrom('web-2')
   await tier.signal('web-2', 'TERM') // systemctl restart
   expect(await first.process.exited).toBe(0)
   const left = tier.run('left', ['kill', '-0', String(pids[1])])

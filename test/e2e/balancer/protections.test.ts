@@ -71,7 +71,7 @@ test("maintenance mode applies to all load balancers, survives a restart, and do
   expect((await muster(web, 'history')).output).toContain('maintenance on')
   expect((await muster(second, 'history')).output).toContain('maintenance mode was turned on')
 
-  await second.process.end('SIGTERM')
+  await second.process.killAndWait('SIGTERM')
   const again = tier.startAgain('lb-2', 2)
   const firstResponse = await eventually(
     () => fetch(siteOf(2)).then(response => response.text()),
@@ -86,7 +86,7 @@ test("maintenance mode applies to all load balancers, survives a restart, and do
   expect(await muster(web, 'maintenance', 'off', 'web')).toMatchObject({ status: 0 })
   expect(await both()).toEqual([200, 200])
 
-  await again.process.end('SIGKILL')
+  await again.process.killAndWait('SIGKILL')
   expect(await muster(web, 'maintenance', 'on')).toEqual({
     status: 1,
     output: expect.stringContaining('but not yet on lb-2'),

@@ -24,7 +24,7 @@ test('when the only server is killed and restarts 1.5 s later, no request is los
     () => load.stats().good,
     good => good > 200,
   )
-  load.killBegins('web-2')
+  load.recordKillStart('web-2')
   await tier.signal(pid, 'KILL')
   await eventually(
     () => backend.status(),
@@ -33,7 +33,7 @@ test('when the only server is killed and restarts 1.5 s later, no request is los
   )
   // The kill only counts as over now, because the kernel accepts connections for the killed process
   // until its sockets are closed.
-  load.killEnds('web-2')
+  load.recordKillEnd('web-2')
   const { good } = load.stats()
   await eventually(
     () => load.stats().good,
@@ -115,12 +115,12 @@ test('when all servers freeze for 8 s at 600 requests per second, no request is 
   )
   const beforeMb = await memoryMb('VmRSS')
   // Declare a kill, because POST requests that a frozen server has received must not be retried.
-  load.killBegins()
+  load.recordKillStart()
   await Promise.all(processes.map(process => tier.signal(process, 'STOP')))
   await pause(FROZEN_MS)
   await Promise.all(processes.map(process => tier.signal(process, 'CONT')))
-  load.killEnds()
-  for (const name of names) await load.untilServed(name)
+  load.recordKillEnd()
+  for (const name of names) await load.waitForResponseFrom(name)
   const { lost, unsent, doubled, failures, latencies } = await verdictOn(tier, load)
   expect({
     lost,

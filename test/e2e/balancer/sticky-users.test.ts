@@ -184,16 +184,19 @@ class Changes {
   async joins(name: string): Promise<void> {
     await this.#until(
       name,
-      async () => await this.#clients.get(name)?.tags({ role: 'backend', weight: '1' }),
+      async () => await this.#clients.get(name)?.updateTags({ role: 'backend', weight: '1' }),
     )
   }
 
   async leaves(name: string): Promise<void> {
-    await this.#until(name, async () => await this.#clients.get(name)?.tags({}, ['role']))
+    await this.#until(name, async () => await this.#clients.get(name)?.updateTags({}, ['role']))
   }
 
   async weighs(name: string, weight: number): Promise<void> {
-    await this.#until(name, async () => await this.#clients.get(name)?.tags({ weight: String(weight) }))
+    await this.#until(
+      name,
+      async () => await this.#clients.get(name)?.updateTags({ weight: String(weight) }),
+    )
   }
 
   async drain(server: string): Promise<void> {

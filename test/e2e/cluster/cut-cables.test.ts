@@ -57,7 +57,7 @@ test.concurrent("a load balancer that can't gossip for 12 s keeps using every se
   await tier.serf('plain-3', 3, ['-tag', 'role=backend', '-join', tier.gossip(1)])
   await untilReady(balancer, names)
   await using load = loadOn(tier, { timeoutMs: CLIENT_TIMEOUT_MS })
-  await load.untilServed('web-2')
+  await load.waitForResponseFrom('web-2')
   await hosts.network.cutLink(1, ['gossip'])
   expect(await watchPool(balancer, 2)).toEqual([names.join()])
   await hosts.network.healLink(1, ['gossip'])
@@ -67,7 +67,7 @@ test.concurrent("a load balancer that can't gossip for 12 s keeps using every se
     ({ members }) => members.alive === 3,
   )
   console.log(`the cluster was whole ${Math.round(performance.now() - healedAtMs)} ms after the cable`)
-  for (const name of names) await load.untilServed(name)
+  for (const name of names) await load.waitForResponseFrom(name)
   expect(await readyIn(balancer)).toEqual(names)
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0, failures: [] })
 })
@@ -82,15 +82,15 @@ test.concurrent('a load balancer that loses its network for 12 s uses the server
   for (const host of [2, 3]) tier.backend(`web-${host}`, host)
   await untilReady(balancer, names)
   await using load = loadOn(tier, { timeoutMs: CLIENT_TIMEOUT_MS })
-  await load.untilServed('web-2')
-  load.killBegins()
+  await load.waitForResponseFrom('web-2')
+  load.recordKillStart()
   await hosts.network.cutLink(1)
   const seen = await watchPool(balancer, 2)
   await hosts.network.healLink(1)
-  load.killEnds()
+  load.recordKillEnd()
   const healedAtMs = performance.now()
   expect(seen.filter(pool => !pool.split(',').includes('lb'))).toEqual([])
-  await Promise.all(['web-2', 'web-3'].map(name => load.untilServed(name)))
+  await Promise.all(['web-2', 'web-3'].map(name => load.waitForResponseFrom(name)))
   console.log(
     `both were in traffic again ${Math.round(performance.now() - healedAtMs)} ms after the cable`,
   )
@@ -108,8 +108,8 @@ test.concurrent('a host whose network links are cut gets no traffic until they a
   await untilReady(balancer, ['web-2', 'web-3'])
   // The default client timeout of 15 s is half the time that HAProxy waits for a hung server.
   await using load = loadOn(tier)
-  await load.untilServed('web-2')
-  load.killBegins()
+  await load.waitForResponseFrom('web-2')
+  load.recordKillStart()
   await hosts.network.cutLink(2)
   await untilReady(balancer, ['web-3'])
   // The load keeps running, so wait only for the requests that were sent before this point.
@@ -118,14 +118,14 @@ test.concurrent('a host whose network links are cut gets no traffic until they a
     () => load.stats().acts[0],
     act => act !== undefined && act.good + act.lost + act.unknown === act.sent,
   )
-  load.killEnds()
+  load.recordKillEnd()
   await eventually(
     () => balancer.status(),
     ({ members }) => members.failed === 1,
   )
   await hosts.network.healLink(2)
   const healedAtMs = performance.now()
-  await load.untilServed('web-2')
+  await load.waitForResponseFrom('web-2')
   console.log(`in traffic again ${Math.round(performance.now() - healedAtMs)} ms after the cable`)
   const verdict = await verdictOn(tier, load)
   expect(verdict).toMatchObject({ lost: 0, doubled: 0 })

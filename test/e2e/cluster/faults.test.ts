@@ -31,10 +31,10 @@ test("kill -9 of a load balancer's agent loses no request, and the next agent ad
   await using load = loadOn(tier)
   await tier.signal('lb', 'KILL')
   await first.process.exited
-  await load.untilServed('web-2')
+  await load.waitForResponseFrom('web-2')
   const next = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   await untilReady(next, ['web-2', 'web-3'])
-  await load.untilServed('web-3')
+  await load.waitForResponseFrom('web-3')
   const after = (await next.status()).balancer?.haproxy
   expect(after).toMatchObject({ pid: before?.pid, reloads: 0 })
   expect(await load.stop()).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
@@ -157,7 +157,7 @@ test('the pool keeps its servers when all members fail at once but the servers k
     ({ members }) => members.failed === 3,
     100,
   )
-  for (const name of names) await load.untilServed(name)
+  for (const name of names) await load.waitForResponseFrom(name)
   seen.add((await readyIn(balancer)).join())
   expect([...seen]).toEqual([names.join()])
   await Promise.all([tier.signal('web-2', 'CONT'), tier.signal('web-3', 'CONT')])

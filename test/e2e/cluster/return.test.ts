@@ -36,7 +36,7 @@ test('a load balancer that left and restarts without a join list regains its who
     ({ members }) => members.alive === 4,
   )
   await untilReady(next, NAMES)
-  for (const name of NAMES) await load.untilServed(name)
+  for (const name of NAMES) await load.waitForResponseFrom(name)
   expect(await load.stop()).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
   for (const { why } of await poolOf(next)) expect(why?.code).toBe('announced')
 })

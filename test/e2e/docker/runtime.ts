@@ -137,7 +137,7 @@ describe.each(Object.entries(KINDS))('a %s', (_kind, specFor) => {
     await vi.waitFor(() => expect(first.lines.length).toBeGreaterThan(5), LONG_TIMEOUT)
     await first.runtime.release({ remove: false })
     const next = agentFor(spec)
-    const found = await next.runtime.find()
+    const found = await next.runtime.adoptRunningInstance()
     expect(found).toMatchObject({ wasReady: true, outdatedSpec: undefined })
     expect(found?.instance).toEqual(started)
     next.runtime.signal('SIGTERM', 'main')
@@ -152,7 +152,7 @@ describe.each(Object.entries(KINDS))('a %s', (_kind, specFor) => {
     await first.runtime.start(spec, NEVER)
     first.runtime.saveRecord({ wasReady: false, mustRestart: true })
     await first.runtime.release({ remove: false })
-    const found = await agentFor({ ...spec, env: { NEW: '1' } }).runtime.find()
+    const found = await agentFor({ ...spec, env: { NEW: '1' } }).runtime.adoptRunningInstance()
     expect(found).toMatchObject({ mustRestart: true, outdatedSpec: { pool: 'web', port: 3000 } })
   })
 
@@ -162,7 +162,10 @@ describe.each(Object.entries(KINDS))('a %s', (_kind, specFor) => {
     await first.runtime.start(spec, NEVER)
     await first.runtime.release({ remove: false })
     const next = agentFor(spec)
-    await vi.waitFor(async () => expect(await next.runtime.find()).toBeUndefined(), LONG_TIMEOUT)
+    await vi.waitFor(
+      async () => expect(await next.runtime.adoptRunningInstance()).toBeUndefined(),
+      LONG_TIMEOUT,
+    )
     await next.runtime.release({ remove: true })
     const files = readdirSync(directory).filter(name => name !== 'ballast') // all services share it
     expect(files.sort()).toEqual(['web.log', 'web.log.times'])
@@ -229,7 +232,7 @@ test('a hanging health check is stopped at its timeout, so that the next one can
   const spec = { ...KINDS.container('sleep 60'), healthcheck }
   const { runtime } = agentFor(spec)
   await runtime.start(spec, NEVER)
-  expect(await runtime.readyProblem()).toBe('its health check did not finish within 0.2 s')
+  expect(await runtime.findReadinessProblem()).toBe('its health check did not finish within 0.2 s')
 })
 
 test('an expired registry login produces an error with advice', async () => {
@@ -310,7 +313,7 @@ test('the next agent recovers, no matter which Docker request a killed agent sen
     void killed.runtime.start(spec, NEVER).catch(() => undefined)
     await vi.waitFor(() => expect(isBroken() || killed.lines.length > 0).toBe(true), LONG_TIMEOUT)
     const next = agentFor(spec, own)
-    if ((await next.runtime.find()) === undefined) await next.runtime.start(spec, NEVER)
+    if ((await next.runtime.adoptRunningInstance()) === undefined) await next.runtime.start(spec, NEVER)
     await vi.waitFor(() => expect([...killed.lines, ...next.lines]).toContain('up'), LONG_TIMEOUT)
     // One that was created and never started can be left. The next start removes it.
     const running = () => docker.docker(`ps -q --filter label=muster.agent=${own}`)

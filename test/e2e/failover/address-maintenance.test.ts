@@ -6,7 +6,7 @@
 // @module-tag slow
 import { expect, test } from 'vitest'
 import { systemClock, systemRandom } from '../../../src/base/tools/index.ts'
-import { findObjections, KINDS, type Load, startLoad } from '../../../src/load/index.ts'
+import { listFailureReasons, KINDS, type Load, startLoad } from '../../../src/load/index.ts'
 import type { AddressTier } from '../../harness/address-tier.ts'
 import type { Machine } from '../../harness/machine-tier.ts'
 import { Transfers } from '../../harness/transfers.ts'
@@ -57,7 +57,7 @@ test('each load balancer is drained, stopped and started again, and no connectio
     const executed = tier.executed()
     load.reconcile(executed)
     const stats = load.stats()
-    expect(findObjections(stats), JSON.stringify(stats.failures)).toEqual([])
+    expect(listFailureReasons(stats), JSON.stringify(stats.failures)).toEqual([])
     expect(transfers.ended.filter(({ error }) => error !== undefined)).toEqual([])
     const uploads = executed.filter(id => id.startsWith('upload-'))
     expect(uploads, 'no upload runs twice').toEqual([...new Set(uploads)])

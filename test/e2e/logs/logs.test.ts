@@ -74,7 +74,7 @@ test('logs -f --all-hosts shows every line from three hosts exactly once, and ca
   )
 
   await tier.signal(Number(written(1).at(-1)?.split(' ')[0]), 'KILL')
-  await second.process.end('SIGKILL')
+  await second.process.killAndWait('SIGKILL')
   await hosts.network.cutLink(3)
   await eventually(follower.messages, text => text.includes('host-2') && text.includes('host-3'))
   const runsOnFirst = () => new Set(written(1).map(line => line.split(' ')[0])).size

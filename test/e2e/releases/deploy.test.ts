@@ -114,10 +114,10 @@ test("all hosts end up on the same release if the user's machine, the deploying 
     return command
   }
 
-  await (await begin('v2')).end('SIGKILL')
+  await (await begin('v2')).killAndWait('SIGKILL')
   await untilAllRun(fleet, hosts, 'v2')
 
-  expect(await (await begin('v3')).end('SIGINT')).toBe(1)
+  expect(await (await begin('v3')).killAndWait('SIGINT')).toBe(1)
   await untilAllRun(fleet, hosts, 'v2')
 
   const orphan = await begin('v4', `${fleet.tier.ip(2)}  web: ready,`)

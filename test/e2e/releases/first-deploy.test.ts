@@ -168,7 +168,7 @@ test('the generated muster.yaml serves a static site, and an API whose data stay
   await inApi('rm -r /tmp/shop')
   await deploy(0, '--remove')
   await expectNoNewSecret()
-  for (const host of [1, 2]) await fleet.agent(host).process.end('SIGKILL')
+  for (const host of [1, 2]) await fleet.agent(host).process.killAndWait('SIGKILL')
   const usualPlace = 'mount -t tmpfs tmpfs /var/lib && ln -s /run/state /var/lib/muster'
   await fleet.machines.processes(2).exec('sh', '-c', usualPlace)
   await expectNoNewSecret()

@@ -14,13 +14,13 @@ test('renaming a service with data under load, next to another service, loses no
   fleet.commit('shop', 'v1')
   await deploy(fleet, ['--canary-time', '0'])
   await using load = loadOn(fleet.tier, { inFlightMax: 10_000, timeoutMs: 90_000 })
-  await load.untilServed('v1')
+  await load.waitForResponseFrom('v1')
 
   // The new service takes longer to start than the default `hold.time`.
   fleet.configure('shop', [1, 2], { app: { ...writer, command: 'sleep 11; exec node app.js' }, api })
   fleet.commit('shop', 'v2')
   await deploy(fleet)
-  await load.untilServed('v2')
+  await load.waitForResponseFrom('v2')
   await load.stop()
 
   const rows = linesOf(join(fleet.agent(2).directory, 's/apps/shop/data/rows'))

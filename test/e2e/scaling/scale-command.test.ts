@@ -157,7 +157,7 @@ test('a load balancer keeps the number of servers that it finds, even after a re
   expect(new Set(site.calls())).toEqual(new Set(['lb-1 3']))
 
   await using load = loadOn(tier, { url: `http://${tier.ip(1)}:${tier.ports.site}/` })
-  await load.untilServed('web-3')
+  await load.waitForResponseFrom('web-3')
   await change(tier, lb, '"9m"', '"1s"')
   await untilReady(lb, ['web-1'])
   for (const n of [2, 3]) await tier.exec('flock', site.path(`${n}.lock`), 'true')

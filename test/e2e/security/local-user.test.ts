@@ -6,7 +6,7 @@ import { expect, test } from 'vitest'
 import { MUSTER } from '../../harness/programs.ts'
 import { Tier, untilReady } from '../../harness/tier.ts'
 import { eventually } from '../../harness/wait.ts'
-import { defaultRunDir } from '../../../src/cli/options/standard-dirs.ts'
+import { findDefaultRunDir } from '../../../src/cli/options/standard-dirs.ts'
 
 const KEY = Buffer.alloc(32, 7).toString('base64')
 
@@ -77,7 +77,7 @@ test("commands use a muster directory in /tmp as the run directory only if it co
   const standard = join(tier.directory, 'run')
   const own = join(tier.directory, 'muster')
   mkdirSync(own)
-  expect(defaultRunDir(standard, own)).toBe(standard)
+  expect(findDefaultRunDir(standard, own)).toBe(standard)
   writeFileSync(join(own, 'agent.sock'), '')
-  expect(defaultRunDir(standard, own)).toBe(own)
+  expect(findDefaultRunDir(standard, own)).toBe(own)
 })

@@ -17,8 +17,8 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { linesOf, Tier, type TierAgent } from '../../harness/tier.ts'
 import { eventually } from '../../harness/wait.ts'
-import { loadConfig, loadLastGood } from '../../../src/config/index.ts'
-import { saveLastGood } from '../../../src/config/last-good.ts'
+import { loadConfig, loadLastGoodConfig } from '../../../src/config/index.ts'
+import { saveLastGoodConfig } from '../../../src/config/last-good.ts'
 import { findAccount, silentLog } from '../../../src/base/tools/index.ts'
 
 const NOBODY = findAccount('nobody') ?? { uid: 0, gid: 0, home: '' }
@@ -141,7 +141,7 @@ asRoot(
       TOKEN: 'of-root',
     })
     writeFileSync(envFile, 'TOKEN=own\n')
-    await saveLastGood(load(web), silentLog)
+    await saveLastGoodConfig(load(web), silentLog)
 
     rmSync(envFile)
     symlinkSync(secret, envFile)
@@ -152,7 +152,7 @@ asRoot(
     rmSync(envFile)
     execFileSync('mkfifo', [envFile])
     expect(() => load(web)).toThrow('it is not a regular file')
-    expect(loadLastGood(input)?.services[0]?.envFiles?.[0]?.variables).toEqual({ TOKEN: 'own' })
+    expect(loadLastGoodConfig(input)?.services[0]?.envFiles?.[0]?.variables).toEqual({ TOKEN: 'own' })
   },
 )
 

@@ -180,7 +180,7 @@ test.concurrent('muster drain waits for open requests, shows their age and exits
     envOf(balancer),
   )
   await watching.untilOutput('1 session left on lb-1')
-  expect(await watching.end('SIGINT')).toBe(1)
+  expect(await watching.killAndWait('SIGINT')).toBe(1)
   expect(watching.output).toMatch(/web-11 stays drained.*to undo: muster drain --undo web-11/)
   const outdone = new TestProcess(
     [process.execPath, MUSTER, 'drain', 'web-11', '--timeout', '60s'],

@@ -288,7 +288,7 @@ export class HostileMember implements AsyncDisposable {
         down: { [chosen([...this.#config.victims.keys()], random)]: true },
         calls: { web: { rank: number(), isCalling: true } },
         attachments: { labels: extremeText(random, 8) },
-      }).tag(280)
+      }).buildTagValue(280)
     return chosen([small, damaged, () => HUGE_RECORD.copy.digest], random)().slice(0, 280)
   }
 

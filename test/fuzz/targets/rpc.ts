@@ -176,10 +176,10 @@ const CALLS: Readonly<Record<string, (client: RpcClient) => Promise<unknown>>> =
   join: client => client.join(['10.0.0.2']),
   stats: client => client.stats(),
   keys: client => client.keys('list'),
-  event: client => client.event('deploy', text('v2')),
-  tags: client => client.tags({ role: 'db' }),
+  event: client => client.sendUserEvent('deploy', text('v2')),
+  tags: client => client.updateTags({ role: 'db' }),
   leave: client => client.leave(),
-  events: async client => lastOf(await client.events('user:deploy')),
+  events: async client => lastOf(await client.subscribeToEvents('user:deploy')),
   query: async client => lastOf(await client.query({ name: 'load' })),
 }
 

@@ -105,7 +105,7 @@ function memberOf(name: string, meta: Uint8Array): Member {
 function coreOf(random: Random): SerfCore {
   const core = new SerfCore(CONFIG, random, 0)
   for (const name of ['self', 'alpha', 'bravo'])
-    core.memberChanged('join', memberOf(name, encodeTags({})), 0)
+    core.handleMemberChange('join', memberOf(name, encodeTags({})), 0)
   return core
 }
 
@@ -127,11 +127,13 @@ const core = target({
       const effects = self.receive(bytes, nowMs)
       const accepted = effects.every(({ kind }) => kind !== 'warning')
       effects.push(...self.mergeState(bytes, drawn.below(2) === 0, nowMs))
-      effects.push(...self.memberChanged('update', memberOf('bravo', bytes.subarray(0, 512)), nowMs))
+      effects.push(
+        ...self.handleMemberChange('update', memberOf('bravo', bytes.subarray(0, 512)), nowMs),
+      )
       effects.push(...self.tick(nowMs))
       for (const effect of effects)
         if (effect.kind === 'send') assert(effect.body.length > 0, 'kills peers')
-      if (nowMs % 300 === 0) self.broadcasts(3, 1400)
+      if (nowMs % 300 === 0) self.takeBroadcasts(3, 1400)
       assert(self.members().length === 3, 'members come from memberlist only')
       assert(self.queued <= QUEUED_MAX, `${self.queued} messages wait`)
       return accepted
@@ -150,7 +152,7 @@ const coordinates = target({
   start: random => {
     const self = coreOf(random)
     return (_, bytes, drawn) => {
-      const effects = self.pingDone('alpha', drawn.float() * 100, bytes)
+      const effects = self.handlePingAck('alpha', drawn.float() * 100, bytes)
       const own = self.coordinate('self')
       const numbers =
         own === undefined ? [Number.NaN] : [...own.vec, own.error, own.adjustment, own.height]
@@ -261,7 +263,7 @@ const values = target({
       ({ value, end }) => {
         const scanner = new ValueScanner(bytes.length)
         scanner.push(bytes)
-        const scanned = scanner.take()?.length
+        const scanned = scanner.takeNextValue()?.length
         assert(scanned === end, `read to ${end}, scanned to ${scanned}`)
         if (value === null || typeof value === 'boolean') encodeMsgpack(value, 'old')
       },

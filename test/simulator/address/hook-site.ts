@@ -172,7 +172,7 @@ export class HookSite {
     }
     const detector = new PartitionDetector(balancer.others, deps)
     const portChecks = new PortChecks(balancer.others, deps)
-    const failover = new HookFailover(balancer.add(ip, undefined, clock.nowMs()), {
+    const failover = new HookFailover(balancer.joinElection(ip, undefined, clock.nowMs()), {
       ...deps,
       clock,
       balancer,

@@ -112,7 +112,7 @@ export class Host {
     const balancer = new LocalBalancer(this.name, this.#saved?.reports ?? [], nowMs)
     const agent: Agent = {
       balancer,
-      election: balancer.add(IP, this.#saved?.memory, nowMs),
+      election: balancer.joinElection(IP, this.#saved?.memory, nowMs),
       published: { text: '', atMs: nowMs },
       transfer: undefined,
       forwarding: undefined,
@@ -151,7 +151,7 @@ export class Host {
       this.hasLeft = true
       onEnd()
     }
-    agent?.balancer.leave()
+    agent?.balancer.beginLeaving()
     this.pass()
     look()
   }

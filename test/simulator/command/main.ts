@@ -1,6 +1,6 @@
 /** `npm run sim`: runs clusters of the real protocol code in virtual time (docs/internals/simulation.md). */
 import { CommanderError } from 'commander'
-import { EXIT, fail } from '../../../src/cli/output/exit.ts'
+import { EXIT, reportCommandFailure } from '../../../src/cli/output/exit.ts'
 import { runAddressTests } from './address-run.ts'
 import { simProgram } from './options.ts'
 import { runPlacementTests } from './placement-run.ts'
@@ -18,5 +18,5 @@ try {
   await simProgram(runs).parseAsync()
 } catch (error) {
   if (error instanceof CommanderError) process.exitCode = error.exitCode === 0 ? EXIT.ok : EXIT.usage
-  else fail(error)
+  else reportCommandFailure(error)
 }

@@ -1,6 +1,6 @@
 /** Plans and runs the real switch of `muster deploy`. SSH and `muster receive` are models. */
 import { messageOf, sleep } from '../../../src/base/tools/index.ts'
-import { runSwitch } from '../../../src/deploy/drivers/switch.ts'
+import { runReleaseSwitch } from '../../../src/deploy/drivers/switch.ts'
 import { type Caller, runOnEachHost, type Output } from '../../../src/deploy/drivers/work.ts'
 import { planSwitch, type SwitchMember } from '../../../src/deploy/plan/switch.ts'
 import { APP, type Host, type Job, keyOf, type Fleet, releaseOf } from './host.ts'
@@ -36,7 +36,7 @@ export class Laptop {
         await this.#store(hosts)
         const members = await Promise.all(hosts.map(host => this.#memberOf(host)))
         const input = planSwitch(members, offer, () => releaseOf(id))
-        const outcome = input === undefined ? 'unchanged' : await runSwitch(input, pace, work)
+        const outcome = input === undefined ? 'unchanged' : await runReleaseSwitch(input, pace, work)
         if (outcome !== 'overtaken') return outcome
       }
       return 'overtaken'
@@ -81,7 +81,7 @@ export class Laptop {
     switch (verb) {
       case 'offer':
         host.releases.add(request.release)
-        await application.offer({ ...request, atMs: cluster.clock.wallMs() })
+        await application.recordOffer({ ...request, atMs: cluster.clock.wallMs() })
         return host.offered.add(keyOf(request))
       case 'begin':
         return host.begin(request)

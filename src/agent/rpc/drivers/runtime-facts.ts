@@ -9,7 +9,7 @@ const GO_NAMES: Readonly<Record<string, string>> = { x64: 'amd64', ia32: '386' }
  * Returns the `runtime` section of `serf info`. Node.js has no goroutines, so `goroutines` is the
  * number of active resources.
  */
-export function runtimeFacts(): Record<string, string> {
+export function readRuntimeInfo(): Record<string, string> {
   const cpus = String(availableParallelism())
   return {
     os: platform(),

@@ -89,7 +89,7 @@ export class CertificateFiles {
         if ((await readOrMoveAside(path, text => text, log)) === undefined)
           await this.#replace(path, '')
       if ((await readOrMoveAside(this.placeholder, parseLeafCertificate, log)) !== undefined) return
-      const { makePlaceholder } = await import('./placeholder.ts')
+      const { createPlaceholderCertificate: makePlaceholder } = await import('./placeholder.ts')
       await this.#replace(this.placeholder, await makePlaceholder())
     })
   }
@@ -135,7 +135,7 @@ export class CertificateFiles {
    * HAProxy doesn't start if a listed file is missing.
    * @throws The operating system's error.
    */
-  async saveTexts({ accountMap, pems }: HaproxyTexts): Promise<void> {
+  async saveHaproxyFiles({ accountMap, pems }: HaproxyTexts): Promise<void> {
     await this.#write([[this.accountMap, accountMap], ...pems])
     await this.#write([[this.list, [...pems.keys()].map(path => `${path}\n`).join('')]])
   }

@@ -23,7 +23,7 @@ import {
 } from '../shared-state.ts'
 import type { CertificateFiles, HaproxyTexts } from './certificate-files.ts'
 import type { OrderDeps } from './order.ts'
-import { selfCheck } from './self-check.ts'
+import { testHttpChallenge } from './self-check.ts'
 
 export interface CertificateStatus {
   readonly host: string
@@ -221,7 +221,7 @@ export class Certificates {
     for (const state of added) this.#states.set(state.host, state)
     if (added.some(state => state.isDue(clock.wallMs()))) {
       await beforeAsking?.()
-      await this.#copyFromOthers(ca)
+      await this.#copyFromOtherBalancers(ca)
     }
     const { problem } = await this.#save()
     if (problem === undefined) for (const state of added) state.active = state.certificate
@@ -279,7 +279,7 @@ export class Certificates {
     while (!signal.aborted) {
       this.#wake = new AbortController()
       const startedAtMs = clock.wallMs()
-      if (this.#hosts.length > 0) await this.#pass(updateHaproxy, signal)
+      if (this.#hosts.length > 0) await this.#runPass(updateHaproxy, signal)
       await sleep(clock, this.#passIntervalMs(startedAtMs), this.#wake.signal).catch(() => undefined)
     }
     this.#ordering?.stop.abort()
@@ -294,7 +294,7 @@ export class Certificates {
     const shared = this.sharedState(new Set(known))
     for (const { host, pem } of shared.hosts) {
       const certificate = pem === undefined ? undefined : this.#states.get(host)?.certificate
-      if (certificate) this.#recordOnce(`balancer at ${ip}`, 'read', host, certificate)
+      if (certificate) this.#recordKeyAccessOnce(`balancer at ${ip}`, 'read', host, certificate)
     }
     return shared
   }
@@ -342,7 +342,7 @@ export class Certificates {
         this.#ordering?.host === host ? node : others.find(({ ordering }) => ordering === host)?.name
       const problem = orderedBy === undefined ? this.#findProblemToReport(state) : undefined
       const isPending = state.isDue(nowMs) || certificate !== state.certificate
-      const isNew = state.isNew(nowMs, this.#lastCertificateMs)
+      const isNew = state.isAwaitingFirstCertificate(nowMs, this.#lastCertificateMs)
       return { host, certificate, isPending, isNew, balancers, orderedBy, problem }
     })
   }
@@ -351,7 +351,7 @@ export class Certificates {
    * Returns the last known clock offset and certificate expiry times of each of the other load
    * balancers.
    */
-  lastKnown(): [balancer: string, LastKnown][] {
+  lastKnownBalancerStates(): [balancer: string, LastKnown][] {
     return [...this.#lastKnown].map(([name, known]) => [
       name,
       { ...known, isSilent: !this.#others.has(name) },
@@ -385,12 +385,12 @@ export class Certificates {
     )
   }
 
-  async #pass(updateHaproxy: UpdateHaproxy, signal: AbortSignal): Promise<void> {
+  async #runPass(updateHaproxy: UpdateHaproxy, signal: AbortSignal): Promise<void> {
     const { clock } = this.#deps
-    await this.#copyFromOthers()
+    await this.#copyFromOtherBalancers()
     if (signal.aborted) return
     const { account, problem: diskProblem } = await this.#save()
-    const haproxyProblem = account && (await this.#activate(account, updateHaproxy))
+    const haproxyProblem = account && (await this.#loadIntoHaproxy(account, updateHaproxy))
     this.#setLocalProblem(haproxyProblem ?? diskProblem)
     if (account === undefined || diskProblem !== undefined) return
     const queue = this.#wantedStates()
@@ -398,7 +398,7 @@ export class Certificates {
       .sort(byUrgency)
     if (queue.length > 0) this.#suffixes ??= await import('tldts')
     if (signal.aborted) return
-    this.#waits = this.#limits.forecast(
+    this.#waits = this.#limits.predictWaits(
       queue.map(state => this.#toApplicant(state)),
       clock.wallMs(),
     )
@@ -427,7 +427,7 @@ export class Certificates {
    * attempts.
    * @param ca The value of the `acme.ca` setting.
    */
-  async #copyFromOthers(ca = this.#settings.ca): Promise<void> {
+  async #copyFromOtherBalancers(ca = this.#settings.ca): Promise<void> {
     const { clock, askOthers } = this.#deps
     const own = [...this.#states.values()].flatMap(({ certificate }) => certificate ?? [])
     const known = [...new Set([...own.map(toShortFingerprint), ...this.#seenCertificateIds])].slice(
@@ -461,7 +461,7 @@ export class Certificates {
       hosts.flatMap(({ id }) => id ?? []),
     )
     this.#limits.prune(clock.wallMs())
-    for (const state of this.#states.values()) state.correctTimes(clock.wallMs())
+    for (const state of this.#states.values()) state.clampFutureTimes(clock.wallMs())
     this.#silent = asked.map(({ name }) => name).filter(name => !others.has(name))
     this.#haveAllResponded = this.#silent.length === 0 && !isJoining
     // Don't restart the wait while an order is due. Any member can claim to be a load balancer, and
@@ -504,15 +504,15 @@ export class Certificates {
     ) {
       const refusal =
         'it was not signed by a known certificate authority. If you run your own, add its root certificate to acme.ca'
-      return this.#recordOnce(from, 'copy', host, newer, refusal)
+      return this.#recordKeyAccessOnce(from, 'copy', host, newer, refusal)
     }
     state.certificate = newer
     this.#lastCertificateMs = this.#deps.clock.wallMs()
     this.#deps.log.info({ host, from }, 'copied a certificate')
-    this.#recordOnce(from, 'copy', host, newer)
+    this.#recordKeyAccessOnce(from, 'copy', host, newer)
   }
 
-  #recordOnce(
+  #recordKeyAccessOnce(
     actor: string,
     verb: string,
     host: string,
@@ -572,7 +572,7 @@ export class Certificates {
         certificate !== undefined && certificate.authority !== authority
       const isMoving = saved !== undefined && saved !== secret && states.some(isOutdated)
       this.#formerAccount = isMoving ? deriveAcmeAccount(saved) : undefined
-      await files.saveTexts(files.buildHaproxyTexts(account.thumbprint, states))
+      await files.saveHaproxyFiles(files.buildHaproxyTexts(account.thumbprint, states))
       await files.saveLimits(this.#limits)
       await files.saveAttempts(states)
       if (!isMoving) await files.saveSecret(secret)
@@ -584,7 +584,7 @@ export class Certificates {
   }
 
   /** Loads the newest certificates into HAProxy, including any that could not be saved to disk. */
-  async #activate(
+  async #loadIntoHaproxy(
     { thumbprint }: AcmeAccount,
     updateHaproxy: UpdateHaproxy,
   ): Promise<OrderProblem | undefined> {
@@ -631,7 +631,7 @@ export class Certificates {
       // Wrap the signal, because Node prints a warning if one signal has more than ten listeners.
       const result = isWildcard
         ? {}
-        : await selfCheck(state.host, thumbprint, clock, AbortSignal.any([signal]))
+        : await testHttpChallenge(state.host, thumbprint, clock, AbortSignal.any([signal]))
       this.#selfChecking.delete(state)
       const isFirst = state.selfCheckAtMs === undefined
       const wasLikelyToFail = state.isLikelyToFail
@@ -660,7 +660,7 @@ export class Certificates {
     account: AcmeAccount,
     signal: AbortSignal,
   ): Promise<void> {
-    await this.#copyFromOthers()
+    await this.#copyFromOtherBalancers()
     const mayOrder = this.#mayOrder(state) && !signal.aborted
     if (mayOrder) await this.#order(state, account, signal)
     this.#ordering = undefined
@@ -676,7 +676,7 @@ export class Certificates {
     const attempt = state.beginAttempt(node, clock.wallMs())
     const onOrder = async (order: OrderAttempt['order']) => {
       attempt.order = order
-      limits.spend('orders', applicant, clock.wallMs())
+      limits.takeToken('orders', applicant, clock.wallMs())
       // A failure to save is ignored here, because the next pass saves again and reports the error.
       await Promise.allSettled([files.saveAttempts([{ host, attempt }]), files.saveLimits(limits)])
     }
@@ -705,7 +705,8 @@ export class Certificates {
       const certificate = await orderCertificate(request, this.#deps, signal)
       state.recordSuccess(certificate)
       this.#lastCertificateMs = clock.wallMs()
-      for (const bucket of ['domain', 'name'] as const) limits.spend(bucket, applicant, clock.wallMs())
+      for (const bucket of ['domain', 'name'] as const)
+        limits.takeToken(bucket, applicant, clock.wallMs())
       log.info({ host, until: new Date(certificate.endsAtMs).toISOString() }, 'got a certificate')
     } catch (failure) {
       if (signal.aborted) return // the next agent or another load balancer resumes the order
@@ -715,7 +716,7 @@ export class Certificates {
           ? failure
           : new OrderError('acme-bad-response', messageOf(failure))
       state.recordFailure(attempt, error, clock.wallMs())
-      if (isFailedChallenge(error.problem)) limits.spend('failures', applicant, clock.wallMs())
+      if (isFailedChallenge(error.problem)) limits.takeToken('failures', applicant, clock.wallMs())
       if (error.scope !== undefined && error.retryAfterMs !== undefined)
         limits.pause(error.scope, applicant, clock.wallMs() + error.retryAfterMs)
       log.warn(

@@ -8,7 +8,7 @@ const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' }
  * order to start, and serves this one for every domain that has no certificate. It contains no host
  * name, so it never takes precedence over a real certificate.
  */
-export async function makePlaceholder(): Promise<string> {
+export async function createPlaceholderCertificate(): Promise<string> {
   const keys = await crypto.subtle.generateKey(ALGORITHM, true, ['sign', 'verify'])
   const certificate = await X509CertificateGenerator.createSelfSigned(
     { name: 'CN=Muster has no certificate yet', keys, signingAlgorithm: ALGORITHM },

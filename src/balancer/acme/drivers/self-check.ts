@@ -13,7 +13,7 @@ const TOKEN = 'muster-self-check'
  *   incorrectly. Addresses that don't respond are then ignored, because one of the load balancers may
  *   be down.
  */
-export async function selfCheck(
+export async function testHttpChallenge(
   host: string,
   thumbprint: string,
   clock: Clock,

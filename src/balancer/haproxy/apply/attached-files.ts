@@ -31,7 +31,7 @@ export class AttachedFiles {
   #loaded: Attachments | undefined
   /**
    * The certificates that Muster ordered through ACME. Undefined until they are first needed or
-   * `setOrdered` is called.
+   * `setAcmeCertificates` is called.
    */
   #ordered: Attachments | undefined
   readonly #orderedList: () => string | undefined
@@ -111,7 +111,7 @@ export class AttachedFiles {
    *   reload.
    * @throws RuntimeSocketError or UnknownReplyError.
    */
-  async setTexts(texts: ReadonlyMap<string, string>): Promise<AttachmentCommand[] | undefined> {
+  async sendFileContents(texts: ReadonlyMap<string, string>): Promise<AttachmentCommand[] | undefined> {
     const control = this.#control
     const named = listReferences(control.loaded).filter(({ path }) => texts.has(path))
     const wanted = new Map(
@@ -142,7 +142,7 @@ export class AttachedFiles {
    * @returns The certificates that HAProxy should load. An expired certificate is omitted if it could
    *   take precedence over a valid certificate that the user supplied.
    */
-  setOrdered(pems: ReadonlyMap<string, string>): ReadonlyMap<string, string> {
+  setAcmeCertificates(pems: ReadonlyMap<string, string>): ReadonlyMap<string, string> {
     const known = this.#ordered
     const parse = (path: string, pem: string) => {
       const former = known?.get(path)

@@ -38,16 +38,16 @@ class BreakingControl extends HaproxyControl {
   override send(...given: Parameters<HaproxyControl['send']>) {
     return given[0].length === 0 ? super.send(...given) : this.#step('send', () => super.send(...given))
   }
-  override check(...given: Parameters<HaproxyControl['check']>) {
-    return this.#step('check', () => super.check(...given), true)
+  override assertValidConfig(...given: Parameters<HaproxyControl['assertValidConfig']>) {
+    return this.#step('check', () => super.assertValidConfig(...given), true)
   }
-  override write(...given: Parameters<HaproxyControl['write']>) {
+  override writeConfigUnchecked(...given: Parameters<HaproxyControl['writeConfigUnchecked']>) {
     return given[0] === this.fileText
-      ? super.write(...given)
-      : this.#step('write', () => super.write(...given), true)
+      ? super.writeConfigUnchecked(...given)
+      : this.#step('write', () => super.writeConfigUnchecked(...given), true)
   }
-  override install(...given: Parameters<HaproxyControl['install']>) {
-    return this.#step('install', () => super.install(...given), true)
+  override installConfig(...given: Parameters<HaproxyControl['installConfig']>) {
+    return this.#step('install', () => super.installConfig(...given), true)
   }
   override reload(...given: Parameters<HaproxyControl['reload']>) {
     return this.#step('reload', () => super.reload(...given))

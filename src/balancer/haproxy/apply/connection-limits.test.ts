@@ -33,8 +33,11 @@ function poolWith(
       meanMs: 200,
     }
     const server = { pool: 'web', address: '10.0.0.2:80', requests, open, backends, ...idle, ...given }
-    limits.sample({ spanMs: 1_000, servers: [server], pools: new Map([['web', { queued }]]) }, settings)
-    for (const command of limits.commands(1, file, settings))
+    limits.addSample(
+      { spanMs: 1_000, servers: [server], pools: new Map([['web', { queued }]]) },
+      settings,
+    )
+    for (const command of limits.takePendingCommands(1, file, settings))
       if (command.kind === 'maxconn') limit = command.to
     return limit
   }

@@ -109,7 +109,7 @@ export class ConnectionLimits {
    * Recalculates the limits from a sample of the traffic.
    * @returns True if a limit may have changed.
    */
-  sample(
+  addSample(
     { spanMs, servers, pools }: ConnectionSample,
     settings: Readonly<Record<string, LimitSettings>>,
   ): boolean {
@@ -152,7 +152,7 @@ export class ConnectionLimits {
    * get a limit, because a new server in such a slot would otherwise receive the whole queue at once.
    * @param loaded The configuration that HAProxy's worker has loaded.
    */
-  commands(
+  takePendingCommands(
     workerPid: number | undefined,
     loaded: Structure,
     settings: Readonly<Record<string, LimitSettings>>,

@@ -106,7 +106,7 @@ export class Decisions {
     this.#deps = deps
     this.detectionListeners = new Listeners('detections', deps.log)
     this.checkListeners = new Listeners('checks', deps.log)
-    this.table = new ServerTable(pool => this.#layout.probesMembersWithoutMuster(pool))
+    this.table = new ServerTable(pool => this.#layout.shouldProbePlainSerfMembers(pool))
     this.table.disabledAt = server => this.#layout.staticServers()?.findDisablingLine(server)
     this.table.isAllowed = createAllowedServerTest(layout.config.pools)
     this.#prober = new Prober(deps, {
@@ -168,7 +168,7 @@ export class Decisions {
    * Passes a traffic sample to outlier detection.
    * @returns True if the detected outliers changed, so that a new decision is needed.
    */
-  sample({ servers }: ConnectionSample, observed: Observation['servers'] | undefined): boolean {
+  addSample({ servers }: ConnectionSample, observed: Observation['servers'] | undefined): boolean {
     const { table } = this
     for (const { pool, retries } of servers)
       this.retries.set(pool, (this.retries.get(pool) ?? 0) + retries)
@@ -178,7 +178,7 @@ export class Decisions {
       if (server.isChecking === true) checking.add(serverKey(poolOf(key), formatAddress(server)))
     const settingsOf = (pool: string) =>
       toDetectionSettings(this.#layout.config.pools[pool], this.deployingPools.has(pool))
-    table.outlierDetection.sample(
+    table.outlierDetection.evaluateServers(
       table.all(),
       { traffic, checking },
       settingsOf,
@@ -281,7 +281,7 @@ export class Decisions {
    * Adopts the previous agent's servers. If it is unknown which servers in HAProxy belong to members,
    * nothing is changed until this node has joined the cluster.
    */
-  takeOver(previous: PreviousAgentState): void {
+  adoptPreviousServers(previous: PreviousAgentState): void {
     const { loaded, servers, savedServers } = previous
     adoptServers({ table: this.table, layout: this.#layout, nowMs: this.#deps.clock.nowMs() }, previous)
     if (servers === undefined) return
@@ -402,7 +402,7 @@ export class Decisions {
     const targets = new Map<string, ProbeTarget[]>()
     for (const server of this.table.all()) {
       const { key, wanted } = server
-      const address = addressToProbe(server)
+      const address = chooseProbeAddress(server)
       if (address === undefined || !this.#layout.hasPool(wanted.pool)) continue
       const { ip, port } = address
       const check = buildProbeTarget(this.#layout.config.pools[wanted.pool], ip, port)
@@ -432,7 +432,7 @@ export class Decisions {
  * Returns the address at which the agent should probe a server, or undefined if the server needs no
  * probe.
  */
-function addressToProbe(server: Readonly<Server>) {
+function chooseProbeAddress(server: Readonly<Server>) {
   const { wanted, observed } = server
   if (server.decision.targetState === 'entering' && !server.isProven) return wanted
   if (server.isReadmitted) return observed?.port ? observed : wanted

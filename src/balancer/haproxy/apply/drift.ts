@@ -110,7 +110,7 @@ export class Drift {
     const change = withoutCommandsFor(planned, new Set(this.#kept.keys()))
     const subjects = listChangedSubjects(change.plan).filter(foreign.inHaproxy)
     if (foreign.inFile) subjects.push(FILE)
-    const urgent = urgentSubjects(change.plan)
+    const urgent = findUrgentServers(change.plan)
     const outcomeIfItStays = policy === 'adopt' ? 'kept' : 'left' // 'left' means left in place for a while
     const staying = new Map<string, number>()
     for (const subject of subjects) {
@@ -133,7 +133,7 @@ export class Drift {
   }
 
   /** Forgets all tolerated drift. Call this after an operator's `muster apply` has undone it. */
-  forget(): void {
+  forgetTolerated(): void {
     this.reports = this.reports.map(report => ({ ...report, outcome: 'restored' }))
     this.#restores.clear()
     this.#kept.clear()
@@ -224,7 +224,7 @@ function formatWantedState({ wanted }: Change, subject: string): string {
  * Returns the servers that have to be taken out of rotation or change their address. Drift in these
  * servers is always undone.
  */
-function urgentSubjects(plan: Plan): Set<string> {
+function findUrgentServers(plan: Plan): Set<string> {
   if (plan.kind === 'nothing') return new Set()
   const addressChanges = plan.after.filter(({ kind }) => kind === 'addr')
   return new Set([...plan.out, ...addressChanges].map(getCommandSubject))

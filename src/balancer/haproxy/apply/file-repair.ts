@@ -54,7 +54,10 @@ export class FileRepair {
     this.#nextCheckMs = nowMs + CHECK_SPACING_MS
     // Skip an edited file with which HAProxy did not start, even if `haproxy -c` would accept it.
     const candidates = isEdited && isStartOverdue ? [] : [() => fileOnDisk]
-    this.#refusal = await this.#useFirstAccepted([...candidates, () => ownFile, renderFile], fileOnDisk)
+    this.#refusal = await this.#installFirstAcceptedFile(
+      [...candidates, () => ownFile, renderFile],
+      fileOnDisk,
+    )
     return this.#refusal
   }
 
@@ -63,7 +66,7 @@ export class FileRepair {
    * @param files Functions that return the contents of each candidate file. If one throws, the next one
    *   is tried.
    */
-  async #useFirstAccepted(
+  async #installFirstAcceptedFile(
     files: readonly (() => string | undefined)[],
     fileOnDisk: string | undefined,
   ) {
@@ -80,7 +83,7 @@ export class FileRepair {
         if (text === fileOnDisk) return undefined
         if (fileOnDisk !== undefined && fileOnDisk !== this.#control.fileText)
           await this.#control.saveEditedFile(fileOnDisk)
-        await this.#control.install(text)
+        await this.#control.installConfig(text)
         this.#log.error(
           { refused: lastRefusal },
           'HAProxy could not start with its configuration file, so Muster replaced the file',

@@ -34,7 +34,7 @@ export class FloodWatch {
    * Limits any client that is flooding a pool. HAProxy is only queried while many requests are open.
    * @throws RuntimeSocketError
    */
-  async sample({ servers }: ConnectionSample, { pools }: BalancerConfig): Promise<void> {
+  async limitFloodingClients({ servers }: ConnectionSample, { pools }: BalancerConfig): Promise<void> {
     const { clock, control } = this.#deps
     if (clock.nowMs() < this.#nextMs || sumOf(servers, countPendingRequests) < FLOOD_REQUESTS_MIN)
       return

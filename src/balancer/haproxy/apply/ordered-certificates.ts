@@ -35,7 +35,7 @@ export class OrderedCertificates {
    *   `needs-reload` if commands can't make the change.
    * @throws RuntimeSocketError or UnknownReplyError.
    */
-  async step(
+  async sendNextBatch(
     list: string,
     pems: ReadonlyMap<string, string>,
   ): Promise<AttachmentCommand[] | 'done' | 'needs-reload'> {

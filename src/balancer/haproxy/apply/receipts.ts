@@ -99,7 +99,7 @@ export class ReceiptLog {
    * Attributes all the causes collected so far to the current decision. Call this after deciding the
    * servers' states.
    */
-  markDecided(): void {
+  assignCausesToDecision(): void {
     this.#decidedCount = this.#newCauses.length
   }
 
@@ -117,7 +117,7 @@ export class ReceiptLog {
   }
 
   /** Saves the causes so that they appear in the receipt for the next reload. */
-  postpone(causes: readonly PassCause[]): void {
+  postponeCauses(causes: readonly PassCause[]): void {
     this.#postponed = [...new Set([...this.#postponed, ...causes])].slice(0, CAUSES_MAX)
   }
 

@@ -19,7 +19,7 @@ import {
 import type { HaproxyControl } from '../drivers/haproxy-control.ts'
 import { affinityCommands } from '../file/affinity.ts'
 import { sectionName, type Structure } from '../file/config-structure.ts'
-import { structuralDifferences } from '../file/structural-differences.ts'
+import { listStructuralDifferences } from '../file/structural-differences.ts'
 import {
   type Change,
   listPlannedCommands,
@@ -197,18 +197,18 @@ export class Reconciler {
    * Updates the connection limits and the outlier detection with the traffic of the last second.
    * @returns true if a pass should follow at once
    */
-  sample(sample: ConnectionSample): boolean {
-    const hasNewLimits = this.limits.sample(sample, this.layout.config.pools)
+  addSample(sample: ConnectionSample): boolean {
+    const hasNewLimits = this.limits.addSample(sample, this.layout.config.pools)
     // These calls fail if HAProxy doesn't respond. The errors can be ignored, because a pass reports
     // the problem and the next sample tries again.
     this.#deps.control.markPools('lifo', this.limits.lifoPools).catch(() => undefined)
     this.#deps.control.send(lateCheckCommands(sample)).catch(() => undefined)
     this.#renewAffinity().catch(() => undefined)
-    const hasNewDetections = this.decisions.sample(sample, this.#lastObserved?.servers)
+    const hasNewDetections = this.decisions.addSample(sample, this.#lastObserved?.servers)
     this.#unblockSilentServers(sample).catch(() => undefined)
-    this.#floods.sample(sample, this.layout.config).catch(() => undefined)
+    this.#floods.limitFloodingClients(sample, this.layout.config).catch(() => undefined)
     this.#shareRenewer
-      .sample(sample, this.decisions.table.all(), this.layout.config)
+      .watchPoolsWithUsedShares(sample, this.decisions.table.all(), this.layout.config)
       .catch(() => undefined)
     return hasNewDetections || hasNewLimits
   }
@@ -239,8 +239,8 @@ export class Reconciler {
    * Takes over the previous agent's state. It also decides the servers' states immediately, because
    * `renderFile` needs them.
    */
-  takeOver(previousState: PreviousAgentState): void {
-    this.decisions.takeOver(previousState)
+  adoptPreviousState(previousState: PreviousAgentState): void {
+    this.decisions.adoptPreviousServers(previousState)
     const { servers } = this.decisions.decideWithoutObserving()
     this.#receipts.setInitialServers(this.layout.filterByConfiguredPools(servers))
   }
@@ -283,7 +283,7 @@ export class Reconciler {
     if (partialPassResultMs !== undefined) this.#nextFullPassMs = fullPassMs
     const nextPassMs =
       partialPassResultMs === undefined
-        ? await this.#runForAll(signal)
+        ? await this.#runForAllPools(signal)
         : Math.min(partialPassResultMs, fullPassMs)
     this.#followUps = this.commandCount > countBefore ? this.#followUps + 1 : 0
     if (this.#followUps === 0) return nextPassMs
@@ -315,7 +315,7 @@ export class Reconciler {
       [...observed.servers.keys()].some(isForeign)
     )
       return undefined
-    await this.#sendLimits({ workerPid: observed.workerPid, loaded: control.loaded })
+    await this.#sendConnectionLimits({ workerPid: observed.workerPid, loaded: control.loaded })
     const decided = this.#decide(observed, pools)
     if (decided === undefined) return undefined
     // Another pool may have changed while this pass was waiting for HAProxy.
@@ -328,7 +328,11 @@ export class Reconciler {
     this.#isFileBehind = true
     await this.#send(listPlannedCommands(plan))
     const author = { actor: 'muster', causes: this.#receipts.causesOfDecision }
-    const change = { ...decided, servers: layout.filterByConfiguredPools(decided.servers), pools }
+    const change = {
+      ...decided,
+      servers: layout.filterByConfiguredPools(decided.servers),
+      pools,
+    }
     this.#receipts.issue(
       author,
       { method: 'runtime', commands: formatPlannedCommands(plan) },
@@ -338,14 +342,14 @@ export class Reconciler {
     return decided.recheckAtMs
   }
 
-  async #runForAll(signal: AbortSignal): Promise<number> {
+  async #runForAllPools(signal: AbortSignal): Promise<number> {
     await this.#replaceExpiredCertificates()
     const observed = await this.#observe()
     const previous = this.#lastObserved
     const commanded = this.#commanded
     this.#lastObserved = observed
     this.#commanded = new Set()
-    await this.#sendLimits(observed)
+    await this.#sendConnectionLimits(observed)
     this.#hasNewBinary = await this.#deps.control.hasNewBinary()
     const isDue = this.decisions.isDue || this.#hasNewBinary
     if (this.#isAllApplied && !isDue && isSameHaproxy(previous, observed)) {
@@ -385,8 +389,11 @@ export class Reconciler {
    * Sends the servers' new `maxconn` values to HAProxy. No receipts are issued, because these limits
    * change every second.
    */
-  async #sendLimits({ workerPid, loaded }: Pick<Observation, 'workerPid' | 'loaded'>): Promise<void> {
-    const commands = this.limits.commands(workerPid, loaded, this.layout.config.pools)
+  async #sendConnectionLimits({
+    workerPid,
+    loaded,
+  }: Pick<Observation, 'workerPid' | 'loaded'>): Promise<void> {
+    const commands = this.limits.takePendingCommands(workerPid, loaded, this.layout.config.pools)
     await this.#deps.control.send(commands).catch((failure: unknown) => {
       this.limits.forgetSent()
       throw failure
@@ -438,7 +445,7 @@ export class Reconciler {
       return undefined
     }
     if (this.problem === OWN_SERVERS_UNKNOWN) this.problem = undefined
-    this.#receipts.markDecided()
+    this.#receipts.assignCausesToDecision()
     return decided
   }
 
@@ -475,7 +482,7 @@ export class Reconciler {
       const reloadAtMs = change.plan.kind === 'reload' ? this.#nextReloadMs(change) : 0
       if (reloadAtMs > clock.nowMs()) {
         await this.#applyWithoutReload(job)
-        this.#receipts.postpone(author.causes)
+        this.#receipts.postponeCauses(author.causes)
         return Math.min(reloadAtMs, recheckAtMs)
       }
       if (change.plan.kind === 'reload') await this.#tryReload(job)
@@ -527,7 +534,7 @@ export class Reconciler {
   #nextReloadMs({ wanted }: Change): number {
     const allowedMs = this.#deps.clock.nowMs() + this.reloadWaitMs()
     const refused = this.#refused
-    const isRefused = refused && structuralDifferences(refused.config, wanted.config).length === 0
+    const isRefused = refused && listStructuralDifferences(refused.config, wanted.config).length === 0
     return isRefused ? Math.max(allowedMs, refused.retryAtMs) : allowedMs
   }
 
@@ -687,7 +694,7 @@ export class Reconciler {
   async #writeFile(text: string): Promise<HaproxyProblem | undefined> {
     const { control, log } = this.#deps
     const problem = await catchWriteProblem(
-      control.write(text),
+      control.writeConfigUnchecked(text),
       "HAProxy's configuration file",
       OLD_FILE_AT_RESTART,
     )
@@ -719,7 +726,7 @@ export class Reconciler {
    * @returns false if the change needs a reload
    */
   async setFiles(texts: ReadonlyMap<string, string>, author: Author): Promise<boolean> {
-    const commands = (await this.files.setTexts(texts))?.map(formatCommand)
+    const commands = (await this.files.sendFileContents(texts))?.map(formatCommand)
     this.commandCount += commands?.length ?? 0
     if (commands?.length) this.#receipts.issue(author, { method: 'runtime', commands })
     return commands !== undefined
@@ -736,7 +743,7 @@ export class Reconciler {
     const { acme } = this.layout.config
     if (acme === undefined) return 'done'
     if (!(await this.setFiles(new Map([[acme.accountMap, accountMap]]), author))) return 'needs-reload'
-    const step = await this.#certificates.step(acme.list, this.files.setOrdered(pems))
+    const step = await this.#certificates.sendNextBatch(acme.list, this.files.setAcmeCertificates(pems))
     const commands = typeof step === 'string' ? [] : step.map(formatCommand)
     this.commandCount += commands.length
     if (commands.length > 0) this.#receipts.issue(author, { method: 'runtime', commands })
@@ -785,7 +792,7 @@ export class Reconciler {
    * @throws PlanStaleError, ConfigRefusedError, ReloadFailedError, BindError, TemplateError,
    *   RuntimeSocketError
    */
-  async change(
+  async activateConfig(
     config: CompiledConfig,
     order: ActivationRequest,
     isDown: boolean,
@@ -797,18 +804,18 @@ export class Reconciler {
     if (order.expected !== undefined && order.expected !== computeChangeId(change))
       throw new PlanStaleError(order.expected)
     if (change.plan.kind === 'reload') {
-      await control.check(change.file) // before any server is taken out of rotation
+      await control.assertValidConfig(change.file) // before any server is taken out of rotation
       await sleep(clock, this.reloadWaitMs(), signal)
     }
     const oldLayout = this.layout
     this.#setLayout(layout)
     try {
       await this.#restoreFile(observed)
-      if (isDown) await control.install(change.file)
+      if (isDown) await control.installConfig(change.file)
       const receipt = isDown
         ? this.#receipts.issue(order, { method: 'file', reasons: [NOT_RUNNING] }, change)
         : await this.#applyFully({ change, observed, author: order, signal })
-      this.drift.forget()
+      this.drift.forgetTolerated()
       return receipt
     } catch (failure) {
       this.#setLayout(oldLayout)

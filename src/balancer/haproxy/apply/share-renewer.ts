@@ -43,7 +43,7 @@ export class ShareRenewer {
    * there are open requests.
    * @throws RuntimeSocketError
    */
-  async sample(
+  async watchPoolsWithUsedShares(
     sample: ConnectionSample,
     servers: readonly Server[],
     config: BalancerConfig,

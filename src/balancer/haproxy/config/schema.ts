@@ -532,7 +532,7 @@ export function completeBalancer<All extends ParsedBalancer>(parsed: All, contex
   // If `pools` is omitted, every pool that a frontend refers to is created with default settings.
   const usedNames = new Set(Object.values(frontends).flatMap(listFrontendPools))
   const names = parsed.pools === undefined ? [...usedNames] : Object.keys(pools)
-  checkAddresses(frontends, report)
+  checkDuplicateBinds(frontends, report)
   if (parsed.plain_pool !== undefined)
     checkNameExists('pool', ['plain_pool'], parsed.plain_pool, names, report)
   for (const name of parsed.labels.pools)
@@ -646,7 +646,7 @@ function checkNameExists(
     report(path, `there is no ${kind} "${name}"${formatSpellingHint(name, names)}`)
 }
 
-function checkAddresses(
+function checkDuplicateBinds(
   frontends: Readonly<Record<string, ParsedFrontend>>,
   report: ReportProblem,
 ): void {

@@ -77,7 +77,7 @@ export async function limitBlockingClients(
   const freed = []
   for (const [pool, poolSessions] of groupBy(sessions, ({ server }) => poolOf(server))) {
     const open = entries.filter(({ address: key }) => parseClientKey(key).pool === pool)
-    const blocker = findBlocker(poolSessions, open, createNetworkMatcher(proxies))
+    const blocker = findBlockingClient(poolSessions, open, createNetworkMatcher(proxies))
     if (blocker === undefined) continue
     for (const key of blocker.keys) await limitClient(haproxy, key, 'blocked')
     await Promise.all(blocker.sessions.map(({ id }) => haproxy.command(`shutdown session ${id}`)))
@@ -136,7 +136,7 @@ export function parseClientKey(key: string): PoolClient {
  * client.
  * @param entries the stick table rows of the pool's clients that have open requests
  */
-function findBlocker(
+function findBlockingClient(
   sessions: readonly Session[],
   entries: readonly ClientTableEntry[],
   isProxy: (ip: string) => boolean,

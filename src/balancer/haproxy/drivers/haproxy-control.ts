@@ -15,8 +15,8 @@ import {
   parseShowReply,
   type Reference,
 } from '../file/attachments.ts'
-import { bindAddresses, parseStructure, type Structure } from '../file/config-structure.ts'
-import { markCommand, type PoolMark } from '../file/lua.ts'
+import { listBindAddresses, parseStructure, type Structure } from '../file/config-structure.ts'
+import { poolMarkCommand, type PoolMark } from '../file/lua.ts'
 import { extractMapEntries } from '../file/domain-maps.ts'
 import {
   assertSuccess,
@@ -29,7 +29,7 @@ import {
 } from '../runtime/commands.ts'
 import { addSessionCounts, buildStatCommandsForIps } from '../runtime/statistics.ts'
 import {
-  assertAccepted,
+  assertConfigAccepted,
   checkConfig,
   findHaproxy,
   type Haproxy,
@@ -235,7 +235,7 @@ export class HaproxyControl {
   async markPools(mark: PoolMark, pools: readonly string[]): Promise<void> {
     if (pools.length === 0) return
     // HAProxy 2.6 needs experimental mode for `set var`.
-    const lines = ['experimental-mode on', ...pools.map(pool => markCommand(mark, pool))]
+    const lines = ['experimental-mode on', ...pools.map(pool => poolMarkCommand(mark, pool))]
     await this.#withSession(session => Promise.all(lines.map(line => session.command(line))))
   }
 
@@ -382,7 +382,7 @@ export class HaproxyControl {
    * file may reappear after a power loss, but HAProxy can start with either version.
    * @throws a system error
    */
-  async write(text: string): Promise<void> {
+  async writeConfigUnchecked(text: string): Promise<void> {
     if (text !== this.#textOnDisk) await replaceFile(this.#paths.config, text)
     this.fileText = this.#textOnDisk = text
     if (extractMapEntries(text) !== this.#mapEntries) await this.#copyMaps(text)
@@ -407,13 +407,13 @@ export class HaproxyControl {
    * Checks that HAProxy would accept this configuration text.
    * @throws ConfigRefusedError, BindError
    */
-  async check(text: string): Promise<void> {
+  async assertValidConfig(text: string): Promise<void> {
     await this.#assertBindable(text)
-    await assertAccepted(this.#haproxy, this.#paths.config, text)
+    await assertConfigAccepted(this.#haproxy, this.#paths.config, text)
   }
 
   /**
-   * Checks a configuration text like `check`, but returns the error message instead of throwing, and
+   * Checks a configuration text like `assertValidConfig`, but returns the error message instead of throwing, and
    * doesn't save a rejected text. Returns undefined if HAProxy would accept the text.
    */
   async findConfigError(text: string): Promise<string | undefined> {
@@ -430,11 +430,11 @@ export class HaproxyControl {
   }
 
   async #assertBindable(text: string): Promise<void> {
-    const wanted = bindAddresses(parseStructure(text))
+    const wanted = listBindAddresses(parseStructure(text))
     // If HAProxy's loaded configuration is unknown, assume that any port that is already in use belongs
     // to HAProxy itself.
     const withAnyIp = (address: string) => `*:${/:(\d+)$/.exec(address)?.[1] ?? ''}`
-    const current = this.#loaded === undefined ? wanted.map(withAnyIp) : bindAddresses(this.#loaded)
+    const current = this.#loaded === undefined ? wanted.map(withAnyIp) : listBindAddresses(this.#loaded)
     await assertBindable(wanted, current)
   }
 
@@ -451,10 +451,10 @@ export class HaproxyControl {
    * the last rejected configuration.
    * @throws ConfigRefusedError, in which case the old file is unchanged
    */
-  async install(text: string): Promise<void> {
+  async installConfig(text: string): Promise<void> {
     const { config } = this.#paths
     await makeRunFiles(dirname(this.#paths.master))
-    await assertAccepted(this.#haproxy, config, text)
+    await assertConfigAccepted(this.#haproxy, config, text)
     await writeFileAtomic(config, text)
     await this.#copyMaps(text)
     for (const refused of [`${config}.refused`, `${config}.refused.txt`])
@@ -477,17 +477,17 @@ export class HaproxyControl {
     // configuration check, and the master would then exit during the reload.
     if (installed !== this.#binaryId) await findHaproxy(this.#haproxy.path)
     await this.#assertBindable(text)
-    await this.install(text)
+    await this.installConfig(text)
     try {
       const workerPid = await this.totals.trackAcrossReload(() =>
         reload(this.#paths.master, this.#clock, signal),
       )
       this.#setWorker(workerPid, text)
       this.#binaryId = installed
-      await this.#saveLoaded(workerPid, text)
+      await this.#saveLoadedConfig(workerPid, text)
       return workerPid
     } catch (failure) {
-      if (before !== undefined) await this.write(before)
+      if (before !== undefined) await this.writeConfigUnchecked(before)
       throw failure
     }
   }
@@ -533,7 +533,7 @@ export class HaproxyControl {
     const hasPid = saved?.startsWith(`# worker ${workerPid}\n`) === true
     const text = hasPid ? saved : await this.readFile()
     this.#setWorker(workerPid, text)
-    if (text !== undefined && !hasPid) await this.#saveLoaded(workerPid, text)
+    if (text !== undefined && !hasPid) await this.#saveLoadedConfig(workerPid, text)
   }
 
   #setWorker(workerPid: number, text: string | undefined): void {
@@ -546,7 +546,7 @@ export class HaproxyControl {
    * Saves a copy of the loaded configuration for the agent's next start, because the configuration file
    * may change without a reload.
    */
-  async #saveLoaded(workerPid: number, text: string): Promise<void> {
+  async #saveLoadedConfig(workerPid: number, text: string): Promise<void> {
     const writing = writeFileAtomic(this.#loadedPath(), `# worker ${workerPid}\n${text}`)
     this.loadedFileError = await catchErrorMessage(writing)
   }

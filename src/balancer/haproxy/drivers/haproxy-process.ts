@@ -96,7 +96,11 @@ async function readVersion(path: string): Promise<Haproxy> {
  * `<path>.refused`.
  * @throws ConfigRefusedError
  */
-export async function assertAccepted(haproxy: Haproxy, path: string, text: string): Promise<void> {
+export async function assertConfigAccepted(
+  haproxy: Haproxy,
+  path: string,
+  text: string,
+): Promise<void> {
   const refused = `${path}.refused`
   const message = await checkConfig(haproxy, `${path}.new`, text, refused)
   if (message === undefined) return

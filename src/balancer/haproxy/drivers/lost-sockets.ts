@@ -4,7 +4,7 @@ import { dirname } from 'node:path'
 import {
   type Clock,
   messageOf,
-  processIds,
+  listProcessIds,
   readProcess,
   shell,
   sleep,
@@ -69,7 +69,7 @@ export async function recreateMasterSocket(masterSocket: string): Promise<number
  */
 async function findMasterPid(masterSocket: string): Promise<number | undefined> {
   const parents = new Map<number, number>()
-  for (const pid of processIds()) {
+  for (const pid of listProcessIds()) {
     // The process may have exited in the meantime.
     const command = await readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '')
     const parent = readProcess(pid)?.parent

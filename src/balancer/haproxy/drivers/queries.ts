@@ -4,7 +4,7 @@ import { NEARLY_FULL } from '../file/client-protection.ts'
 import {
   type LongSessions,
   parseLongSessions,
-  parseServers,
+  parseServerCounters,
   parseStatistics,
   parseClientTable,
   type ServerCounters,
@@ -81,10 +81,12 @@ export function readServerCounters(
   return withSession(sockets, { timeoutMs: QUICK_TIMEOUT_MS, clock }, async session => {
     const pid = parseInfoNumber(await session.command('show info'), 'Pid')
     const previousRows = before?.pid === pid ? before?.rows : undefined
-    const servers = parseServers(await session.command(SHOW_STATISTICS), previousRows).map(row => {
-      const address = endpointsOf(`${row.backend}/${row.server}`)?.[0]
-      return address === undefined ? row : { ...row, address }
-    })
+    const servers = parseServerCounters(await session.command(SHOW_STATISTICS), previousRows).map(
+      row => {
+        const address = endpointsOf(`${row.backend}/${row.server}`)?.[0]
+        return address === undefined ? row : { ...row, address }
+      },
+    )
     return { pid, servers }
   })
 }
@@ -210,7 +212,7 @@ export function createRequestCounter(
   return batchCalls(async (endpoints, also) => {
     const { oldWorkerPids } = await showProcesses(sockets.master, clock)
     const requests = await withSession(sockets, options, session =>
-      countInWorker(line => session.command(line), endpoints, also, endpointsOf, formerServers),
+      countRequestsInWorker(line => session.command(line), endpoints, also, endpointsOf, formerServers),
     )
     for (const [endpoint, { isReachable, servers }] of requests) {
       if (!isReachable) continue // the endpoint was removed, so keep its remembered server names
@@ -221,7 +223,12 @@ export function createRequestCounter(
     }
     for (const pid of oldWorkerPids) {
       const command = (line: string) => askMaster(sockets.master, `@!${pid} ${line}`, options)
-      for (const [endpoint, old] of await countInWorker(command, endpoints, also, endpointsOf)) {
+      for (const [endpoint, old] of await countRequestsInWorker(
+        command,
+        endpoints,
+        also,
+        endpointsOf,
+      )) {
         // New clients never reach an old worker.
         const closed = { ...old, isOpen: false, isReachable: false }
         requests.set(endpoint, sumRemainingRequests(requests.get(endpoint) ?? NO_REQUESTS, closed))
@@ -258,7 +265,7 @@ function batchCalls(count: CountRequests): CountRequests {
  * Counts the requests that are in progress on each endpoint in one worker.
  * @param formerServers undefined for an old worker
  */
-async function countInWorker(
+async function countRequestsInWorker(
   command: (line: string) => Promise<string>,
   endpoints: readonly string[],
   also: Parameters<CountRequests>[1],

@@ -1,4 +1,4 @@
-import { parseAvoided, SHOW_AVOIDED } from '../file/avoid-host.ts'
+import { parseAvoidedServerWeights, SHOW_AVOIDED } from '../file/avoid-host.ts'
 import type { RuntimeSession } from './runtime-socket.ts'
 
 /**
@@ -13,6 +13,6 @@ export async function readRealWeights(
   zeroed: readonly string[],
 ): Promise<Map<string, number>> {
   if (zeroed.length === 0) return new Map()
-  const avoided = parseAvoided(await session.command(SHOW_AVOIDED))
+  const avoided = parseAvoidedServerWeights(await session.command(SHOW_AVOIDED))
   return new Map([...avoided].filter(([server]) => zeroed.includes(server)))
 }

@@ -522,8 +522,8 @@ class PoolQueue {
     const isStopped = this.#shared.stoppedPools.has(this.pool.name)
     if (isStopped || receivedBytes + bodyBytes > RETRYABLE_BYTES_MAX) return this.#respond(held, 503)
     this.waiting.add(held)
-    if (this.waiting.size > this.pool.requestsMax) this.#refuseOne()
-    else if (this.#shared.bytes > WAITING_BYTES_MAX) this.#largestPool().#refuseOne()
+    if (this.waiting.size > this.pool.requestsMax) this.#refuseBusiestClientRequest()
+    else if (this.#shared.bytes > WAITING_BYTES_MAX) this.#largestPool().#refuseBusiestClientRequest()
     if (!this.waiting.has(held)) return
     this.waitedCount++
     request.on('data', (chunk: Buffer) => {
@@ -545,7 +545,7 @@ class PoolQueue {
    * Makes room in the queue by refusing the newest request of the client that has the most waiting
    * requests. This keeps a single client from filling the whole queue.
    */
-  #refuseOne(): void {
+  #refuseBusiestClientRequest(): void {
     const counts = new Map<string, number>()
     let refused: HeldRequest | undefined
     let countMax = 0

@@ -1,7 +1,7 @@
 import { type Clock, groupBy, type Log, sleep, sumOf } from '../../../base/tools/index.ts'
 import { REFUSED_TABLE } from '../config/config.ts'
 import { parseInfoNumber } from '../runtime/commands.ts'
-import { type BackendCounters, parseBackends, SHOW_BACKENDS } from '../runtime/statistics.ts'
+import { type BackendCounters, parseBackendCounters, SHOW_BACKENDS } from '../runtime/statistics.ts'
 import {
   askMaster,
   openRuntimeSession,
@@ -97,7 +97,7 @@ export class RunningTotals {
     )
     this.#warnOfDroppedLogs(info)
     for (const session of this.#heldSessions) await this.#readWorker(session).catch(() => undefined)
-    void this.#readOld(oldPids)
+    void this.#readOldWorkers(oldPids)
     const old = groupBy([...this.#oldWorkerCounters.values()].flat(), ({ backend }) => backend)
     const totals = backends.map(counters => ({
       openInOldWorkers: sumOf(old.get(counters.backend) ?? [], 'open'),
@@ -157,7 +157,7 @@ export class RunningTotals {
    * Reads the counters of old workers. This runs in the background because an old worker may hang, so
    * the results appear in the next sample.
    */
-  async #readOld(pids: readonly number[]): Promise<void> {
+  async #readOldWorkers(pids: readonly number[]): Promise<void> {
     for (const pid of this.#oldWorkerCounters.keys())
       if (!pids.includes(pid)) this.#oldWorkerCounters.delete(pid)
     if (this.#isReadingOld) return
@@ -167,7 +167,7 @@ export class RunningTotals {
     this.#turn++
     for (const pid of [...pids.slice(0, OLD_WORKERS_READ), ...inTurn]) {
       const response = askMaster(this.#sockets.master, `@!${pid} ${SHOW_BACKENDS}`, this.#options)
-      const backends = parseBackends(await response.catch(() => ''))
+      const backends = parseBackendCounters(await response.catch(() => ''))
       this.#oldWorkerCounters.set(pid, backends)
       // Skip workers that were never read while active, because their counts predate this agent.
       if (this.#workers.has(pid)) this.#add(pid, backends)
@@ -177,7 +177,7 @@ export class RunningTotals {
 
   async #readWorker(session: RuntimeSession) {
     const info = await session.command('show info')
-    const backends = parseBackends(await session.command(SHOW_BACKENDS))
+    const backends = parseBackendCounters(await session.command(SHOW_BACKENDS))
     const table = await session.command(`show table ${REFUSED_TABLE}`) // a custom template may lack this table
     this.#add(parseInfoNumber(info, 'Pid'), backends, Number(/conn_cnt=(\d+)/.exec(table)?.[1] ?? 0))
     return { backends, info, connections: parseInfoNumber(info, 'CurrConns') }

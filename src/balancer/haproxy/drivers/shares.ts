@@ -6,7 +6,12 @@ import { createNetworkMatcher } from '../../../base/tools/index.ts'
 import { poolOf } from '../../pool/index.ts'
 import { LIMITED_TABLE, TURNS_TABLE } from '../config/config.ts'
 import { OFFENSES, UNANSWERED_LIMITS } from '../file/request-limits.ts'
-import { parseBackends, parseSessions, type Session, parseTableRows } from '../runtime/statistics.ts'
+import {
+  parseBackendCounters,
+  parseSessions,
+  type Session,
+  parseTableRows,
+} from '../runtime/statistics.ts'
 import { isUploadKey, toNetworkKey, type PoolClient, parseClientKey } from './blocking-clients.ts'
 import type { RuntimeSession } from './runtime-socket.ts'
 
@@ -51,7 +56,8 @@ export async function renewShares(
   proxies: readonly string[],
 ): Promise<boolean> {
   for (const backend of [pool, `${pool}.unsafe`])
-    if (parseBackends(await haproxy.command(`show stat ${backend} 2 -1`))[0]?.queued) return false
+    if (parseBackendCounters(await haproxy.command(`show stat ${backend} 2 -1`))[0]?.queued)
+      return false
   const trickling = shares.some(({ key }) => isUploadKey(key))
     ? await listTricklingUploads(haproxy, pool)
     : []

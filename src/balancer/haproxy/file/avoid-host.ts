@@ -204,8 +204,8 @@ core.register_action('muster_restore', { 'tcp-res' }, function(txn)
   return act.CONTINUE
 end)
 core.register_converters('muster_restore', return_ticket)
-core.register_cli(${luaWords(SHOW_AVOIDED)}, '${SHOW_AVOIDED} : list the real weights of avoided servers', show_avoided)
-core.register_cli(${luaWords(CLEAR_AVOIDED)}, '${CLEAR_AVOIDED} <backend>/<server> : keep its weight at 0', clear_avoided)
+core.register_cli(${toLuaWordTable(SHOW_AVOIDED)}, '${SHOW_AVOIDED} : list the real weights of avoided servers', show_avoided)
+core.register_cli(${toLuaWordTable(CLEAR_AVOIDED)}, '${CLEAR_AVOIDED} <backend>/<server> : keep its weight at 0', clear_avoided)
 core.register_task(function()
   while true do
     core.msleep(${EXPIRY_INTERVAL_MS})
@@ -220,12 +220,12 @@ end)`
  * text, which yields no entries.
  * @returns the real weights, keyed by `backend/server`
  */
-export function parseAvoided(response: string): Map<string, number> {
+export function parseAvoidedServerWeights(response: string): Map<string, number> {
   const lines = [...response.matchAll(/^(\S+) (\S+) (\d+)$/gm)]
   return new Map(lines.map(([, backend, server, weight]) => [`${backend}/${server}`, Number(weight)]))
 }
 
 /** Returns the words of a command as a Lua table. */
-function luaWords(command: string): string {
+function toLuaWordTable(command: string): string {
   return `{ '${command.split(' ').join("', '")}' }`
 }

@@ -4,7 +4,7 @@ import {
   ONLY_QUEUE_CONNECTIONS,
   RETRYABLE_BYTES_MAX,
 } from '../config/config.ts'
-import { attemptExpression, UPLOAD_TIMEOUT_MS } from './lua.ts'
+import { triedServersExpression, UPLOAD_TIMEOUT_MS } from './lua.ts'
 import { BODY_LENGTH } from './client-protection.ts'
 
 /**
@@ -376,7 +376,7 @@ const QUEUE_SERVER = `
  * `option http-server-close` isn't used because it sends `Connection: close`. A server that rejects an
  * upload would then reset the connection, and its response would be lost.
  *
- * `observe` has no effect on a server that uses `track`, so `attemptExpression` marks dead servers as
+ * `observe` has no effect on a server that uses `track`, so `triedServersExpression` marks dead servers as
  * down instead. It is set as the connection's name, because that is the only expression that HAProxy
  * evaluates for every attempt. The expression yields no value, so TLS sends no SNI. HAProxy 3 evaluates
  * `sni` twice per attempt.
@@ -389,13 +389,13 @@ const UNSAFE = `
     http-reuse always
     default-server {{#if settings.reuse_unsafe}}pool-purge-delay 100ms{{else}}pool-max-conn 0{{/if}}
 .if version_before(3.0)
-    default-server sni ${attemptExpression('{{name}}', 1)}
+    default-server sni ${triedServersExpression('{{name}}', 1)}
 {{#unless serverTls}}
 .elif version_atleast(3.2)
-    default-server pool-conn-name ${attemptExpression('{{name}}', 1)}
+    default-server pool-conn-name ${triedServersExpression('{{name}}', 1)}
 {{/unless}}
 .else
-    default-server sni ${attemptExpression('{{name}}', 2)}
+    default-server sni ${triedServersExpression('{{name}}', 2)}
 .endif
 {{#if stickOn}}
     stick on {{stickOn}} table {{name}}

@@ -44,7 +44,7 @@ export const NEARLY_FULL = 0.8
  * stick table, because HAProxy's own counter also includes connections that the operator's rules
  * reject.
  */
-export function limitLines(
+export function connectionLimitLines(
   frontend: FrontendSettings,
   config: BalancerConfig,
   maxconn: number,
@@ -87,7 +87,10 @@ const HOST = String.raw`^([A-Za-z0-9_.-]{0,254}|\[[0-9A-Fa-f:.]{2,45}\])(:[0-9]{
  * Returns the lines that refuse or normalize ambiguous requests, so that routes and the user's rules
  * see the same host and path as the application.
  */
-export function targetLines(frontend: FrontendSettings, { extra, pools }: BalancerConfig): string[] {
+export function ambiguousRequestLines(
+  frontend: FrontendSettings,
+  { extra, pools }: BalancerConfig,
+): string[] {
   const userLines = [...Object.values(extra.frontends), ...Object.values(extra.pools)].flat()
   const hasPathRules =
     frontend.routes.some(({ path }) => path !== null) ||
@@ -140,7 +143,7 @@ const FORBIDDEN_HEADERS = ['proxy', 'x-muster-queue', 'x[-_.]request[-_.]id']
  * proxies, they also set `src` to the client's address, which `option forwardfor` then writes into
  * `X-Forwarded-For`.
  */
-export function forwardedLines(frontend: FrontendSettings, config: BalancerConfig): string[] {
+export function forwardedHeaderLines(frontend: FrontendSettings, config: BalancerConfig): string[] {
   const binds = [...frontend.bind, ...(frontend.tls?.bind ?? [])]
   const acceptsIpv4OverIpv6 = binds.some(bind => /^\[?::\]?:\d/.test(bind) && !bind.includes(' v6only'))
   const hops = countHeaderHops(frontend, config)
@@ -151,12 +154,12 @@ export function forwardedLines(frontend: FrontendSettings, config: BalancerConfi
     // `Connection`. Don't let a client use this to strip the headers that Muster sets.
     'http-request del-header connection if { req.hdr(connection) -i -m beg x-forwarded x-request-id host }',
     ...healthCheckLines(frontend, config),
-    ...(hops === 0 ? DIRECT_LINES : proxiedLines(hops)),
+    ...(hops === 0 ? DIRECT_LINES : trustedProxyLines(hops)),
     'http-request set-header X-Forwarded-Host %[req.fhdr(host)]',
     'http-request add-header X-Request-Id %[var(txn.muster_id)]',
     'http-after-response set-header X-Request-Id %[var(txn.muster_id)] if { var(txn.muster_id) -m found }',
     // Store the host for the access log. It is truncated and URL-encoded because a custom template may
-    // omit `targetLines`, in which case the header can contain anything.
+    // omit `ambiguousRequestLines`, in which case the header can contain anything.
     'http-request set-var(txn.muster_host) req.fhdr(host),host_only,bytes(0,254),url_enc',
   ]
 }
@@ -186,7 +189,7 @@ const DIRECT_LINES = [NEW_ID, DELETE_HEADERS, `${SET_PROTO} %[ssl_fc,iif(https,h
  * client can be inside a trusted network, so the addresses alone don't show which entries the client
  * forged.
  */
-function proxiedLines(hops: number): string[] {
+function trustedProxyLines(hops: number): string[] {
   const lines = [
     // Replace everything up to the last quote. A quote sent by the client would hide the comma before
     // the address that the proxy appended.
@@ -236,7 +239,7 @@ const ADDRESS = String.raw`^([0-9.]+(:|$)|\[)`
  * as HAProxy closes the connection. AWS keeps connections for 60 s, Google for 600 s, and Cloudflare
  * for 900 s. `timeout client` is raised too, because it also closes idle HTTP/1 connections.
  */
-export function idleLines({ trusted_proxies }: BalancerConfig): string[] {
+export function idleTimeoutLines({ trusted_proxies }: BalancerConfig): string[] {
   const [client, idle] = trusted_proxies.length === 0 ? ['60s', '30s'] : ['920s', '920s']
   return [`timeout client ${client}`, `timeout http-keep-alive ${idle}`]
 }

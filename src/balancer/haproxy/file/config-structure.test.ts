@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { parseStructure, withDisabledServers } from './config-structure.ts'
-import { structuralDifferences } from './structural-differences.ts'
+import { listStructuralDifferences } from './structural-differences.ts'
 
 const GOOD = `# a file
 global
@@ -73,7 +73,7 @@ const slipped = fc
   )
 
 function isSame(text: string): boolean {
-  return structuralDifferences(parseStructure(GOOD), parseStructure(text)).length === 0
+  return listStructuralDifferences(parseStructure(GOOD), parseStructure(text)).length === 0
 }
 
 /** Writes `text` to `path`, and returns whether HAProxy accepts it. */
@@ -128,7 +128,7 @@ test('a server line is disabled only if HAProxy would also parse it as a server 
 
 test('the reason for a reload names the setting that changed, with its old and new values', () => {
   const reasons = (before: string, after: string) =>
-    structuralDifferences(
+    listStructuralDifferences(
       parseStructure(`backend web\n${before}`),
       parseStructure(`backend web\n${after}`),
     )
@@ -155,7 +155,7 @@ test('the reason for a reload names the setting that changed, with its old and n
 test('changing a cookie key needs a reload if the key is inside an `.if` block, or is one of two keys', () => {
   const keys = (lines: string) => {
     const file = (key: string) => parseStructure(`backend web\n${lines.replaceAll('KEY', key)}`)
-    return structuralDifferences(file('a'), file('b')).length
+    return listStructuralDifferences(file('a'), file('b')).length
   }
   expect(keys('dynamic-cookie-key KEY')).toBe(0)
   expect(keys('.if 1\ndynamic-cookie-key KEY\n.endif')).toBe(1)

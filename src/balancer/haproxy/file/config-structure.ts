@@ -189,7 +189,7 @@ class Parser {
       }
       draft.conditionalServers.push(server) // also added to `lines` below, because changing it needs a reload
     }
-    draft.lines.push(joinWords(words, quoted) + positionMark(keyword, draft.servers))
+    draft.lines.push(joinWords(words, quoted) + positionComment(keyword, draft.servers))
     if (keyword === '.if') this.#openConditions++
     else if (keyword === '.endif') this.#openConditions = Math.max(0, this.#openConditions - 1)
     else if (keyword === 'default-server') {
@@ -264,7 +264,7 @@ function isNameless([kind, ...words]: readonly string[]): boolean {
  * Returns a suffix that records a line's position, such as ` # below slot1`. Only `default-server` lines
  * and conditions get one, because they affect only the servers below them.
  */
-function positionMark(keyword: string, servers: readonly ServerLine[]): string {
+function positionComment(keyword: string, servers: readonly ServerLine[]): string {
   const above = servers.at(-1)
   const isPositionRelevant = keyword === 'default-server' || keyword.startsWith('.')
   return isPositionRelevant && above !== undefined ? ` # below ${above.name}` : ''
@@ -342,7 +342,7 @@ function bindsInAllBranches(branches: string): boolean {
  * Returns the addresses that HAProxy listens on. `transparent` addresses are omitted, because HAProxy
  * can listen on them before they are assigned to this host.
  */
-export function bindAddresses(structure: Structure): string[] {
+export function listBindAddresses(structure: Structure): string[] {
   const lines = structure.flatMap(section => section.lines.filter(line => line.startsWith('bind ')))
   const words = lines.map(line => line.split(' ')).filter(line => !line.includes('transparent'))
   return words.flatMap(([, addresses = '']) => addresses.split(','))
@@ -409,7 +409,7 @@ function parseServer({ words, quoted }: SplitLine, { title, inherited }: Draft):
     const [word = '', value = ''] = words.slice(i, i + 2)
     if (word === 'track') track = value // both words are also kept in `rest`
     if (word === 'disabled') continue
-    if ((word === 'weight' || word === 'maxconn') && isValidAmount(word, value)) {
+    if ((word === 'weight' || word === 'maxconn') && isValidWeightOrMaxconn(word, value)) {
       amounts[word] = Number(value)
       i++ // skips the value
     } else rest.push(word)
@@ -430,7 +430,7 @@ function parseServer({ words, quoted }: SplitLine, { title, inherited }: Draft):
 }
 
 /** Returns true if HAProxy's runtime socket accepts the value as a weight or `maxconn`. */
-function isValidAmount(kind: 'weight' | 'maxconn', value: string): boolean {
+function isValidWeightOrMaxconn(kind: 'weight' | 'maxconn', value: string): boolean {
   return /^\d{1,9}$/.test(value) && (kind === 'maxconn' || Number(value) <= 256)
 }
 

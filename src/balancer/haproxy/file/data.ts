@@ -24,12 +24,18 @@ import { hasAccessRestrictions } from '../config/protections.ts'
 import type { FrontendSettings, PoolSettings } from '../config/schema.ts'
 import { ACCESS_LOG_FORMAT } from './access-log.ts'
 import { AFFINITY_TABLE_LINES, affinityLines } from './affinity.ts'
-import { luaLines, markVariable, watchLines } from './lua.ts'
-import { challengeTests, buildMapRoute, redirectTests, splitRoutes } from './domain-maps.ts'
+import { luaLines, poolMarkVariable, retryLimitLines } from './lua.ts'
+import { challengeAclTests, buildMapRoute, redirectAclTests, splitRoutes } from './domain-maps.ts'
 import { peersLines } from './peers.ts'
-import { protectionLines, rateTableLines, spellingTests } from './protections.ts'
-import { capacityLines, TURN_TABLE_LINES, turnLines } from './request-limits.ts'
-import { forwardedLines, idleLines, limitLines, TABLE_LINES, targetLines } from './client-protection.ts'
+import { protectionLines, rateTableLines, pathVariantAclTests } from './protections.ts'
+import { capacityLines, TURN_TABLE_LINES, clientThrottleLines } from './request-limits.ts'
+import {
+  forwardedHeaderLines,
+  idleTimeoutLines,
+  connectionLimitLines,
+  TABLE_LINES,
+  ambiguousRequestLines,
+} from './client-protection.ts'
 
 /**
  * A numbered `server` line. `occupant` is the `ip:port` of the server that is assigned to it, or
@@ -91,7 +97,7 @@ export function buildTemplateData(
       roomLines: capacityLines(name, config, maxconn),
       slots: slotsData(slots.get(name) ?? [], inPool, config, pool),
       get servers() {
-        return namedServers(sortServers(inPool.filter(isNotStatic)), staticServers)
+        return assignServerNamesAndIds(sortServers(inPool.filter(isNotStatic)), staticServers)
       },
     }))
   })
@@ -128,7 +134,7 @@ export function buildTemplateData(
        * chroot.
        */
       chroot: config.workerUser === undefined ? null : chrootPath(config),
-      workerLines: workerLines(config),
+      workerLines: workerPrivilegeLines(config),
       /** Lines for the `global` section that load the Lua actions used by `watchLines`. */
       luaLines: luaLines(config),
       /** The sections that define the stick tables used by `limitLines` and by the pools' rules. */
@@ -142,7 +148,7 @@ export function buildTemplateData(
        * Lines for the `defaults` section that set the client timeouts, which are longer if
        * `trusted_proxies` is set.
        */
-      idleLines: idleLines(config),
+      idleLines: idleTimeoutLines(config),
       /** The section in which requests wait while the agent restarts. */
       tarpitLines: tarpitLines(config, maxconn),
       /** The section through which a deploy sends test requests directly to a server. */
@@ -207,11 +213,11 @@ function frontendData(
      * Lines that keep a single IP address from using up all connections. They require
      * `settings.tableLines`.
      */
-    limitLines: limitLines(frontend, config, maxconn),
+    limitLines: connectionLimitLines(frontend, config, maxconn),
     /** Lines that reject or normalize a host or path that other rules could misinterpret. */
-    targetLines: targetLines(frontend, config),
+    targetLines: ambiguousRequestLines(frontend, config),
     /** Lines that replace the `X-Forwarded-*` headers sent by clients. */
-    forwardedLines: forwardedLines(frontend, config),
+    forwardedLines: forwardedHeaderLines(frontend, config),
     routes: routesData(frontend, config),
     tls: frontend.tls !== null || binds.some(bind => / ssl( |$)/.test(bind)),
     redirectToHttps: frontend.redirect_to_https,
@@ -219,7 +225,7 @@ function frontendData(
      * ACL tests that match the pools' domains, which are redirected to HTTPS even without
      * `redirectToHttps`.
      */
-    httpsDomains: redirectTests(frontend, config),
+    httpsDomains: redirectAclTests(frontend, config),
     /** The port suffix for redirects to HTTPS, such as `:8443`. Empty for port 443. */
     httpsPort: formatHttpsPortSuffix(frontend),
     /** The client timeout. In TCP mode, it is the same as the pool's server timeout. */
@@ -238,7 +244,7 @@ function frontendData(
  */
 function challengeLines(config: BalancerConfig): string[] {
   const { acme } = config
-  const tests = challengeTests(config)
+  const tests = challengeAclTests(config)
   if (acme === undefined || tests.length === 0) return []
   const response = `%[path,field(-1,/)].%[str(thumbprint),map(${acme.accountMap})]`
   return [
@@ -295,7 +301,10 @@ function routeData(
     ),
     /** The tests that make up the route's `ID.path` ACL. */
     pathTests: path
-      ? [...pathTests(path), ...(hasAccessRestrictions(config.pools[pool]) ? spellingTests(path) : [])]
+      ? [
+          ...pathAclTests(path),
+          ...(hasAccessRestrictions(config.pools[pool]) ? pathVariantAclTests(path) : []),
+        ]
       : [],
     /** The names of the ACLs that a request must all match to take this route. */
     condition: acls.join(' '),
@@ -308,7 +317,7 @@ function routeData(
  * also match `/%61pi` and `//api`, as they do in Traefik. Otherwise, a client could use such a spelling
  * to bypass a route that protects the path.
  */
-function pathTests(path: string): string[] {
+function pathAclTests(path: string): string[] {
   if (!/[*$]$/.test(path)) return [`path -m str ${path}`, `path -m beg ${path}/`]
   const test = `-m ${path.endsWith('*') ? 'beg' : 'str'} ${path.slice(0, -1)}`
   return [`path ${test}`, `path,url_dec,regsub(/+,/,g) ${test}`]
@@ -383,7 +392,7 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
      * The name of the HAProxy variable that holds the time until which the queue serves the newest
      * request first.
      */
-    lifoVariable: markVariable('lifo', name),
+    lifoVariable: poolMarkVariable('lifo', name),
     checkPath: check.http,
     checkHost: check.host,
     checkExpect: check.expect,
@@ -409,7 +418,7 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
      * Adds `stickOn` and `stickType`, which configure the stick table for sticky sessions by header or
      * IP address.
      */
-    ...stickTable(sticky),
+    ...chooseStickTableKey(sticky),
     /**
      * Lines that send a page's requests to the server that served the page, during a deploy. They
      * require `slots` and `settings.tableLines`.
@@ -424,7 +433,7 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
      * Lines that keep a single client from occupying all of the application's workers. They require
      * `settings.tableLines` and `settings.luaLines`.
      */
-    turnLines: turnLines(name, pool),
+    turnLines: clientThrottleLines(name, pool),
     retries: computeRetries(pool),
     /**
      * The `retry-on` values for methods that may be retried. `retryOnUnsafe` has the values for all
@@ -436,8 +445,8 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
      * Lines that limit how often a request is sent, for methods that may be retried. `watchLinesUnsafe`
      * has the lines for all other methods.
      */
-    watchLines: watchLines(name, attempts),
-    watchLinesUnsafe: watchLines(name, unsafeAttempts),
+    watchLines: retryLimitLines(name, attempts),
+    watchLinesUnsafe: retryLimitLines(name, unsafeAttempts),
     /** True if the `watchLinesUnsafe` rules also watch a request's first attempt. */
     isUnsafeWatched: unsafeAttempts === 0,
     h2: pool.protocol === 'h2',
@@ -486,7 +495,7 @@ function extraLines(lines: readonly string[] = [], setting: string): string[] {
  * Returns the `chroot`, `user` and `group` lines for HAProxy's workers, except for any that the user
  * already set in `balancer.extra`.
  */
-function workerLines(config: BalancerConfig): string[] {
+function workerPrivilegeLines(config: BalancerConfig): string[] {
   if (config.workerUser === undefined) return []
   const isSetByUser = (keywords: RegExp) => config.extra.global.some(line => keywords.test(line))
   const lines = [
@@ -497,7 +506,7 @@ function workerLines(config: BalancerConfig): string[] {
   return lines.filter(line => line !== '')
 }
 
-function stickTable(sticky: PoolSettings['sticky']) {
+function chooseStickTableKey(sticky: PoolSettings['sticky']) {
   if (sticky?.header !== undefined)
     return { stickOn: `req.hdr(${sticky.header})`, stickType: 'string len 64' }
   return sticky?.source === true
@@ -552,7 +561,10 @@ function reserveUniqueName(
   return name
 }
 
-function namedServers(servers: readonly TemplateServer[], staticServers?: StaticServers): ServerData[] {
+function assignServerNamesAndIds(
+  servers: readonly TemplateServer[],
+  staticServers?: StaticServers,
+): ServerData[] {
   const taken = new Set(['muster_queue']) // reserved for the request queue in the built-in templates
   const ids = new Set(staticServers?.ids)
   return servers.map(server => {
@@ -599,7 +611,7 @@ const HASHED_IDS = 2 ** 20
  */
 function firstSlotId({ node }: BalancerConfig, { sticky }: PoolSettings): number {
   const first = 100 // ID 99 belongs to the request queue's server
-  if (stickTable(sticky).stickOn === null) return first
+  if (chooseStickTableKey(sticky).stickOn === null) return first
   return first + HASHED_IDS + (fnv1a(node.name) % 20_000) * SLOT_IDS
 }
 

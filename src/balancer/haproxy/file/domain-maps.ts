@@ -79,20 +79,20 @@ export function buildMapRoute(config: BalancerConfig) {
 }
 
 /** Returns the ACL tests that match the domains whose ACME challenges HAProxy responds to. */
-export function challengeTests(config: BalancerConfig): string[] {
+export function challengeAclTests(config: BalancerConfig): string[] {
   const hosts = listAcmeDomains(config)
   if (hosts.length === 0) return []
   const inMap = `${HOST},map(${mapPath(config, 'https.map')}) -m found`
-  return [inMap, ...hosts.filter(isWildcard).map(buildHostTest)]
+  return [inMap, ...hosts.filter(isWildcard).map(buildHostAclTest)]
 }
 
 /** Returns the ACL tests for the domains that a frontend redirects to HTTPS. */
-export function redirectTests(frontend: FrontendSettings, config: BalancerConfig): string[] {
+export function redirectAclTests(frontend: FrontendSettings, config: BalancerConfig): string[] {
   const hosts = new Set(frontend.tls?.hosts)
   const domains = listHttpsDomains(config.pools).filter(host => hosts.has(host))
-  if (domains.length === 0 || !isDomainsFrontend(frontend, config)) return domains.map(buildHostTest)
+  if (domains.length === 0 || !isDomainsFrontend(frontend, config)) return domains.map(buildHostAclTest)
   const inMap = `${HOST},map(${mapPath(config, 'https.map')}) -m str redirect`
-  return [inMap, ...domains.filter(isWildcard).map(buildHostTest)]
+  return [inMap, ...domains.filter(isWildcard).map(buildHostAclTest)]
 }
 
 /**
@@ -127,7 +127,7 @@ function isDomainsFrontend(frontend: FrontendSettings, { frontends }: BalancerCo
   return findDomainsFrontend(frontends)?.[1] === frontend
 }
 
-function buildHostTest(host: string): string {
+function buildHostAclTest(host: string): string {
   return `${HOST} -i -m ${isWildcard(host) ? `end ${host.slice(1)}` : `str ${host}`}`
 }
 

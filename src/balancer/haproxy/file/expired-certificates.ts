@@ -42,7 +42,7 @@ export function findReplacement(
   if (file?.kind !== 'certificate' || !hasExpired(file, nowMs)) return undefined
   return [...candidates.values()].find(
     (other): other is Certificate =>
-      other.kind === 'certificate' && isValid(other, nowMs) && shareDomain(file, other),
+      other.kind === 'certificate' && isValid(other, nowMs) && haveCommonDomain(file, other),
   )
 }
 
@@ -59,10 +59,15 @@ function isValid(certificate: Certificate, nowMs: number): boolean {
   return (certificate.validity?.startsAtMs ?? Infinity) <= nowMs && !hasExpired(certificate, nowMs)
 }
 
-function shareDomain({ domains = [] }: Certificate, { domains: others = [] }: Certificate): boolean {
-  return domains.some(domain => others.some(other => covers(domain, other) || covers(other, domain)))
+function haveCommonDomain(
+  { domains = [] }: Certificate,
+  { domains: others = [] }: Certificate,
+): boolean {
+  return domains.some(domain =>
+    others.some(other => coversDomain(domain, other) || coversDomain(other, domain)),
+  )
 }
 
-function covers(pattern: string, domain: string): boolean {
+function coversDomain(pattern: string, domain: string): boolean {
   return pattern === domain || pattern === domain.replace(/^[^.]+/, '*')
 }

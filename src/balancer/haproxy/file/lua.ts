@@ -26,7 +26,7 @@ const IS_FULLY_BUFFERED = '{ var(txn.muster_whole) -m found }'
  * this, because it also counts failed connections. These lines use `tcp-response` rules instead, which
  * only run for attempts that reached a server.
  */
-export function watchLines(pool: string, retriesMax: number): string[] {
+export function retryLimitLines(pool: string, retriesMax: number): string[] {
   const forEachAttempt = [
     'tcp-response inspect-delay 24d', // effectively unlimited, because `timeout server` ends the wait
     'tcp-response content accept if { srv_name muster_queue }',
@@ -74,7 +74,7 @@ const FAILURES_MAX = 3
  * request runs no Lua. The expression never yields a value.
  * @param evaluations how many times HAProxy evaluates the expression per attempt
  */
-export function attemptExpression(pool: string, evaluations: number): string {
+export function triedServersExpression(pool: string, evaluations: number): string {
   return [
     'srv_name,concat(/,txn.muster_tried),set-var(txn.muster_tried)',
     `field(${FAILURES_MAX + 2},/)`,
@@ -91,7 +91,7 @@ export function attemptExpression(pool: string, evaluations: number): string {
 export type PoolMark = 'starting' | 'lifo'
 
 /** Returns the name of HAProxy's variable that holds the expiry time of a pool's `PoolMark`. */
-export function markVariable(mark: PoolMark, pool: string): string {
+export function poolMarkVariable(mark: PoolMark, pool: string): string {
   return `proc.muster_${mark}.${pool.replaceAll(/\W/g, '_')}`
 }
 
@@ -99,8 +99,8 @@ export function markVariable(mark: PoolMark, pool: string): string {
  * Returns the command that sets a `PoolMark`. The mark expires after 5 s, so it does not outlive a
  * killed agent.
  */
-export function markCommand(mark: PoolMark, pool: string): string {
-  return `set var ${markVariable(mark, pool)} date(5)`
+export function poolMarkCommand(mark: PoolMark, pool: string): string {
+  return `set var ${poolMarkVariable(mark, pool)} date(5)`
 }
 
 /**

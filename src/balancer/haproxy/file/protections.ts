@@ -42,10 +42,10 @@ export function protectionLines(name: string, pool: PoolSettings, config: Balanc
     ...redirectLines(pool, config),
     ...(hasAccessRestrictions(pool) ? ambiguousPathLines(name, config) : []),
     ...allowListLines(pool),
-    ...rateLines(name, pool),
+    ...rateLimitLines(name, pool),
     ...passwordLines(name, pool, config),
     ...maintenanceLines(name, pool, config),
-    ...bodyLines(pool),
+    ...bodySizeLimitLines(pool),
     ...(pool.compress ? COMPRESSION : []),
   ]
 }
@@ -55,8 +55,8 @@ export function protectionLines(name: string, pool: PoolSettings, config: Balanc
  * `/ADMIN`, `/admin;x`, `/admin.json`, `/index.php/admin` and `//x/admin`. Without them, such a request
  * would go to the pool for the remaining paths, which may serve the same pages without protection.
  */
-export function spellingTests(path: string): string[] {
-  return [FRONT_SCRIPT, AUTHORITY].map(start => spellingTest(start, path))
+export function pathVariantAclTests(path: string): string[] {
+  return [FRONT_SCRIPT, AUTHORITY].map(start => pathVariantAclTest(start, path))
 }
 
 /** Returns the sections with the stick tables of `rate_limit`. */
@@ -124,7 +124,7 @@ const AUTHORITY = String.raw`[/\\]{2,}[^/\\]+`
  */
 const PAGE_EXTENSION = '([.](html?|php|json|xml|csv))?'
 
-function spellingTest(start: string, path: string): string {
+function pathVariantAclTest(start: string, path: string): string {
   const segments = path
     .replace(/[*$]$/, '')
     .replace(/[.+]/g, '[$&]')
@@ -142,10 +142,12 @@ function spellingTest(start: string, path: string): string {
 function ambiguousPathLines(name: string, { frontends }: BalancerConfig): string[] {
   const routes = Object.values(frontends).flatMap(frontend => frontend.routes)
   const paths = new Set(routes.flatMap(({ pool, path }) => (pool === name && path ? path : [])))
-  return [...paths].map(path => `${deny(400, 'Bad Request')} if { ${spellingTest(AUTHORITY, path)} }`)
+  return [...paths].map(
+    path => `${denyLine(400, 'Bad Request')} if { ${pathVariantAclTest(AUTHORITY, path)} }`,
+  )
 }
 
-function deny(status: number, text: string, headers = ''): string {
+function denyLine(status: number, text: string, headers = ''): string {
   return `http-request deny status ${status} content-type text/plain string "${text}\\n" hdr Cache-Control no-store${headers}`
 }
 
@@ -185,7 +187,7 @@ function allowListLines({ ip_allow_list: networks }: PoolSettings): string[] {
   if (networks === null) return []
   return [
     ...networks.map(network => `acl muster.allowed src ${network}`),
-    `${deny(403, 'Your address is not allowed.')} unless muster.allowed`,
+    `${denyLine(403, 'Your address is not allowed.')} unless muster.allowed`,
   ]
 }
 
@@ -197,10 +199,14 @@ function allowListLines({ ip_allow_list: networks }: PoolSettings): string[] {
  * taken. `src_inc_gpc0` doesn't need a counter, but it can only count by `src`, so `src` is temporarily
  * set to the client's /64 network.
  */
-function rateLines(name: string, { rate_limit: limit }: PoolSettings): string[] {
+function rateLimitLines(name: string, { rate_limit: limit }: PoolSettings): string[] {
   if (limit === null) return []
   const table = `${RATE_TABLE}${name}`
-  const refusal = deny(429, 'Too many requests.', ` hdr Retry-After ${Math.ceil(limit.period / 1_000)}`)
+  const refusal = denyLine(
+    429,
+    'Too many requests.',
+    ` hdr Retry-After ${Math.ceil(limit.period / 1_000)}`,
+  )
   return [
     `${refusal} if { src,ipmask(32,64),table_gpc0_rate(${table}) ge ${limit.average} }`,
     'http-request set-var(txn.muster_visitor) src',
@@ -227,7 +233,7 @@ function passwordLines(name: string, { basic_auth: users }: PoolSettings, config
     `http-request redirect prefix ${httpsOrigin('%[req.hdr(host),host_only]', config)} code 308 unless muster.https`,
     `http-request set-var(txn.muster_login) req.fhdr(authorization,1),regsub(^basic.,,i),concat(@${name}),sha2(256),hex,lower`,
     ...hashes.map(hash => `acl muster.password var(txn.muster_login) -m str ${hash}`),
-    `${deny(401, 'A password is needed.', challenge)} unless muster.password`,
+    `${denyLine(401, 'A password is needed.', challenge)} unless muster.password`,
     'http-request del-header authorization',
   ]
 }
@@ -264,9 +270,9 @@ function maintenanceLines(name: string, { error_page }: PoolSettings, config: Ba
  * body, even a GET. Only `has_eom` shows that the body is complete. Free space in the buffer doesn't,
  * because rules may have deleted large headers.
  */
-function bodyLines({ max_request_body: bytesMax }: PoolSettings): string[] {
+function bodySizeLimitLines({ max_request_body: bytesMax }: PoolSettings): string[] {
   if (bytesMax === null) return []
-  const tooLarge = deny(413, `The request body must not exceed ${bytesMax} bytes.`)
+  const tooLarge = denyLine(413, `The request body must not exceed ${bytesMax} bytes.`)
   const isUnsized = 'muster.streamed !{ req.hdr(content-length) -m found }'
   return [
     `${tooLarge} if { ${BODY_LENGTH} gt ${bytesMax} }`,
@@ -274,6 +280,6 @@ function bodyLines({ max_request_body: bytesMax }: PoolSettings): string[] {
     'acl muster.streamed fc_http_major ge 2',
     `http-request wait-for-body time 60s if ${isUnsized}`,
     `${tooLarge} if ${isUnsized} { req.body_len gt ${bytesMax} }`,
-    `${deny(411, 'A large request needs Content-Length.')} if ${isUnsized} !{ internal.htx.has_eom }`,
+    `${denyLine(411, 'A large request needs Content-Length.')} if ${isUnsized} !{ internal.htx.has_eom }`,
   ]
 }

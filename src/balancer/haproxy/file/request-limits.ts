@@ -121,7 +121,10 @@ export function capacityLines(pool: string, config: BalancerConfig, maxconn: num
  * must come after `wait-for-body`. HTTP/2 pools get no such lines, because an HTTP/2 server doesn't
  * need a worker for each stream.
  */
-export function turnLines(pool: string, { protocol, timeouts, client_limits }: PoolSettings): string[] {
+export function clientThrottleLines(
+  pool: string,
+  { protocol, timeouts, client_limits }: PoolSettings,
+): string[] {
   if (protocol === 'h2' || !client_limits) return []
   const key = 'var(txn.muster_key)'
   // A request counts as an upload if its body is still incomplete. The amount of buffered data wouldn't

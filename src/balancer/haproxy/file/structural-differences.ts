@@ -5,7 +5,7 @@ import type { Section, ServerLine, Structure } from './config-structure.ts'
  * Describes the differences between two configurations that need a reload. An empty result means that
  * runtime commands can make the whole change.
  */
-export function structuralDifferences(running: Structure, wanted: Structure): string[] {
+export function listStructuralDifferences(running: Structure, wanted: Structure): string[] {
   if (running === wanted) return []
   const before = new Map(running.map(section => [section.title, section]))
   const after = new Map(wanted.map(section => [section.title, section]))
@@ -19,16 +19,16 @@ export function structuralDifferences(running: Structure, wanted: Structure): st
     const old = before.get(title)
     if (old === undefined) reasons.push(`${title}: new`)
     else if (old !== now)
-      reasons.push(...lineDifferences(title, old, now), ...serverDifferences(title, old, now))
+      reasons.push(...listLineDifferences(title, old, now), ...listServerDifferences(title, old, now))
   }
   return reasons
 }
 
-function lineDifferences(title: string, old: Section, now: Section): string[] {
+function listLineDifferences(title: string, old: Section, now: Section): string[] {
   // A runtime command can change the dynamic cookie key, but can't add or remove it.
   const haveKeys = old.cookieKey !== undefined && now.cookieKey !== undefined
-  const before = haveKeys ? withoutKeyValue(old) : old.lines
-  const after = haveKeys ? withoutKeyValue(now) : now.lines
+  const before = haveKeys ? withoutCookieKeyValue(old) : old.lines
+  const after = haveKeys ? withoutCookieKeyValue(now) : now.lines
   if (before.join('\n') === after.join('\n')) return []
   const names = describeChangedLines(
     before.filter(line => !after.includes(line)),
@@ -37,11 +37,11 @@ function lineDifferences(title: string, old: Section, now: Section): string[] {
   return [`${title}: ${names.slice(0, 5).join(', ') || 'order of lines'} changed`]
 }
 
-function withoutKeyValue({ lines, cookieKey }: Section): string[] {
+function withoutCookieKeyValue({ lines, cookieKey }: Section): string[] {
   return lines.map(line => (line === `dynamic-cookie-key ${cookieKey}` ? 'dynamic-cookie-key' : line))
 }
 
-function serverDifferences(title: string, old: Section, now: Section): string[] {
+function listServerDifferences(title: string, old: Section, now: Section): string[] {
   const isSame = (line: ServerLine, i: number) =>
     old.servers[i]?.name === line.name && !needsReload(old.servers[i], line)
   if (old.servers.length === now.servers.length && now.servers.every(isSame)) return []

@@ -44,7 +44,7 @@ test('a member can announce a pool that is named after an Object method, such as
     await compileTemplate(BUILT_IN_TEMPLATES.slots, 'slots', config),
     4_096,
   )
-  const [own, strange] = ['web', 'constructor'].map(pool => layout.probesMembersWithoutMuster(pool))
+  const [own, strange] = ['web', 'constructor'].map(pool => layout.shouldProbePlainSerfMembers(pool))
   expect(strange).toBe(own)
 })
 

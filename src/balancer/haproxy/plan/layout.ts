@@ -85,7 +85,7 @@ export class Layout {
    * Returns true if this agent should probe the pool's new servers itself when their member runs plain
    * Serf instead of Muster.
    */
-  probesMembersWithoutMuster(pool: string): boolean {
+  shouldProbePlainSerfMembers(pool: string): boolean {
     // Without slots, a server is added by a reload, after which HAProxy treats it as up before checking
     // it.
     const haproxyChecksBeforeTraffic = this.usesSlots
@@ -159,7 +159,7 @@ export class Layout {
    * @throws TemplateError
    */
   renderFile(servers: readonly Readonly<Server>[]): RenderedFile {
-    const inFile = withoutEnteringServers(this.filterByConfiguredPools(servers))
+    const inFile = withoutServersAwaitingProbe(this.filterByConfiguredPools(servers))
     const slots = new Map<string, readonly Readonly<Slot>[]>()
     if (this.usesSlots) for (const [pool, map] of this.#slots) slots.set(pool, map.slots)
     const checkCount = this.usesSlots
@@ -193,7 +193,7 @@ export class Layout {
    */
   createServerFinder(servers: readonly Readonly<Server>[]): ServerFinder {
     if (!this.usesSlots)
-      return createFinderByLine(withoutEnteringServers(servers), this.staticServers())
+      return createFinderByLine(withoutServersAwaitingProbe(servers), this.staticServers())
     const bySlot = new Map(
       servers.map(server => [this.#slots.get(server.wanted.pool)?.slotOf(server.endpoint), server]),
     )
@@ -250,7 +250,9 @@ export function computeMaxconn(descriptors: number, checks: number, wanted = DEF
  * Returns the servers that belong in HAProxy's configuration file, which excludes those that haven't
  * passed a probe yet.
  */
-function withoutEnteringServers(servers: readonly Readonly<Server>[]): readonly Readonly<Server>[] {
+function withoutServersAwaitingProbe(
+  servers: readonly Readonly<Server>[],
+): readonly Readonly<Server>[] {
   return servers.filter(({ decision }) => decision.targetState !== 'entering')
 }
 

@@ -14,7 +14,7 @@ test('a server in two pools can be up in one and down in the other, if the pools
   })
   const balancer = await start()
   const checks: string[] = []
-  balancer.onCheck(({ pool, before, after }) => checks.push(`${pool}: ${before} → ${after}`))
+  balancer.onHealthChange(({ pool, before, after }) => checks.push(`${pool}: ${before} → ${after}`))
   const a = await web('127.0.21.2')
   let isApiWell = true
   a.http.removeAllListeners('request')

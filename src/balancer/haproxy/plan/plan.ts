@@ -7,7 +7,7 @@ import {
   serverLines,
   type Structure,
 } from '../file/config-structure.ts'
-import { structuralDifferences } from '../file/structural-differences.ts'
+import { listStructuralDifferences } from '../file/structural-differences.ts'
 import type { AdminState, ObservedServer } from '../../pool/index.ts'
 import type { RuntimeCommand } from '../runtime/commands.ts'
 
@@ -97,7 +97,7 @@ export function plan(running: Running, wanted: Wanted, reloadReasons: readonly s
   const attached = planAttachmentChanges(attachments, wanted.attachments ?? new Map(), takesPayload)
   const reasons = [
     ...reloadReasons,
-    ...structuralDifferences(running.loaded, wanted.config),
+    ...listStructuralDifferences(running.loaded, wanted.config),
     ...describeChangedLines(running.loaded, wanted),
     ...attached.reasons,
   ]

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import {
   countRemainingRequests,
   NO_REQUESTS,
-  parseAges,
+  parseSessionAges,
   sumRemainingRequests,
 } from './remaining-requests.ts'
 
@@ -54,7 +54,7 @@ test('a server that never received a request has no last request time', () => {
 
 test("the ages of sessions are read in all of HAProxy's units", () => {
   const line = (age: string) => `0x1: proto=tcpv4 fe=f be=b srv=s ts=00 age=${age} calls=1`
-  const ageOf = (age: string) => parseAges(line(age)).get('b/s')?.[0]
+  const ageOf = (age: string) => parseSessionAges(line(age)).get('b/s')?.[0]
   expect(['0s', '59s', '1m3s', '5h1m', '2d4h'].map(ageOf)).toEqual([
     0, 59_000, 63_000, 18_060_000, 187_200_000,
   ])

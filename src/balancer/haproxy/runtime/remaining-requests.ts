@@ -78,7 +78,7 @@ export function countRemainingRequests(
   )
   const byEndpoint = groupBy(servers, ({ endpoint }) => endpoint)
   const statistics = parseStatisticsByServer(texts.stat)
-  const ages = parseAges(texts.sess ?? '')
+  const ages = parseSessionAges(texts.sess ?? '')
   const requestsOn = (server: string, state?: ObservedServer): RemainingRequests => {
     const sessions = countOpenSessions(statistics.get(server))
     return {
@@ -189,7 +189,7 @@ export function isTransfer(details: string, ageMs: number): boolean {
  * Parses the response to `show sess`.
  * @returns The ages of the sessions in milliseconds, keyed by `backend/server`.
  */
-export function parseAges(text: string): Map<string, number[]> {
+export function parseSessionAges(text: string): Map<string, number[]> {
   const ages = new Map<string, number[]>()
   for (const line of text.split('\n')) {
     const [, backend, server, age = ''] =

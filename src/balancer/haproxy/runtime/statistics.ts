@@ -100,7 +100,7 @@ export type BackendCounters = Readonly<ReturnType<typeof toBackendCounters>>
 export const SHOW_BACKENDS = 'show stat -1 2 -1'
 
 /** Parses the backend counters from the response to `SHOW_BACKENDS`. */
-export function parseBackends(csv: string): BackendCounters[] {
+export function parseBackendCounters(csv: string): BackendCounters[] {
   return mapStatRows(csv, toBackendCounters)
 }
 
@@ -173,7 +173,7 @@ const IDLE_MAINTENANCE_ROW = /^([^,\n]+),([^,]+),0,\d*,0,\d*,\d*,(\d+),(?:\d*,){
  *   maintenance since then are omitted from the result. Most rows are such free slots, and parsing them
  *   took a third of the time on a load balancer with 30 pools.
  */
-export function parseServers(
+export function parseServerCounters(
   csv: string,
   before?: ReadonlyMap<string, ServerCounters>,
 ): ServerCounters[] {

@@ -34,7 +34,7 @@ export class LineFiles {
     return this.#jobs.run(async () => {
       const size = (this.#size ??= await this.#measure())
       if (size.lines >= this.#limits.linesMax || size.bytes >= this.#limits.bytesMax) {
-        await rename(this.#paths.new, this.#paths.old).catch(ignoreAbsence)
+        await rename(this.#paths.new, this.#paths.old).catch(ignoreMissingFile)
         Object.assign(size, { lines: 0, bytes: 0 })
       }
       if (size.lines === 0) await makeDirectory(dirname(this.#paths.new), 0o700)
@@ -71,12 +71,12 @@ async function readLines(path: string, onLine: (line: string) => void): Promise<
   try {
     for await (const line of createInterface({ input })) if (line !== '') onLine(line)
   } catch (failure) {
-    ignoreAbsence(failure)
+    ignoreMissingFile(failure)
   } finally {
     input.destroy()
   }
 }
 
-function ignoreAbsence(failure: unknown): void {
+function ignoreMissingFile(failure: unknown): void {
   if (!hasCode(failure, 'ENOENT')) throw failure
 }

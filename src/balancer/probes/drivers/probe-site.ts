@@ -58,7 +58,7 @@ class NoResponseError extends Error {
 
 /**
  * Requests a URL from each IP address that its domain resolves to, bypassing caches. Pass the result to
- * `judgeProbes`. Never rejects.
+ * `verifyProbesAgainstLogs`. Never rejects.
  */
 export async function probeSite(url: string, options: ProbeOptions = {}): Promise<Probe[]> {
   let ips: string[]

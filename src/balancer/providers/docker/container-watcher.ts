@@ -349,7 +349,10 @@ export class ContainerWatcher {
           timeoutMs: LIST_MS_MAX,
         },
       )
-      const found = [...(await this.#readLabeledContainers(listed)), ...(await this.#readSwarm(signal))]
+      const found = [
+        ...(await this.#readLabeledContainers(listed)),
+        ...(await this.#readSwarmServices(signal)),
+      ]
       const checks = await this.#readFailedChecks(found)
       for (const id of this.#dying)
         if (!listed.some(({ Id, State }) => Id === id && State === 'running')) this.#dying.delete(id)
@@ -463,7 +466,7 @@ export class ContainerWatcher {
   }
 
   /** Finds the Swarm services that have labels. Docker only lists services on a Swarm manager. */
-  async #readSwarm(signal: AbortSignal): Promise<FoundContainer[]> {
+  async #readSwarmServices(signal: AbortSignal): Promise<FoundContainer[]> {
     const services = await this.#docker
       .requestJson('GET', '/services', ListedService.array(), { signal, timeoutMs: RETRY_MS })
       .catch(() => [])

@@ -14,7 +14,7 @@ import {
   type LabeledContainer,
   type LabeledServer,
   NOTES_MAX,
-  printable,
+  sanitizeLabelText,
   formatLabelProblems,
   parseContainerLabels,
   type ParsedLabels,
@@ -200,23 +200,23 @@ export function buildFoundContainer(
 export function findUnreadyReason(
   container: FoundContainer,
   pool: string,
-  run: ContainerReadiness | undefined,
+  readiness: ContainerReadiness | undefined,
 ): ContainerReason | undefined {
   const { notRunningReason, health, servers } = container
   if (notRunningReason !== undefined) return notRunningReason
   const server = servers.find(candidate => candidate.pool === pool)
   if (server === undefined) return { code: 'container-no-address' }
-  if (health === 'unhealthy') return buildHealthCheckReason('container-unhealthy', run, pool)
+  if (health === 'unhealthy') return buildHealthCheckReason('container-unhealthy', readiness, pool)
   const { port, innerPort } = server
-  if (!run?.answering.has(pool)) {
+  if (!readiness?.answering.has(pool)) {
     if (innerPort !== undefined) return { code: 'container-port-outer', port, innerPort }
-    const problem = run?.silent.get(pool)
+    const problem = readiness?.silent.get(pool)
     return problem === undefined
       ? { code: 'container-starting', port }
-      : { code: 'container-port-silent', port, problem: printable(problem) }
+      : { code: 'container-port-silent', port, problem: sanitizeLabelText(problem) }
   }
-  return health === 'starting' && run.lastCheck?.ExitCode !== 0
-    ? buildHealthCheckReason('container-unchecked', run, pool)
+  return health === 'starting' && readiness.lastCheck?.ExitCode !== 0
+    ? buildHealthCheckReason('container-unchecked', readiness, pool)
     : undefined
 }
 
@@ -236,19 +236,19 @@ export function withoutUnreachablePools(container: FoundContainer): FoundContain
 /**
  * Describes a container for reports, including the routes and ports that its labels specify. If a port
  * gets no requests, the description says why.
- * @param isForOthers true to describe the container as load balancers on other hosts see it
+ * @param isForOtherHosts true to describe the container as load balancers on other hosts see it
  */
 export function describeLabeledContainer(
   container: FoundContainer,
-  run: ContainerReadiness | undefined,
-  isForOthers: boolean,
+  readiness: ContainerReadiness | undefined,
+  isForOtherHosts: boolean,
 ): LabeledContainer {
   const { name, project, service, image, health, reading, unpublished, notRunningReason } = container
   const routesOf = (pool: string | undefined) =>
     reading.routes.filter(route => route.pool === pool).map(routeKey)
   const ports = reading.servers.map(({ pool, port }): LabeledPort => {
-    const reason = findUnreadyReason(container, pool, run)
-    const hidden = isForOthers ? unpublished.get(port) : undefined
+    const reason = findUnreadyReason(container, pool, readiness)
+    const hidden = isForOtherHosts ? unpublished.get(port) : undefined
     const isCause = notRunningReason !== undefined || reason?.code === 'container-port-outer'
     if (hidden !== undefined) return { routes: routesOf(pool), reason: isCause ? reason : hidden }
     const server = container.servers.find(candidate => candidate.pool === pool)
@@ -271,10 +271,10 @@ export function describeLabeledContainer(
       : { code: 'container-refused', problems }
   const notes = formatLabelProblems(reading.problems.filter(problem => !causes.includes(problem)))
   return {
-    name: printable(name),
-    project: project && printable(project),
-    service: service && printable(service),
-    image: image && printable(withTag(image)),
+    name: sanitizeLabelText(name),
+    project: project && sanitizeLabelText(project),
+    service: service && sanitizeLabelText(service),
+    image: image && sanitizeLabelText(withTag(image)),
     health,
     notes: notes.slice(0, NOTES_MAX).map(note => note.slice(0, TEXT_CHARS_MAX)),
     ports: isRefused ? [...ports, { routes: unserved, reason }] : ports,
@@ -283,13 +283,13 @@ export function describeLabeledContainer(
 
 function buildHealthCheckReason(
   code: 'container-unhealthy' | 'container-unchecked',
-  run: ContainerReadiness | undefined,
+  readiness: ContainerReadiness | undefined,
   pool: string,
 ): ContainerReason {
-  const { cannotRun, lastLine } = analyzeHealthCheckFailure(run?.lastCheck ?? {})
-  const output = lastLine && printable(lastLine)
+  const { cannotRun, lastLine } = analyzeHealthCheckFailure(readiness?.lastCheck ?? {})
+  const output = lastLine && sanitizeLabelText(lastLine)
   if (!cannotRun) return { code, output }
-  return { code: 'container-check-broken', output, isAnswering: run?.answering.has(pool) }
+  return { code: 'container-check-broken', output, isAnswering: readiness?.answering.has(pool) }
 }
 
 function findNotRunningReason({ State, Status }: ListedContainer): ContainerReason | undefined {

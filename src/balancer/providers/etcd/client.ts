@@ -37,7 +37,7 @@ const WatchLine = z.union([
  * Appends a slash to a prefix that ends in a letter or digit. Otherwise `/services/web` would also match
  * `/services/web2`.
  */
-export function toPrefix(written: string): string {
+export function toKeyPrefix(written: string): string {
   return /[\p{L}\p{N}]$/u.test(written) ? `${written}/` : written
 }
 
@@ -142,7 +142,8 @@ export class EtcdClient {
       return (await this.#http.requestJson(request, schema)).value
     } catch (failure) {
       const isRefused =
-        failure instanceof StatusError && (failure.status < 500 || failure.find(/\bauth/) !== undefined)
+        failure instanceof StatusError &&
+        (failure.status < 500 || failure.findInBody(/\bauth/) !== undefined)
       if (isRefused) this.#headers = undefined
       if (isRefused && !isNewLogin) return await this.#call(path, body, schema, signal)
       throw this.#addAdvice(failure)
@@ -164,7 +165,8 @@ export class EtcdClient {
     } catch (failure) {
       // Continue without a token, as etcdctl does, so that clients can be given their passwords before
       // someone runs `auth enable`.
-      if (failure instanceof StatusError && failure.find(/authentication is not enabled/)) return {}
+      if (failure instanceof StatusError && failure.findInBody(/authentication is not enabled/))
+        return {}
       throw failure
     }
   }
@@ -191,12 +193,12 @@ export class EtcdClient {
 
   #findAdvice(failure: StatusError): string | undefined {
     const { status } = failure
-    if (failure.find(/CommonName/))
+    if (failure.findInBody(/CommonName/))
       return 'use a client certificate without a CN, and set providers.etcd.user'
-    if (failure.find(/user name is empty|authentication failed/))
+    if (failure.findInBody(/user name is empty|authentication failed/))
       return 'see providers.etcd.user and password_file'
     if (status === 403) return `the user needs the permission ${this.#permission}`
-    if (status === 404 && !failure.find(/etcdserver/))
+    if (status === 404 && !failure.findInBody(/etcdserver/))
       return 'Muster needs etcd 3.4 or newer, with enable-grpc-gateway turned on'
     return undefined
   }

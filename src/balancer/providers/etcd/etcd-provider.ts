@@ -4,13 +4,13 @@ import type { PoolContext, StartProvider } from '../provider.ts'
 import { followRegistry } from '../registry-provider.ts'
 import type { Registry } from '../registry.ts'
 import { combineParsedEntries, type ParsedEntry, parseStoredEntry } from '../stored-entries.ts'
-import { EtcdClient, toPrefix } from './client.ts'
+import { EtcdClient, toKeyPrefix } from './client.ts'
 
 export const startEtcdProvider: StartProvider<string> = (prefix, context, scope) =>
   followRegistry(createEtcdRegistry(prefix, context), context, scope)
 
-export function createEtcdRegistry(written: string, context: PoolContext): Registry {
-  const prefix = toPrefix(written)
+export function createEtcdRegistry(configuredPrefix: string, context: PoolContext): Registry {
+  const prefix = toKeyPrefix(configuredPrefix)
   const client = new EtcdClient(context, `read on the prefix ${prefix}`)
   return {
     provider: 'etcd',

@@ -7,10 +7,10 @@ import {
   TTL_MS,
 } from '../registrar.ts'
 import { toStoredName } from '../stored-entries.ts'
-import { EtcdClient, toPrefix } from './client.ts'
+import { EtcdClient, toKeyPrefix } from './client.ts'
 
 export const createEtcdRegistrar: CreateRegistrar = (place, context) => {
-  const prefix = toPrefix(place ?? `/services/${context.service}/`)
+  const prefix = toKeyPrefix(place ?? `/services/${context.service}/`)
   const node = toStoredName(context.node)
   const client = new EtcdClient(context, `readwrite on the prefix ${prefix}`)
   let lease: string | undefined

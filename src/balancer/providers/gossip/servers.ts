@@ -84,7 +84,7 @@ export class ServerView {
     members: readonly SerfMember[],
     completeDeployOf: (service: string) => number,
   ): WantedServer[] {
-    this.#findOutdated(members, completeDeployOf)
+    this.#updateOutdatedServers(members, completeDeployOf)
     const names = new Set(members.map(member => member.name))
     const reaped = [...this.#serversByMember].filter(([name]) => !names.has(name))
     const reapedServers = reaped.flatMap(([, servers]) =>
@@ -129,7 +129,10 @@ export class ServerView {
    * Finds the hosts that missed a deploy. A host that comes back still has its old record, so the load
    * balancer sees that its servers are outdated even before the host itself notices.
    */
-  #findOutdated(members: readonly SerfMember[], completeDeployOf: (service: string) => number): void {
+  #updateOutdatedServers(
+    members: readonly SerfMember[],
+    completeDeployOf: (service: string) => number,
+  ): void {
     const all = members.flatMap(member =>
       [...getLocalReplicas(member)].map(([service, local]) => ({
         service,

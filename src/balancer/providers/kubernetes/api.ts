@@ -45,7 +45,8 @@ export class KubernetesApi {
     } catch (failure) {
       // Look for Kubernetes' own `NotFound` reason, so that a 404 from some other web server isn't
       // mistaken for a missing object.
-      if (failure instanceof StatusError && failure.find(/"reason": ?"NotFound"/)) return undefined
+      if (failure instanceof StatusError && failure.findInBody(/"reason": ?"NotFound"/))
+        return undefined
       throw await this.#addAdvice(failure, `get ${resource}`)
     }
   }
@@ -115,7 +116,7 @@ export class KubernetesApi {
       })
     // A 403 can also come from an admission rule or a quota. In that case, keep the original error,
     // because its message is more useful.
-    const user = cause.find(/User \\"([\w:@.-]{1,253})\\" cannot /)
+    const user = cause.findInBody(/User \\"([\w:@.-]{1,253})\\" cannot /)
     if (cause.status !== 403 || user === undefined) return cause
     return new Error(
       `${user} needs permission to ${permission} in namespace ${await this.namespace()}`,

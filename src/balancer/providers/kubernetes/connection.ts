@@ -27,7 +27,7 @@ export async function connectToKubernetes(
   access: Access,
 ): Promise<Connection & { readonly namespace: string }> {
   const kubeSettings = access.settings.kubernetes ?? {}
-  const profile = await readProfile(access)
+  const profile = await readKubeProfile(access)
   const addresses = kubeSettings.address ?? (profile?.server === undefined ? [] : [profile.server])
   if (addresses.length === 0)
     throw new Error(
@@ -55,7 +55,7 @@ export async function connectToKubernetes(
   }
 }
 
-async function readProfile({
+async function readKubeProfile({
   settings,
   env,
   findTrustProblem,

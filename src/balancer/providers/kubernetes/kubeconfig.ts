@@ -60,7 +60,7 @@ export async function readKubeconfig(
   paths: readonly string[],
   { context: wanted, needsUser, assertTrusted }: KubeconfigOptions,
 ): Promise<KubeProfile | undefined> {
-  const files = (await Promise.all(paths.map(readOneFile))).flat()
+  const files = (await Promise.all(paths.map(readKubeconfigFile))).flat()
   if (files.length === 0) return undefined
   const find = (kind: Kind, name: string | undefined): KubeconfigEntry => {
     for (const { file, content } of files) {
@@ -92,7 +92,7 @@ export async function readKubeconfig(
   }
 }
 
-async function readOneFile(file: string) {
+async function readKubeconfigFile(file: string) {
   const text = await readSmallFile(file).catch((failure: Error) => {
     if (!hasCode(failure.cause, 'ENOENT')) throw failure
   })

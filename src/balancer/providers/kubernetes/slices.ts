@@ -114,10 +114,10 @@ export function toEntries(
 /**
  * Returns a slice's endpoints, without the pods in the service's second IP family, because a dual-stack
  * service lists each pod twice.
- * @param first the service's first IP family, or undefined if no slice uses it
+ * @param primaryFamily the service's first IP family, or undefined if no slice uses it
  */
-function dropDualStackDuplicates(slice: Slice, first: string | undefined) {
-  const isSecond = first !== undefined && slice.addressType !== first
+function dropDualStackDuplicates(slice: Slice, primaryFamily: string | undefined) {
+  const isSecond = primaryFamily !== undefined && slice.addressType !== primaryFamily
   return isSecond ? slice.endpoints.filter(({ pod }) => pod === undefined) : slice.endpoints
 }
 

@@ -26,7 +26,7 @@ export class NomadApi {
    * @param capability the ACL capability to mention in the error message if Nomad refuses the request
    * @throws an error with a message for the operator
    */
-  async ask<T>(
+  async requestJson<T>(
     request: HttpRequest,
     schema: z.ZodType<T>,
     capability: AclCapability = 'read-job',
@@ -42,7 +42,7 @@ export class NomadApi {
    * Yields a list immediately and after each change, using blocking queries.
    * @throws an error with a message for the operator
    */
-  async *follow(request: HttpRequest): AsyncGenerator<ListResponse> {
+  async *watchList(request: HttpRequest): AsyncGenerator<ListResponse> {
     try {
       yield* blockingQuery(this.#client, this.#withNamespaceAndRegion(request), 'x-nomad-index')
     } catch (failure) {
@@ -65,6 +65,6 @@ export class NomadApi {
   }
 }
 
-export function jobPath(job: string, more = ''): string {
-  return `/v1/job/${encodeURIComponent(job)}${more}`
+export function jobPath(job: string, suffix = ''): string {
+  return `/v1/job/${encodeURIComponent(job)}${suffix}`
 }

@@ -81,7 +81,7 @@ class NomadRegistry implements Registry {
   async *watch(signal: AbortSignal): AsyncGenerator<Entries> {
     const { service, tags, datacenter } = this.#from
     const path = `/v1/service/${encodeURIComponent(service)}`
-    for await (const { items } of this.#api.follow({ path, signal })) {
+    for await (const { items } of this.#api.watchList({ path, signal })) {
       const { all, refused } = parseInstances(items, Registration)
       const entries = all.filter(
         instance =>
@@ -123,7 +123,9 @@ class NomadRegistry implements Registry {
     const request = { query: { all: 'true' }, timeoutMs: LOOKUP_MS_MAX, signal }
     const responses = await Promise.all(
       jobs.map(job =>
-        this.#api.ask({ ...request, path: jobPath(job, '/allocations') }, Allocations).catch(() => []),
+        this.#api
+          .requestJson({ ...request, path: jobPath(job, '/allocations') }, Allocations)
+          .catch(() => []),
       ),
     )
     const stopped = new Set(

@@ -106,7 +106,10 @@ export class NomadWorkload implements Workload {
 
   async observe(signal: AbortSignal): Promise<WorkloadState> {
     const { job, group } = await this.#readJobAndGroup(signal)
-    const last = await this.#api.ask({ path: jobPath(job.ID, '/deployment'), signal }, Deployment)
+    const last = await this.#api.requestJson(
+      { path: jobPath(job.ID, '/deployment'), signal },
+      Deployment,
+    )
     // Nomad refuses to change the count while a deployment is in progress. Raising the count also
     // starts a deployment.
     const isDeploying =
@@ -135,10 +138,10 @@ export class NomadWorkload implements Workload {
     // Skip the request if the count is already right, because every scale request creates a new version
     // of the job.
     if (Count !== group.Count)
-      await this.#api.ask(request, z.unknown(), 'scale-job').catch((failure: unknown) => {
+      await this.#api.requestJson(request, z.unknown(), 'scale-job').catch((failure: unknown) => {
         // Ignore a refusal that is caused by an active deployment, because the next `observe` reports
         // that deployment.
-        if (!(failure instanceof StatusError && failure.find(/active deployment/))) throw failure
+        if (!(failure instanceof StatusError && failure.findInBody(/active deployment/))) throw failure
       })
     if (Count !== replicas)
       throw new Error(
@@ -158,7 +161,7 @@ export class NomadWorkload implements Workload {
   async #readJobAndGroup(signal: AbortSignal, timeoutMs?: number): Promise<{ job: Job; group: Group }> {
     const { service, keys } = this.#selector
     const read = (id: string) =>
-      this.#api.ask({ path: jobPath(id), signal, ...(timeoutMs && { timeoutMs }) }, Job)
+      this.#api.requestJson({ path: jobPath(id), signal, ...(timeoutMs && { timeoutMs }) }, Job)
     if (this.#selector.job === undefined && this.#jobs.length === 0)
       await this.#searchForJob(read, signal)
     const ids = this.#selector.job === undefined ? this.#jobs : [this.#selector.job]
@@ -210,7 +213,7 @@ export class NomadWorkload implements Workload {
    */
   async #searchForJob(read: (id: string) => Promise<Job>, signal: AbortSignal): Promise<void> {
     if (this.#clock.nowMs() < this.#nextSearchMs) return
-    const jobs = await this.#api.ask({ path: '/v1/jobs', signal }, Jobs, 'list-jobs')
+    const jobs = await this.#api.requestJson({ path: '/v1/jobs', signal }, Jobs, 'list-jobs')
     const idle = jobs.filter(
       ({ Type, Stop, JobSummary }) =>
         Type === 'service' &&

@@ -49,7 +49,7 @@ export async function connectToSwarm(access: RegistryAccess): Promise<Connection
  * Returns the API's path prefix, such as `/v1.44` for `DOCKER_API_VERSION=1.44`. Without that
  * environment variable the prefix is empty, and each Docker daemon uses its own API version.
  */
-export function versionPrefix(env: Env): string {
+export function readApiVersionPrefix(env: Env): string {
   const version = env['DOCKER_API_VERSION']?.replace(/^v/, '')
   if (version === undefined) return ''
   if (!/^\d+\.\d+$/.test(version))

@@ -4,7 +4,7 @@ import { type Clock, groupBy, sleep, withTimeout } from '../../../base/tools/ind
 import { HttpClient, type HttpRequest, StatusError } from '../../../base/outbound/index.ts'
 import type { RegistryAccess } from '../provider.ts'
 import { Node, SwarmService } from './responses.ts'
-import { connectToSwarm, versionPrefix } from './connection.ts'
+import { connectToSwarm, readApiVersionPrefix } from './connection.ts'
 
 /**
  * The interval at which tasks are polled, because Swarm sends no events for the tasks of other nodes. A
@@ -58,7 +58,7 @@ export class SwarmManagerClient {
         `Swarm has no service named ${name}; in a stack, service names have the form <stack>_<service>`,
       )
     const path = `/services/${encodeURIComponent(name)}`
-    const { value: service, text } = await this.#ask({ path, signal }, SwarmService).catch(
+    const { value: service, text } = await this.#requestJson({ path, signal }, SwarmService).catch(
       (failure: unknown) => {
         throw hasStatus(failure, 404) ? missing() : failure
       },
@@ -73,10 +73,10 @@ export class SwarmManagerClient {
    * Updates a service, and keeps its credentials for the image registry.
    * @param spec the whole `Spec`, as JSON
    */
-  async update({ ID, Version }: SwarmService, spec: string, signal: AbortSignal): Promise<void> {
+  async updateService({ ID, Version }: SwarmService, spec: string, signal: AbortSignal): Promise<void> {
     const query = { version: Version.Index, registryAuthFrom: 'spec' }
     const body = Buffer.from(spec)
-    await this.#ask(
+    await this.#requestJson(
       { method: 'POST', path: `/services/${ID}/update`, query, body, signal },
       z.unknown(),
     )
@@ -88,7 +88,7 @@ export class SwarmManagerClient {
     return items.flatMap(item => Node.safeParse(item).data ?? [])
   }
 
-  tasks(filters: Filters, signal: AbortSignal): Promise<unknown[]> {
+  listTasks(filters: Filters, signal: AbortSignal): Promise<unknown[]> {
     return this.#list('tasks', filters, signal)
   }
 
@@ -98,7 +98,7 @@ export class SwarmManagerClient {
    * those for each replica.
    */
   async pollWantedTasks(serviceId: string, signal: AbortSignal): Promise<unknown[]> {
-    this.#round ??= this.#startRound(signal)
+    this.#round ??= this.#startPollingRound(signal)
     const round = this.#round
     round.serviceIds.add(serviceId)
     const timeoutError = () => new Error('no manager answered')
@@ -113,7 +113,7 @@ export class SwarmManagerClient {
     }
   }
 
-  #startRound(signal: AbortSignal): PollingRound {
+  #startPollingRound(signal: AbortSignal): PollingRound {
     const serviceIds = new Set<string>()
     const tasks = sleep(this.#clock, ROUND_MS, signal)
       .finally(() => {
@@ -125,7 +125,7 @@ export class SwarmManagerClient {
   }
 
   #listWantedTasks(serviceIds: readonly string[], signal: AbortSignal): Promise<unknown[]> {
-    return this.tasks({ service: serviceIds, 'desired-state': ['running'] }, signal)
+    return this.listTasks({ service: serviceIds, 'desired-state': ['running'] }, signal)
   }
 
   async #list(kind: 'nodes' | 'tasks', filters: Filters, signal: AbortSignal): Promise<unknown[]> {
@@ -134,11 +134,11 @@ export class SwarmManagerClient {
     if (given.some(([, values]) => values.length === 0)) return []
     const sets = given.map(([key, values]) => [key, Object.fromEntries(values.map(id => [id, true]))])
     const query = { filters: JSON.stringify(Object.fromEntries(sets)) }
-    const path = `${versionPrefix(this.#env)}/${kind}`
-    return (await this.#ask({ path, query, signal }, Items)).value
+    const path = `${readApiVersionPrefix(this.#env)}/${kind}`
+    return (await this.#requestJson({ path, query, signal }, Items)).value
   }
 
-  async #ask<T>(request: HttpRequest, schema: z.ZodType<T>) {
+  async #requestJson<T>(request: HttpRequest, schema: z.ZodType<T>) {
     try {
       return await this.#client.requestJson(request, schema)
     } catch (failure) {
@@ -167,10 +167,10 @@ function findAdvice(failure: StatusError, { method = 'GET', path }: HttpRequest)
   const { status } = failure
   if (status === 401 || status === 403)
     return `Muster needs permission to ${method} /${/services|tasks|nodes/.exec(path)?.[0]}`
-  if (status === 503 && failure.find(/not a swarm manager/))
+  if (status === 503 && failure.findInBody(/not a swarm manager/))
     return 'set providers.swarm.address to the addresses of the manager nodes'
-  if (status === 400 && failure.find(/client version/)) return 'unset DOCKER_API_VERSION'
-  if (status === 400 && failure.find(/HTTPS server/))
+  if (status === 400 && failure.findInBody(/client version/)) return 'unset DOCKER_API_VERSION'
+  if (status === 400 && failure.findInBody(/HTTPS server/))
     return 'set DOCKER_TLS_VERIFY, or providers.swarm.ca_file'
   return undefined
 }

@@ -33,7 +33,7 @@ export function createSwarmRegistry(from: FromSwarm, context: PoolContext): Requ
   return {
     provider: 'swarm',
     list: `Swarm's service ${from.service}`,
-    watch: signal => new ServiceWatch(manager, from, context, signal).lists(),
+    watch: signal => new ServiceWatch(manager, from, context, signal).watchEntries(),
     workload: createSwarmWorkload(manager, from.service),
   }
 }
@@ -57,17 +57,17 @@ class ServiceWatch {
     this.#signal = signal
   }
 
-  async *lists(): AsyncGenerator<Entries> {
+  async *watchEntries(): AsyncGenerator<Entries> {
     let service = await this.#readService()
     const { ID } = service
     // Only the first request fetches old tasks as well. They are needed because they include the tasks
     // that are still stopping or are on a lost node.
-    let items = await this.#manager.tasks({ service: [ID] }, this.#signal)
+    let items = await this.#manager.listTasks({ service: [ID] }, this.#signal)
     let last: Entries | undefined
     try {
       for (;;) {
         const isDue = this.#context.clock.nowMs() - this.#refreshedAtMs >= REFRESH_MS
-        if (isDue) this.#refresh()
+        if (isDue) this.#resetAddressCaches()
         const list = await this.#buildEntries(items)
         if (isDue || !isDeepStrictEqual(list, last)) {
           const isIdle = list.entries.every(({ state }) => state === 'draining')
@@ -78,7 +78,7 @@ class ServiceWatch {
         items = await this.#pollTasks(ID)
       }
     } catch (failure) {
-      if (!(await this.#isRemoval(failure))) throw failure
+      if (!(await this.#isServiceRemoved(failure))) throw failure
       // The service was removed. Drain and remove its servers right away, because Swarm will give their
       // addresses to other services.
       yield { entries: [...this.#entries.values()].map(markDraining), isScaledToZero: true }
@@ -91,7 +91,7 @@ class ServiceWatch {
    * data also reports the service as unknown, but it wouldn't know the nodes either, so this checks
    * that the nodes still exist.
    */
-  async #isRemoval(failure: unknown): Promise<boolean> {
+  async #isServiceRemoved(failure: unknown): Promise<boolean> {
     if (!hasStatus(failure, 404) && !(failure instanceof NoServiceError)) return false
     return (await this.#manager.readNodes([...this.#nodes.keys()], this.#signal)).length > 0
   }
@@ -100,7 +100,7 @@ class ServiceWatch {
     return (await this.#manager.readService(this.#from.service, this.#signal)).service
   }
 
-  #refresh(): void {
+  #resetAddressCaches(): void {
     this.#refreshedAtMs = this.#context.clock.nowMs()
     this.#nodes.clear()
     this.#ownIps = listAllInterfaceIps()
@@ -114,7 +114,7 @@ class ServiceWatch {
     const wanted = await this.#manager.pollWantedTasks(serviceId, this.#signal)
     const wantedIds = new Set(wanted.map(getTaskId))
     const otherIds = [...this.#entries.keys()].filter(id => !wantedIds.has(id))
-    return [...wanted, ...(await this.#manager.tasks({ id: otherIds }, this.#signal))]
+    return [...wanted, ...(await this.#manager.listTasks({ id: otherIds }, this.#signal))]
   }
 
   async #buildEntries(items: readonly unknown[]): Promise<Entries> {

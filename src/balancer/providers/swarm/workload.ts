@@ -33,10 +33,10 @@ export function createSwarmWorkload(manager: SwarmManagerClient, name: string): 
         if (state.replicas === replicas) return
         if (state.deployment !== undefined) throw new Error(`${state.name} is in ${state.deployment}`)
         try {
-          return await manager.update(service, buildSpecWithReplicas(replicas, text), signal)
+          return await manager.updateService(service, buildSpecWithReplicas(replicas, text), signal)
         } catch (failure) {
           const isOutdated =
-            failure instanceof StatusError && failure.find(/out of sequence/) !== undefined
+            failure instanceof StatusError && failure.findInBody(/out of sequence/) !== undefined
           if (!isOutdated || tries === TRIES_MAX) throw failure
         }
       }

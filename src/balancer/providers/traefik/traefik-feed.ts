@@ -52,7 +52,7 @@ export class TraefikFeed {
    * @throws ApiResponseError 503 while the cluster isn't known yet. Traefik then keeps its last
    *   document.
    */
-  fetch(isForTraefik: boolean): TraefikDocument {
+  serveDocument(isForTraefik: boolean): TraefikDocument {
     if (isForTraefik) this.#polledAtMs = this.#deps.clock.nowMs()
     const pools = this.#chooseServersByPool()
     if (pools === undefined)
@@ -85,12 +85,12 @@ export class TraefikFeed {
     const list = members.list()
     const announced = serf.members().flatMap(member => listAnnouncedPools(member).filter(isPoolName))
     const byPool = groupBy(list.servers, ({ pool }) => pool)
-    if (announced.length + byPool.size === 0 || !this.#knowsCluster(list)) return undefined
+    if (announced.length + byPool.size === 0 || !this.#hasDiscoveredCluster(list)) return undefined
     const names = new Set([...announced, ...byPool.keys(), ...Object.keys(checks)])
     return new Map([...names].map(pool => [pool, chooseServers(byPool.get(pool) ?? [], drainOf)]))
   }
 
-  #knowsCluster({ servers, cluster }: ServerList): boolean {
+  #hasDiscoveredCluster({ servers, cluster }: ServerList): boolean {
     const { clock, serf, joinsOthers } = this.#deps
     if (serf.state() !== 'alive') return false
     if (this.#fetched !== undefined) return true

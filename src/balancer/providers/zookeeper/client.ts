@@ -5,7 +5,7 @@
 import { type Deps, quoteLine } from '../../../base/tools/index.ts'
 import type { RemoteAddress } from '../../../base/outbound/index.ts'
 import type { RegistryAccess } from '../provider.ts'
-import type { JuteField, Reader } from './codec.ts'
+import type { JuteField, FrameReader } from './codec.ts'
 import { type Ensemble, readEnsembleSettings } from './connection.ts'
 import { type ZooKeeperReply, Session } from './drivers/session.ts'
 
@@ -114,7 +114,7 @@ export class ZooKeeperClient {
    */
   async listChildren(path: string): Promise<string[] | undefined> {
     for (;;) {
-      const names = await this.#read(OP.getChildren, path, body => body.texts())
+      const names = await this.#read(OP.getChildren, path, body => body.readStrings())
       // `getChildren` sets no watch on a missing node, but `exists` does.
       if (names !== undefined || !(await this.#read(OP.exists, path, () => true))) return names
     }
@@ -124,10 +124,10 @@ export class ZooKeeperClient {
    * Reads a node's data. `isOwn` is true if the node is an ephemeral node of this session.
    * @returns undefined if the node does not exist
    */
-  data(path: string): Promise<{ data: Buffer; isOwn: boolean } | undefined> {
+  readData(path: string): Promise<{ data: Buffer; isOwn: boolean } | undefined> {
     return this.#read(OP.getData, path, body => ({
-      data: body.bytes(),
-      isOwn: body.ephemeralOwner() === this.session.id,
+      data: body.readBytes(),
+      isOwn: body.readEphemeralOwner() === this.session.id,
     }))
   }
 
@@ -142,7 +142,7 @@ export class ZooKeeperClient {
         const code = await this.#requestResultCode(OP.create, [
           fullPath,
           '',
-          ...this.#acl(),
+          ...this.#chooseAcl(),
           MODE.persistent,
         ])
         if (code !== CODE.nodeExists) this.#assertOk(code, 'CREATE', parent || '/')
@@ -155,7 +155,7 @@ export class ZooKeeperClient {
     const code = await this.#requestResultCode(OP.create, [
       this.#withChroot(path),
       data,
-      ...this.#acl(),
+      ...this.#chooseAcl(),
       MODE.ephemeral,
     ])
     this.#assertOk(code, 'CREATE', this.#fullParentPath(path))
@@ -175,9 +175,9 @@ export class ZooKeeperClient {
     ]
     const steps = [
       ...step(OP.delete, ANY_VERSION),
-      ...step(OP.create, data, ...this.#acl(), MODE.ephemeral),
+      ...step(OP.create, data, ...this.#chooseAcl(), MODE.ephemeral),
     ]
-    const code = await this.session.ask(OP.multi, [...steps, -1, true, -1], parseMultiResult)
+    const code = await this.session.sendRequest(OP.multi, [...steps, -1, true, -1], parseMultiResult)
     this.#assertOk(code, 'DELETE and CREATE', this.#fullParentPath(path))
   }
 
@@ -195,18 +195,22 @@ export class ZooKeeperClient {
     if (code !== CODE.noNode) this.#assertOk(code, 'DELETE', this.#fullParentPath(path))
   }
 
-  async #read<T>(op: number, path: string, read: (body: Reader) => T): Promise<T | undefined> {
+  async #read<T>(op: number, path: string, read: (body: FrameReader) => T): Promise<T | undefined> {
     const fullPath = this.#withChroot(path)
-    const { code, value } = await this.session.ask(op, [fullPath, this.#watches], ({ code, body }) => ({
-      code,
-      value: code === CODE.ok ? read(body) : undefined,
-    }))
+    const { code, value } = await this.session.sendRequest(
+      op,
+      [fullPath, this.#watches],
+      ({ code, body }) => ({
+        code,
+        value: code === CODE.ok ? read(body) : undefined,
+      }),
+    )
     if (code !== CODE.noNode) this.#assertOk(code, 'READ', fullPath)
     return value
   }
 
   #requestResultCode(op: number, fields: readonly JuteField[]): Promise<number> {
-    return this.session.ask(op, fields, ({ code }) => code)
+    return this.session.sendRequest(op, fields, ({ code }) => code)
   }
 
   #assertOk(code: number, permission: string, fullPath: string): void {
@@ -224,7 +228,7 @@ export class ZooKeeperClient {
     )
   }
 
-  #acl(): readonly JuteField[] {
+  #chooseAcl(): readonly JuteField[] {
     return this.#ensemble.login === undefined ? OPEN_ACL : OWNER_ACL
   }
 
@@ -244,11 +248,11 @@ export class ZooKeeperClient {
 function parseMultiResult({ code, body }: ZooKeeperReply): number {
   if (code !== CODE.ok) return code
   for (;;) {
-    const type = body.int()
-    const isDone = body.flag()
-    body.int() // the header's error code
+    const type = body.readInt()
+    const isDone = body.readBoolean()
+    body.readInt() // the header's error code
     if (type !== -1 || isDone) return CODE.ok
-    const stepCode = body.int()
+    const stepCode = body.readInt()
     if (stepCode !== CODE.ok) return stepCode
   }
 }

@@ -8,7 +8,7 @@ import {
   type JuteField,
   FRAME_BYTES_MAX,
   FrameSplitter,
-  Reader,
+  FrameReader,
   WireError,
 } from './codec.ts'
 import { createZooKeeperRegistry } from './zookeeper-provider.ts'
@@ -28,11 +28,11 @@ const field = fc.oneof(
  */
 const garbage = fc.array(fc.oneof(fc.integer({ min: -2, max: 9 }), field)).map(encodeFrame)
 
-function readLike(reader: Reader, like: JuteField): JuteField {
-  if (typeof like === 'number') return reader.int()
-  if (typeof like === 'bigint') return reader.long()
-  if (typeof like === 'boolean') return reader.flag()
-  return typeof like === 'string' ? reader.text() : reader.bytes()
+function readLike(reader: FrameReader, like: JuteField): JuteField {
+  if (typeof like === 'number') return reader.readInt()
+  if (typeof like === 'bigint') return reader.readLong()
+  if (typeof like === 'boolean') return reader.readBoolean()
+  return typeof like === 'string' ? reader.readString() : reader.readBytes()
 }
 
 test('frames are decoded as they were encoded, however the stream is split into chunks', () => {
@@ -40,7 +40,7 @@ test('frames are decoded as they were encoded, however the stream is split into 
     fc.property(fc.array(fc.array(field)), fc.integer({ min: 1, max: 99 }), (sent, size) => {
       const stream = Buffer.concat(sent.map(encodeFrame))
       const frames = new FrameSplitter()
-      const readers: Reader[] = []
+      const readers: FrameReader[] = []
       for (let from = 0; from < stream.length; from += size)
         readers.push(...frames.push(stream.subarray(from, from + size)))
       const read = readers.map((reader, index) => sent[index]?.map(like => readLike(reader, like)))
@@ -50,7 +50,15 @@ test('frames are decoded as they were encoded, however the stream is split into 
 })
 
 test('garbage is either decoded or rejected with a WireError, and causes no other error', () => {
-  const method = fc.constantFrom('int', 'long', 'flag', 'bytes', 'text', 'texts', 'ephemeralOwner')
+  const method = fc.constantFrom(
+    'readInt',
+    'readLong',
+    'readBoolean',
+    'readBytes',
+    'readString',
+    'readStrings',
+    'readEphemeralOwner',
+  )
   let refusals = 0
   fc.assert(
     fc.property(fc.oneof(garbage, buffer), fc.array(method), (bytes, methods) => {
@@ -69,7 +77,7 @@ test('garbage is either decoded or rejected with a WireError, and causes no othe
 test('an excessive length is rejected before the data arrives', () => {
   const start = encodeFrame([FRAME_BYTES_MAX + 1]).subarray(4)
   expect(() => new FrameSplitter().push(start)).toThrow(WireError)
-  expect(() => new Reader(encodeFrame([2 ** 31 - 1]).subarray(4)).texts()).toThrow(WireError)
+  expect(() => new FrameReader(encodeFrame([2 ** 31 - 1]).subarray(4)).readStrings()).toThrow(WireError)
 })
 
 test('a server that sends garbage before or after the handshake causes an error instead of a list', async () => {

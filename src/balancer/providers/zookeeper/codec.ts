@@ -40,18 +40,18 @@ export class FrameSplitter {
    * Adds a chunk of the stream, and returns the frames that are now complete.
    * @throws WireError if a frame's length is negative or above `FRAME_BYTES_MAX`
    */
-  push(chunk: Buffer): Reader[] {
+  push(chunk: Buffer): FrameReader[] {
     this.#chunks.push(chunk)
     this.#bytes += chunk.length
     if (this.#bytes < this.#needed) return []
-    const frames: Reader[] = []
+    const frames: FrameReader[] = []
     let rest = Buffer.concat(this.#chunks)
     for (;;) {
       const length = rest.length < 4 ? 0 : rest.readInt32BE()
       if (length < 0 || length > FRAME_BYTES_MAX) throw new WireError(`a frame of ${length} bytes`)
       this.#needed = 4 + length
       if (rest.length < this.#needed) break
-      frames.push(new Reader(rest.subarray(4, this.#needed)))
+      frames.push(new FrameReader(rest.subarray(4, this.#needed)))
       rest = rest.subarray(this.#needed)
     }
     this.#chunks = [rest]
@@ -61,22 +61,22 @@ export class FrameSplitter {
 }
 
 /** Reads the fields of one frame. Each method throws a `WireError` if the frame is too short. */
-export class Reader {
+export class FrameReader {
   #rest: Buffer
 
   constructor(frame: Buffer) {
     this.#rest = frame
   }
 
-  int(): number {
+  readInt(): number {
     return this.#take(4).readInt32BE()
   }
 
-  long(): bigint {
+  readLong(): bigint {
     return this.#take(8).readBigInt64BE()
   }
 
-  flag(): boolean {
+  readBoolean(): boolean {
     return this.#take(1)[0] !== 0
   }
 
@@ -84,18 +84,18 @@ export class Reader {
    * Reads a length-prefixed byte array. A length of -1 stands for Java's null, and is read as an empty
    * array.
    */
-  bytes(): Buffer {
-    const length = this.int()
+  readBytes(): Buffer {
+    const length = this.readInt()
     return this.#take(length === -1 ? 0 : length)
   }
 
-  text(): string {
-    return this.bytes().toString()
+  readString(): string {
+    return this.readBytes().toString()
   }
 
-  texts(): string[] {
+  readStrings(): string[] {
     const texts: string[] = []
-    for (let left = this.int(); left > 0; left--) texts.push(this.text())
+    for (let left = this.readInt(); left > 0; left--) texts.push(this.readString())
     return texts
   }
 
@@ -103,7 +103,7 @@ export class Reader {
    * Reads a node's `Stat` structure.
    * @returns the ID of the session that owns the node, or 0 if the node isn't ephemeral
    */
-  ephemeralOwner(): bigint {
+  readEphemeralOwner(): bigint {
     return this.#take(68).readBigInt64BE(44)
   }
 

@@ -109,7 +109,7 @@ class ChildCache {
     path: string,
   ): Promise<ParsedEntry | undefined> {
     try {
-      const node = await client.data(path)
+      const node = await client.readData(path)
       if (node === undefined) this.#readings.delete(path)
       return node && parseStoredEntry(name, node.data, this.#usesTls)
     } catch (failure) {

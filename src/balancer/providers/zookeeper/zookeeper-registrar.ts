@@ -48,7 +48,7 @@ class ZooKeeperRegistrar implements Registrar {
   }
 
   close(): void {
-    this.#client?.session.abandon()
+    this.#client?.session.disconnect()
   }
 
   async #syncNodes(client: ZooKeeperClient, instances: readonly RegisteredInstance[]): Promise<void> {
@@ -59,7 +59,7 @@ class ZooKeeperRegistrar implements Registrar {
       const name = toStoredName(instance.id)
       const path = `${this.#path}/${name}`
       const data = this.#encodeInstance(name, instance)
-      const found = surplus.delete(name) ? await client.data(path) : undefined
+      const found = surplus.delete(name) ? await client.readData(path) : undefined
       if (found === undefined) await client.createEphemeral(path, data)
       else if (!found.isOwn) await client.replaceEphemeral(path, data)
       else if (found.data.toString() !== data) await client.setData(path, data)

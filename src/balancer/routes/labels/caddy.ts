@@ -36,7 +36,7 @@ const UPSTREAMS = /^\{\{ ?upstreams(?: http)?(?: (\d+))? ?\}\}$/
  */
 export function parseCaddyLabels(container: ContainerFacts): ParsedLabels {
   const given = new LabelReader(container.labels, 'caddy')
-  const unreadLabels = () => given.rest().filter(label => CADDY_LABEL.test(label))
+  const unreadLabels = () => given.listUnreadLabels().filter(label => CADDY_LABEL.test(label))
   // Labels that don't define a site are typically the global options on Caddy's own container.
   if (!unreadLabels().some(label => SITE_LABEL.test(label)))
     return reportUnknownLabels(EMPTY_PARSED_LABELS, unreadLabels(), [

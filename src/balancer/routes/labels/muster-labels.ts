@@ -25,7 +25,7 @@ export function parseMusterLabels(container: ContainerFacts): ParsedLabels {
   const portText = given.take('muster.port')
   const weightText = given.take('muster.weight') ?? '1'
   const problems: LabelProblem[] = given
-    .rest()
+    .listUnreadLabels()
     .map(label => ({ label, problem: `is not known${formatSpellingHint(label, LABELS)}` }))
   const refuse = (label: string, problem: string): ParsedLabels => {
     return refuseContainer(routes, [...problems, { label, problem, isRefusal: true }])

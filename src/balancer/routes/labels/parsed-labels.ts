@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import { isPoolName } from '../../../cluster/tags/tags.ts'
-import { LABEL_POOL_PREFIX, type Route, ruleKey } from '../route-group.ts'
+import { LABEL_POOL_PREFIX, type Route, routeKeyWithExceptions } from '../route-group.ts'
 
 /**
  * The facts about a container that the label parsers need. They stay the same until the container is
@@ -91,16 +91,16 @@ export const CERTIFICATE_LABEL_MESSAGE =
   'has no effect: certificates and redirects are configured on the load balancer (frontends.NAME.tls)'
 
 /**
- * Adds a problem for each label in `rest`, which lists the labels that the parser didn't understand. If
+ * Adds a problem for each label in `listUnreadLabels`, which lists the labels that the parser didn't understand. If
  * any of those labels is not in `harmless`, the container gets no requests, because the label might be
  * there to protect the site.
  */
 export function reportUnknownLabels(
   reading: ParsedLabels,
-  rest: readonly string[],
+  unreadLabels: readonly string[],
   harmless: HarmlessLabels,
 ): ParsedLabels {
-  const named = rest.map((label): LabelProblem => {
+  const named = unreadLabels.map((label): LabelProblem => {
     const [, problem] = harmless.find(([pattern]) => pattern.test(label)) ?? []
     return problem === undefined
       ? {
@@ -174,7 +174,7 @@ export class LabelReader {
   }
 
   /**
-   * Consumes a label only if its value is understood. Otherwise, the label stays in `rest` and is
+   * Consumes a label only if its value is understood. Otherwise, the label stays in `listUnreadLabels` and is
    * reported.
    */
   takeIf(name: string, isUnderstood: (value: string) => boolean): string | undefined {
@@ -182,7 +182,7 @@ export class LabelReader {
     return value !== undefined && isUnderstood(value) ? this.take(name) : undefined
   }
 
-  rest(prefix = ''): string[] {
+  listUnreadLabels(prefix = ''): string[] {
     return [...this.#rest.keys()].filter(name => name.startsWith(prefix)).sort()
   }
 
@@ -190,8 +190,10 @@ export class LabelReader {
    * Returns the distinct name parts that follow `prefix`. For the prefix `traefik.http.routers.` and the
    * label `traefik.http.routers.shop.rule`, that is `shop`.
    */
-  namesAfter(prefix: string): string[] {
-    const names = this.rest(prefix).map(label => label.slice(prefix.length).split('.', 1)[0] ?? '')
+  listNamesAfterPrefix(prefix: string): string[] {
+    const names = this.listUnreadLabels(prefix).map(
+      label => label.slice(prefix.length).split('.', 1)[0] ?? '',
+    )
     return [...new Set(names)]
   }
 }
@@ -211,7 +213,7 @@ export function parseIntegerInRange(text: string, min: number, max: number): num
  * @param service the name of the service in Traefik's labels
  */
 export function derivePoolName(routes: readonly LabeledRoute[], service?: string): string {
-  const keys = [...new Set(routes.map(ruleKey))].sort()
+  const keys = [...new Set(routes.map(routeKeyWithExceptions))].sort()
   const [first = ''] = keys
   const readable = LABEL_POOL_PREFIX + first.replaceAll('.', '_')
   const isPlain = service === undefined && keys.length === 1 && !first.includes('_')

@@ -189,8 +189,8 @@ function validateParsedLabels(
     ),
     problems: limitProblems(problems).map(({ label, problem, isRefusal }) => ({
       isRefusal,
-      label: printable(label),
-      problem: printable(problem),
+      label: sanitizeLabelText(label),
+      problem: sanitizeLabelText(problem),
     })),
   }
 }
@@ -204,6 +204,6 @@ function findSchemaProblem(pool: string, settings: object, route: object): strin
  * Replaces line breaks and control characters with spaces, and limits the length. Labels can contain
  * such characters, which must not get into a log or a terminal.
  */
-export function printable(text: string): string {
+export function sanitizeLabelText(text: string): string {
   return text.replace(/[\p{Cc}\p{Cf}\u2028\u2029]+/gu, ' ').slice(0, PROBLEM_CHARS_MAX)
 }

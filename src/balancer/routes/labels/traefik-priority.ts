@@ -3,8 +3,14 @@
  * This file does no I/O.
  */
 import { groupBy } from '../../../base/tools/index.ts'
-import { coversHost, coversPath, EXCEPTIONS_MAX, routeKey, ruleKey } from '../route-group.ts'
-import { printable } from './read-container.ts'
+import {
+  coversHost,
+  coversPath,
+  EXCEPTIONS_MAX,
+  routeKey,
+  routeKeyWithExceptions,
+} from '../route-group.ts'
+import { sanitizeLabelText } from './read-container.ts'
 import type { LabeledRoute, LabelProblem, RankedRoute, ParsedLabels } from './parsed-labels.ts'
 
 /**
@@ -59,13 +65,15 @@ function narrowRoutes(
     const own = findRouter(route, reading)
     if (own === undefined) return route
     const isSuccessor = (rival: Rival) =>
-      rival.pool !== undefined && rival.pool !== own.pool && ruleKey(rival) === ruleKey(route)
+      rival.pool !== undefined &&
+      rival.pool !== own.pool &&
+      routeKeyWithExceptions(rival) === routeKeyWithExceptions(route)
     const successor = notRunningReason && rivalsFor(route.host).find(isSuccessor)
     if (successor !== undefined) {
       const problem = `the container is not running, so container ${successor.container} gets its requests`
       problems.push({
-        label: printable(`traefik.http.routers.${own.router}.rule`),
-        problem: printable(problem),
+        label: sanitizeLabelText(`traefik.http.routers.${own.router}.rule`),
+        problem: sanitizeLabelText(problem),
       })
       return []
     }
@@ -93,7 +101,10 @@ function narrowRoutes(
  */
 function findRouter(route: LabeledRoute, { ranked = [] }: ParsedLabels): RankedRoute | undefined {
   if (route.pool === undefined) return undefined
-  const same = ranked.filter(other => other.pool === route.pool && ruleKey(other) === ruleKey(route))
+  const same = ranked.filter(
+    other =>
+      other.pool === route.pool && routeKeyWithExceptions(other) === routeKeyWithExceptions(route),
+  )
   return same.find(({ isForHttps }) => isForHttps) ?? same[0]
 }
 
@@ -136,5 +147,5 @@ function buildPriorityProblem(own: RankedRoute, rival: Rival): LabelProblem {
     `router ${rival.router} of container ${rival.container} takes precedence for ${routeKey(rival)}, as in Traefik: ` +
     `its priority is ${rival.priority}, and this router's is ${own.priority}. To change that, give this router a higher priority`
   const label = `traefik.http.routers.${own.router}.priority`
-  return { label: printable(label), problem: printable(problem), isRefusal: true }
+  return { label: sanitizeLabelText(label), problem: sanitizeLabelText(problem), isRefusal: true }
 }

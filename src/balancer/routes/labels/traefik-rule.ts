@@ -81,12 +81,12 @@ function parseAnd(tokens: string[]): RuleMatch[] {
     tokens.shift()
     const others = parseTerm(tokens)
     if (matches.length * others.length > MATCHES_MAX) throw new RuleError('has too many combinations')
-    matches = matches.flatMap(match => others.map(other => combine(match, other)))
+    matches = matches.flatMap(match => others.map(other => intersectMatches(match, other)))
   }
   return matches
 }
 
-function combine(match: RuleMatch, other: RuleMatch): RuleMatch {
+function intersectMatches(match: RuleMatch, other: RuleMatch): RuleMatch {
   if ((match.host && other.host) || (match.path && other.path))
     throw new RuleError('combines two hosts or two paths with "&&"')
   return { ...match, ...other, except: [...(match.except ?? []), ...(other.except ?? [])] }

@@ -17,7 +17,7 @@ import {
   explainMissingPort,
   reportUnknownLabels,
 } from './parsed-labels.ts'
-import { routeKey, ruleKey } from '../route-group.ts'
+import { routeKey, routeKeyWithExceptions } from '../route-group.ts'
 import { extractRuleHosts, parseTraefikRule, RuleError } from './traefik-rule.ts'
 
 const ROUTERS = 'traefik.http.routers.'
@@ -93,8 +93,8 @@ export function parseTraefikLabels(container: ContainerFacts): ParsedLabels {
   const enable = given.take('traefik.enable') ?? (container.isExposedByDefault ? 'true' : undefined)
   if (parseGoBoolean(enable) === false) return { ...EMPTY_PARSED_LABELS, isOff: true }
   given.take('traefik.docker.network') // not needed: the agent can reach containers on every network
-  const old = given.rest().filter(label => VERSION_1_LABEL.test(label))
-  if (old.length > 0 && given.rest('traefik.http.').length === 0)
+  const old = given.listUnreadLabels().filter(label => VERSION_1_LABEL.test(label))
+  if (old.length > 0 && given.listUnreadLabels('traefik.http.').length === 0)
     return refuseVersion1Labels(old, given)
   const middlewares = collectMiddlewareTypes(given)
   const problems: LabelProblem[] = []
@@ -111,12 +111,12 @@ export function parseTraefikLabels(container: ContainerFacts): ParsedLabels {
   }
   const automatic = deriveDefaultName(container)
   const isTcpOnly =
-    given.rest().some(label => /^traefik\.(?:tcp|udp)\./.test(label)) &&
-    given.rest('traefik.http.').length === 0
+    given.listUnreadLabels().some(label => /^traefik\.(?:tcp|udp)\./.test(label)) &&
+    given.listUnreadLabels('traefik.http.').length === 0
   const defaults = isTcpOnly ? [] : [automatic]
   const named = (names: string[]) => (names.length === 0 ? defaults : names)
-  const serviceNames = named(given.namesAfter(SERVICES))
-  const routerNames = named(given.namesAfter(ROUTERS))
+  const serviceNames = named(given.listNamesAfterPrefix(SERVICES))
+  const routerNames = named(given.listNamesAfterPrefix(ROUTERS))
   const servers = serviceNames.flatMap(name => attempt(() => parseService(name, given, container)))
   const context = { automatic, serviceNames, middlewares, report }
   const routers = routerNames.map(name => parseRouter(name, given, context))
@@ -124,10 +124,13 @@ export function parseTraefikLabels(container: ContainerFacts): ParsedLabels {
   const byPriority = routers.toSorted((a, b) => b.priority - a.priority)
   const { ranked, ...sites } = assignPools(servers, byPriority)
   if (parseGoBoolean(enable))
-    return { ...reportUnknownLabels({ ...sites, problems }, given.rest(), HARMLESS), ranked }
+    return {
+      ...reportUnknownLabels({ ...sites, problems }, given.listUnreadLabels(), HARMLESS),
+      ranked,
+    }
   const problem = enable === undefined ? NOT_ENABLED : 'must be true or false'
   const all = [{ label: 'traefik.enable', problem, isRefusal: true }, ...problems]
-  return reportUnknownLabels(refuseContainer(sites.routes, all), given.rest(), HARMLESS)
+  return reportUnknownLabels(refuseContainer(sites.routes, all), given.listUnreadLabels(), HARMLESS)
 }
 
 /**
@@ -147,7 +150,7 @@ function refuseVersion1Labels(labels: readonly string[], given: LabelReader): Pa
       hosts.map(host => ({ host })),
       problems,
     ),
-    given.rest(),
+    given.listUnreadLabels(),
     HARMLESS,
   )
 }
@@ -204,7 +207,8 @@ function chooseSafeRoutes(routers: readonly Router[]): LabeledRoute[] {
     ({ refusal, hasUnparsedRule }) => refusal === undefined && !hasUnparsedRule,
   )
   const open = allowed.filter(({ isForHttps }) => isForHttps).flatMap(({ routes }) => routes)
-  const isOpen = (route: LabeledRoute) => open.some(other => ruleKey(other) === ruleKey(route))
+  const isOpen = (route: LabeledRoute) =>
+    open.some(other => routeKeyWithExceptions(other) === routeKeyWithExceptions(route))
   const guarded = routers.filter(({ refusal }) => refusal !== undefined)
   const areHarmless = guarded.every(
     ({ routes, hasUnparsedRule }) => !hasUnparsedRule && routes.every(isOpen),
@@ -268,7 +272,7 @@ function parseService(name: string, given: LabelReader, container: ContainerFact
 }
 
 function parseStickyLabels(prefix: string, given: LabelReader): object | string | undefined {
-  const hasSettings = given.rest(`${prefix}.cookie.`).length > 0
+  const hasSettings = given.listUnreadLabels(`${prefix}.cookie.`).length > 0
   const switches = [prefix, `${prefix}.cookie`].map(label =>
     given.takeIf(label, text => parseGoBoolean(text) !== undefined),
   )
@@ -331,7 +335,7 @@ function parseRouter(name: string, given: LabelReader, context: RouterContext): 
   if (onlyRedirects) context.report(`${prefix}middlewares`, CERTIFICATE_LABEL_MESSAGE, false)
   if (entryPoints.length > 0 && entryPoints.every(name => HTTPS_ENTRY_POINT.test(name)))
     context.report(`${prefix}entrypoints`, CERTIFICATE_LABEL_MESSAGE, false)
-  const unusual = entryPoints.filter(name => !isUsualEntryPoint(name))
+  const unusual = entryPoints.filter(name => !isHttpOrHttpsEntryPoint(name))
   if (unusual.length > 0 && unusual.length < entryPoints.length)
     context.report(
       `${prefix}entrypoints`,
@@ -365,7 +369,7 @@ function chooseService(
   return service
 }
 
-function isUsualEntryPoint(name: string): boolean {
+function isHttpOrHttpsEntryPoint(name: string): boolean {
   return HTTP_ENTRY_POINT.test(name) || HTTPS_ENTRY_POINT.test(name)
 }
 
@@ -380,7 +384,7 @@ function findRouterRefusal(
   middlewares: readonly { readonly name: string; readonly type: string }[],
   tlsOptions = 'default',
 ): LabelProblem | undefined {
-  const entryPoint = entryPoints.some(isUsualEntryPoint) ? undefined : entryPoints[0]
+  const entryPoint = entryPoints.some(isHttpOrHttpsEntryPoint) ? undefined : entryPoints[0]
   const middleware = middlewares.find(({ type }) => !HARMLESS_MIDDLEWARE.test(type))
   const refuse = (key: string, value: string, reason: string) => {
     return {
@@ -418,7 +422,7 @@ function findRouterRefusal(
 /** Maps the names of the container's middlewares to their types, such as `basicauth`. */
 function collectMiddlewareTypes(given: LabelReader): Map<string, string> {
   const types = new Map<string, string>()
-  for (const label of given.rest(MIDDLEWARES)) {
+  for (const label of given.listUnreadLabels(MIDDLEWARES)) {
     const [name = '', type = ''] = label.slice(MIDDLEWARES.length).split('.')
     // If a middleware has two types, keep the one that isn't harmless.
     if (HARMLESS_MIDDLEWARE.test(types.get(name) ?? 'headers')) types.set(name, type)

@@ -137,8 +137,8 @@ export class SharedAddress {
     const isWatched = canWork && isVerified && this.isPlaced
     const mustRemove = this.watchdog.compareWithInterface(facts, wanted, isWatched, nowMs)
     if (!canWork || place === undefined) return
-    this.#startJob('check', CHECK_EVERY_MS, () => this.#detectObstacle(place))
-    if (!isVerified) return this.#probe(place)
+    this.#startJob('check', CHECK_EVERY_MS, () => this.#detectDrainObstacle(place))
+    if (!isVerified) return this.#probeForOtherOwner(place)
     this.#reconcileLoopback()
     if (mustRemove)
       this.#startJob('remove', 0, () =>
@@ -148,14 +148,14 @@ export class SharedAddress {
     if (wanted.needsCount && this.#obstacle !== 'no-ss')
       this.#startJob('count', COUNT_EVERY_MS, () => this.#countConnections())
     const clients = this.#counted?.clients ?? []
-    if (isDraining && clients.length > 0) this.#helpDrain(clients)
+    if (isDraining && clients.length > 0) this.#speedUpAndTrackDrain(clients)
   }
 
   /**
    * Returns keepalived's VRRP instance for this virtual IP. Returns undefined until an interface has
    * been found and the first decision has been applied.
    */
-  instance(): VrrpInstance | undefined {
+  buildVrrpInstance(): VrrpInstance | undefined {
     const { ip, place, routerId } = this
     if (place === undefined || this.#wanted === undefined) return undefined
     const peers = this.#wanted.peers.filter(peer => peer !== place.source)
@@ -164,7 +164,7 @@ export class SharedAddress {
   }
 
   problems(nowMs: number): AddressProblem[] {
-    if (this.watchdog.hasRemovedForeign(nowMs)) return [{ code: 'vip-removed', ip: this.ip }]
+    if (this.watchdog.hasRemovedForeignAddress(nowMs)) return [{ code: 'vip-removed', ip: this.ip }]
     const mac = this.#hasAddress ? undefined : this.#owner?.mac
     const isTaken = !this.election.memory.isVerified && (this.#hasAddress || mac !== undefined)
     return isTaken ? [{ code: 'vip-taken', ip: this.ip, mac }] : []
@@ -210,7 +210,7 @@ export class SharedAddress {
   }
 
   /** Sends an ARP probe to find out whether another machine is using the virtual IP. */
-  #probe(place: VipInterface): void {
+  #probeForOtherOwner(place: VipInterface): void {
     if (this.#hasAddress || !this.isPlaced) this.#owner = undefined
     else
       this.#startJob('probe', this.#owner?.mac === undefined ? 0 : PROBE_EVERY_MS, async () => {
@@ -237,7 +237,7 @@ export class SharedAddress {
       if (table === undefined || this.#running.has('table')) return
       this.#dueAtMs.delete('table')
       return this.#startJob('table', 0, async () => {
-        if (hasProgram('nft')) await network.setTable(ip, undefined).catch(() => undefined)
+        if (hasProgram('nft')) await network.setForwardingTable(ip, undefined).catch(() => undefined)
         this.#table = undefined
       })
     }
@@ -245,17 +245,17 @@ export class SharedAddress {
     if (!isSame) this.#dueAtMs.delete('table')
     this.#startJob('table', TABLE_CHECK_EVERY_MS, async () => {
       // Check that the table still exists, because a firewall's `flush ruleset` deletes it.
-      if (isSame && table.works && (await network.hasTable(ip))) return
-      const works = await this.#loadTable({ interface: place.interface, source: via })
+      if (isSame && table.works && (await network.hasForwardingTable(ip))) return
+      const works = await this.#loadForwardingTable({ interface: place.interface, source: via })
       this.#table = { to: forwardTo.node, via, works }
     })
   }
 
-  async #loadTable(via: VipInterface): Promise<boolean> {
+  async #loadForwardingTable(via: VipInterface): Promise<boolean> {
     const { clock, log } = this.#deps
     if (this.#obstacle === 'no-nft' || this.#obstacle === 'nft-refused') return false
     try {
-      await network.setTable(this.ip, via)
+      await network.setForwardingTable(this.ip, via)
       const isClean = await network.destroyTimeWaitSockets(this.ip)
       this.#staleSocketsUntilMs = isClean ? 0 : clock.nowMs() + TIME_WAIT_MS
       return isClean
@@ -269,7 +269,7 @@ export class SharedAddress {
     }
   }
 
-  async #detectObstacle(place: VipInterface): Promise<void> {
+  async #detectDrainObstacle(place: VipInterface): Promise<void> {
     const { ip } = this
     const { isFrontend, keepalived } = this.#deps
     const index = await network.readInterfaceIndex(place.interface)
@@ -279,7 +279,8 @@ export class SharedAddress {
     if (!isIpv6(ip) && !network.ensureArpSettings()) this.#obstacle = 'arp-settings'
     else if (!hasProgram('ss')) this.#obstacle = 'no-ss'
     else if (!hasProgram('nft')) this.#obstacle = 'no-nft'
-    else if (!isKnownToLoad && !(await network.canLoadTable(ip, place))) this.#obstacle = 'nft-refused'
+    else if (!isKnownToLoad && !(await network.canLoadForwardingTable(ip, place)))
+      this.#obstacle = 'nft-refused'
     else
       this.#obstacle = (await network.listBoundPorts(ip)).some(port => isFrontend({ ip, port }))
         ? 'bound'
@@ -295,7 +296,7 @@ export class SharedAddress {
    * Makes HAProxy close keep-alive connections so that the drain finishes sooner, and tracks when the
    * oldest open request started.
    */
-  #helpDrain(clients: readonly string[]): void {
+  #speedUpAndTrackDrain(clients: readonly string[]): void {
     const { clock, endKeepAlive, requestAges } = this.#deps
     if (this.#mustEndKeepAlive)
       this.#startJob('keep-alive', CHECK_EVERY_MS, async () => {

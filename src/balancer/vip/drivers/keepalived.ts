@@ -11,7 +11,7 @@ import {
   type Clock,
   listProcessGroup,
   identifyProcess,
-  processIds,
+  listProcessIds,
   readRegularFile,
   runProgram,
   signalGroup,
@@ -27,7 +27,7 @@ import {
   priorityText,
 } from '../config-text.ts'
 import type { AddressFacts } from '../view.ts'
-import { writeNow } from './write-now.ts'
+import { replaceRunFileSync } from './write-now.ts'
 
 export const OWNER = 'vip'
 const CHECK_FILE = 'check-haproxy.sh'
@@ -144,7 +144,7 @@ export class Keepalived {
    */
   setPriority(ip: string, priority: number): void {
     if (this.#priorities.get(ip) === priority) return
-    writeNow(this.#path(`${toInstanceName(ip)}.priority`), priorityText(priority))
+    replaceRunFileSync(this.#path(`${toInstanceName(ip)}.priority`), priorityText(priority))
     this.#priorities.set(ip, priority)
   }
 
@@ -168,9 +168,9 @@ export class Keepalived {
     if (text === this.memory.text && existsSync(path)) return
     // Validate the file first, because keepalived exits on an invalid configuration and leaves the
     // virtual IP on the interface.
-    writeNow(`${path}.next`, text)
+    replaceRunFileSync(`${path}.next`, text)
     await runProgram('keepalived', '--config-test', '--use-file', `${path}.next`)
-    writeNow(path, text)
+    replaceRunFileSync(path, text)
     if (this.#isSupervised && !this.#reload()) return // keepalived is still starting; retry on the next pass
     this.#recordActiveConfig(text, instances)
     if (!this.#isSupervised) await this.#start()
@@ -210,7 +210,7 @@ export class Keepalived {
    */
   async findForeignRouterIds(): Promise<Map<number, string>> {
     const ids = new Map<number, string>()
-    for (const file of new Set(processIds().flatMap(findKeepalivedConfigFile))) {
+    for (const file of new Set(listProcessIds().flatMap(findKeepalivedConfigFile))) {
       if (file.startsWith(this.#directory)) continue
       const text = await readRegularFile(file, 2 ** 20).catch(() => '')
       for (const [, id] of text.matchAll(/^[ \t]*virtual_router_id[ \t]+(\d+)/gm))
@@ -232,7 +232,8 @@ export class Keepalived {
     const pid = this.#deps.supervisor.services().find(({ owner }) => owner === 'balancer')?.pid
     if (pid === this.#checkedPid && existsSync(this.#path(CHECK_FILE))) return
     const identity = identifyProcess(pid ?? 0)
-    if (identity !== undefined) writeNow(this.#path(CHECK_FILE), processCheckScriptText(identity))
+    if (identity !== undefined)
+      replaceRunFileSync(this.#path(CHECK_FILE), processCheckScriptText(identity))
     this.#checkedPid = pid
   }
 

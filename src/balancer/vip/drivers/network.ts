@@ -173,18 +173,18 @@ export async function releaseAddress(ip: string): Promise<void> {
   // Remove the virtual IP before the table. If this host had the virtual IP but no table, it would
   // reset the connections that belong to the previously active load balancer.
   await succeeds(runProgram('ip', 'address', 'flush', 'to', toHostCidr(ip)))
-  await succeeds(setTable(ip, undefined))
+  await succeeds(setForwardingTable(ip, undefined))
 }
 
 /**
  * Atomically replaces the nftables forwarding table of a virtual IP.
  * @param via where the table forwards packets to. If it is undefined, the table is deleted
  */
-export async function setTable(ip: string, via: VipInterface | undefined): Promise<void> {
+export async function setForwardingTable(ip: string, via: VipInterface | undefined): Promise<void> {
   await runProgram('nft', via === undefined ? deleteTableText(ip) : forwardingTableText(ip, via))
 }
 
-export function hasTable(ip: string): Promise<boolean> {
+export function hasForwardingTable(ip: string): Promise<boolean> {
   return succeeds(runProgram('nft', `list chain ${toNftTableName(ip)} first`))
 }
 
@@ -192,7 +192,7 @@ export function hasTable(ip: string): Promise<boolean> {
  * Returns true if the kernel would accept the nftables forwarding table of a virtual IP. The table is
  * not loaded.
  */
-export function canLoadTable(ip: string, via: VipInterface): Promise<boolean> {
+export function canLoadForwardingTable(ip: string, via: VipInterface): Promise<boolean> {
   return succeeds(runProgram('nft', '--check', forwardingTableText(ip, via)))
 }
 

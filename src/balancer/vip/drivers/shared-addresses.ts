@@ -20,7 +20,7 @@ import { HookedAddress, type HookedAddressDeps } from './hooked-address.ts'
 import { Keepalived, type KeepalivedDeps, keepalivedMemory, OWNER } from './keepalived.ts'
 import { hasNetworkCapabilities, listHostAddresses, PROBES, releaseAddress } from './network.ts'
 import { type AskForReport, REPORT_WAIT_MS, ReportPoller } from './report-poller.ts'
-import { writeNow } from './write-now.ts'
+import { replaceRunFileSync } from './write-now.ts'
 import { type Election, memory } from '../election.ts'
 import { ANY_SUCCESSOR_MS } from '../planned-move.ts'
 import { FAULT } from '../priority.ts'
@@ -105,13 +105,16 @@ const LOCAL_HOOK_WAIT_MS = 8_000
  * Cleans up a host that is no longer a load balancer: stops keepalived, and removes the virtual IPs and
  * their nftables tables. Does nothing if the host has no virtual IPs in its saved state.
  */
-export async function releaseLeftovers(directory: string, deps: KeepalivedDeps): Promise<void> {
+export async function releaseLeftoverVirtualIps(
+  directory: string,
+  deps: KeepalivedDeps,
+): Promise<void> {
   const former = await readSavedState(directory)
   if (former === undefined || former.addresses.length === 0) return
   await new Keepalived(directory, undefined, deps, () => undefined).stop()
   for (const { ip } of former.addresses.filter(address => address.memory.isVerified))
     if (ip !== DNS) await releaseAddress(ip)
-  writeNow(join(directory, STATE_FILE), '{}')
+  replaceRunFileSync(join(directory, STATE_FILE), '{}')
 }
 
 export class VirtualIpController implements SharedAddresses, AsyncDisposable {
@@ -180,8 +183,12 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
     const isStillHere = (ip: string) =>
       ip === DNS || listHostAddresses().some(address => address.ip === ip)
     for (const { ip, routerId, memory } of former?.addresses ?? []) {
-      const election = this.#balancer.add(ip, isStillHere(ip) ? memory : undefined, clock.nowMs())
-      const address = this.#add(election)
+      const election = this.#balancer.joinElection(
+        ip,
+        isStillHere(ip) ? memory : undefined,
+        clock.nowMs(),
+      )
+      const address = this.#addAddress(election)
       if (address instanceof SharedAddress) address.routerId = routerId
     }
     this.#stopReports = deps.supervisor.onChange(({ owner }) => owner === OWNER && this.wake())
@@ -192,7 +199,7 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
     if (this.#state === 'adopting' || this.#state === 'ended') return
     this.#timer?.cancel()
     try {
-      this.#pass(this.#deps.clock.nowMs())
+      this.#runPass(this.#deps.clock.nowMs())
     } catch (failure) {
       this.#recordFailure(messageOf(failure))
     }
@@ -213,7 +220,7 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
     return this.#moves.add(listener)
   }
 
-  onArrival(listener: (arrival: Arrival) => void): () => void {
+  onTrafficArrival(listener: (arrival: Arrival) => void): () => void {
     return this.#arrivals.add(listener)
   }
 
@@ -225,7 +232,10 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
     const { others } = this.#balancer
     const nowMs = this.#deps.clock.nowMs()
     const { data } = report.safeParse(body)
-    if (data === undefined || [this.#deps.node.name, ...others.reached(nowMs)].includes(data.node))
+    if (
+      data === undefined ||
+      [this.#deps.node.name, ...others.listRespondingNodes(nowMs)].includes(data.node)
+    )
       return
     if (others.receiveReport(data, nowMs, true)) this.wake()
   }
@@ -304,11 +314,11 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
    * @param graceOver once this signal aborts, any successor is accepted, even one that is missing
    *   servers
    */
-  async moveAway(graceOver: AbortSignal): Promise<void> {
+  async moveAllToOtherBalancers(graceOver: AbortSignal): Promise<void> {
     const { clock } = this.#deps
     const isDone = () =>
       [...this.#addresses.values()].every(({ election }) => !election.isMovingAway(clock.nowMs()))
-    this.#balancer.leave()
+    this.#balancer.beginLeaving()
     this.wake()
     await this.#waitUntil(isDone, Infinity, graceOver)
     this.#balancer.acceptAnySuccessor()
@@ -318,7 +328,7 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
   }
 
   /**
-   * Waits for the connections that remain after `moveAway` to close. Gives up when `failover.drain` has
+   * Waits for the connections that remain after `moveAllToOtherBalancers` to close. Gives up when `failover.drain` has
    * elapsed since the move. If a hook is configured, the limit is extended by the time that the hook
    * and the hosting provider need.
    * @returns the number of connections that are still open
@@ -350,7 +360,7 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
   }
 
   /**
-   * Stops the control loop. If `stop` or `moveAway` was called earlier, this also removes the virtual
+   * Stops the control loop. If `stop` or `moveAllToOtherBalancers` was called earlier, this also removes the virtual
    * IPs from the host. Otherwise they stay assigned for the next agent.
    */
   async [Symbol.asyncDispose](): Promise<void> {
@@ -379,7 +389,7 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
     if (!(address instanceof HookedAddress)) return address?.election.isActive ? { to } : notActive
     const others = this.#balancer.others.listForAddress(ip, this.#deps.clock.nowMs())
     if (others.some(({ isFresh, role }) => isFresh && role === 'active')) return notActive
-    const left = address.failover.listNamesLeftBehind(isForced)
+    const left = address.failover.listDomainsLeftBehind(isForced)
     const health = this.#balancer.isUnreachable ? 'unreachable' : 'all-pools-empty'
     return left === undefined ? { code: 'move-to-worse', ip, to, health } : { to, left }
   }
@@ -406,11 +416,11 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
     throw new MoveRefusedError({ code: 'move-hook-fails', ip, detail: hook.problem })
   }
 
-  #pass(nowMs: number): void {
+  #runPass(nowMs: number): void {
     const { cluster, settings, health, learningFrom } = this.#deps
     const { failover } = settings()
     const configured = listElectedAddresses(settings())
-    this.#addConfigured(configured, failover, nowMs)
+    this.#addConfiguredAddresses(configured, failover, nowMs)
     if (this.#addresses.size === 0) {
       this.#poller.pause()
       return this.#configureKeepalived(nowMs)
@@ -435,14 +445,14 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
     for (const [ip, address] of this.#addresses) {
       const wanted = decided.get(ip)
       const facts = addresses.get(ip)
-      if (wanted === undefined || facts === undefined) this.#remove(address)
+      if (wanted === undefined || facts === undefined) this.#removeAddress(address)
       else address.apply(wanted, facts, canWork, nowMs)
     }
     for (const { ip } of this.#listKeepalivedAddresses())
       this.#keepalived.setPriority(ip, decided.get(ip)?.priority ?? FAULT)
     this.#poller.refresh()
     this.#configureKeepalived(nowMs)
-    this.#publish(nowMs)
+    this.#publishAndSaveState(nowMs)
     for (const { move } of decided.values()) if (move !== undefined) this.#notifyMove(move)
   }
 
@@ -469,13 +479,17 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
    * Creates a driver for each configured address that doesn't have one. If `failover.hook` was added or
    * removed, the driver is replaced, and the new driver continues with the same election.
    */
-  #addConfigured(ips: readonly string[], failover: AddressSettings['failover'], nowMs: number): void {
+  #addConfiguredAddresses(
+    ips: readonly string[],
+    failover: AddressSettings['failover'],
+    nowMs: number,
+  ): void {
     for (const ip of ips) {
       const existing = this.#addresses.get(ip)
       if (existing !== undefined && existing instanceof HookedAddress === (failover.hook !== null))
         continue
       void existing?.detach()
-      this.#add(existing?.election ?? this.#balancer.add(ip, undefined, nowMs))
+      this.#addAddress(existing?.election ?? this.#balancer.joinElection(ip, undefined, nowMs))
     }
     for (const [ip, routerId] of assignRouterIds(ips, failover.router_id)) {
       const address = this.#addresses.get(ip)
@@ -483,7 +497,7 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
     }
   }
 
-  #add(election: Election): SharedAddress | HookedAddress {
+  #addAddress(election: Election): SharedAddress | HookedAddress {
     const deps = {
       ...this.#deps,
       keepalived: this.#keepalived,
@@ -506,7 +520,7 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
     return [...this.#addresses.values()].filter(address => address instanceof HookedAddress)
   }
 
-  #remove(address: SharedAddress | HookedAddress): void {
+  #removeAddress(address: SharedAddress | HookedAddress): void {
     this.#addresses.delete(address.ip)
     const release = this.#release(address).finally(() => this.#releases.delete(release))
     this.#releases.add(release)
@@ -571,7 +585,9 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
       return
     // Leave a running keepalived unchanged.
     if (this.#host.problems.length > 0 && this.#addresses.size > 0) return
-    const instances = this.#listKeepalivedAddresses().flatMap(address => address.instance() ?? [])
+    const instances = this.#listKeepalivedAddresses().flatMap(
+      address => address.buildVrrpInstance() ?? [],
+    )
     const before = this.#keepalived.memory.text
     this.#configuring = this.#keepalived
       .configure(instances, this.#deps.settings().failover.interval)
@@ -595,7 +611,7 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
     return this.#state !== 'running' && !isKept ? { ...own, addresses: [] } : own
   }
 
-  #publish(nowMs: number): void {
+  #publishAndSaveState(nowMs: number): void {
     const json = toJsonWithoutDurations(this.#buildLocalReport())
     if (json !== this.#versionJson) this.#version++
     this.#versionJson = json
@@ -619,7 +635,10 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
     if (json === this.#savedJson) return
     this.#savedJson = json
     try {
-      writeNow(join(this.#deps.directory, STATE_FILE), JSON.stringify({ ...state, bootId: bootId() }))
+      replaceRunFileSync(
+        join(this.#deps.directory, STATE_FILE),
+        JSON.stringify({ ...state, bootId: bootId() }),
+      )
     } catch (failure) {
       this.#recordFailure(messageOf(failure))
     }

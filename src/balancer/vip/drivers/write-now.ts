@@ -9,7 +9,7 @@ import { dirname } from 'node:path'
  * is killed would leave outdated state behind.
  * @throws if the file cannot be written, in which case the old file remains
  */
-export function writeNow(path: string, text: string): void {
+export function replaceRunFileSync(path: string, text: string): void {
   mkdirSync(dirname(path), { recursive: true, mode: 0o700 })
   writeFileSync(`${path}.tmp`, text, { mode: 0o600 })
   renameSync(`${path}.tmp`, path)

@@ -17,7 +17,9 @@ export async function listContainers(
     }),
   )
   const ids = (await Promise.all(lists)).flat()
-  const all = await Promise.all(ids.map(({ Id }) => inspectContainer(docker, Id).catch(ignoreMissing)))
+  const all = await Promise.all(
+    ids.map(({ Id }) => inspectContainer(docker, Id).catch(ignoreDockerNotFound)),
+  )
   return all.filter(found => found !== undefined).sort((a, b) => startedAtMs(b) - startedAtMs(a))
 }
 
@@ -33,7 +35,7 @@ export function startedAtMs({ State }: InspectedContainer): number {
   return Math.max(0, Date.parse(State.StartedAt) || 0)
 }
 
-export function isMissing(failure: unknown): boolean {
+export function isDockerNotFound(failure: unknown): boolean {
   return failure instanceof DockerError && failure.status === 404
 }
 
@@ -41,6 +43,6 @@ export function isMissing(failure: unknown): boolean {
  * Returns undefined for Docker's "not found" error (HTTP 404), and rethrows any other error. Intended
  * for use with `catch`.
  */
-export function ignoreMissing(failure: unknown): undefined {
-  if (!isMissing(failure)) throw failure
+export function ignoreDockerNotFound(failure: unknown): undefined {
+  if (!isDockerNotFound(failure)) throw failure
 }

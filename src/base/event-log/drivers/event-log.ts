@@ -10,7 +10,7 @@ import {
   type Timer,
   withoutSecrets,
 } from '../../tools/index.ts'
-import { fitEntry } from '../fit-entry.ts'
+import { fitEntryIntoRecords } from '../fit-entry.ts'
 import { encodeLine } from '../line.ts'
 import { Pools } from '../pools.ts'
 import type { EventLogPage, EventLogQuery } from '../query.ts'
@@ -175,7 +175,7 @@ export class EventLog implements AsyncDisposable {
   append(entry: EventLogEntry): number {
     const at = this.#wallMs()
     try {
-      for (const body of fitEntry(withoutSecrets(entry))) {
+      for (const body of fitEntryIntoRecords(withoutSecrets(entry))) {
         const record = { index: this.#nextIndex++, at, kind: entry.kind, ...body } as EventLogRecord
         this.#enqueue(record)
         this.listeners.notify(record)
@@ -217,14 +217,14 @@ export class EventLog implements AsyncDisposable {
 
   async close(): Promise<void> {
     if (this.#isClosed) return
-    this.#quota.report()
+    this.#quota.reportRefusedWrites()
     this.#isClosed = true
     await this.#waitBriefly(this.#close())
   }
 
   async #close(): Promise<void> {
     await this.flush()
-    this.#quota.report() // called only to cancel the quota's timer
+    this.#quota.reportRefusedWrites() // called only to cancel the quota's timer
     this.#retryPause?.cancel()
     this.#syncTimer?.cancel()
     await this.#syncing
@@ -274,7 +274,8 @@ export class EventLog implements AsyncDisposable {
     await Promise.resolve() // yield, so that records appended in the same tick are written together
     for (;;) {
       if (this.#gap === undefined && this.#queue.length > 0) await this.#writeBatch()
-      else if (this.#gap !== undefined && this.#retryPause === undefined) await this.#retry(this.#gap)
+      else if (this.#gap !== undefined && this.#retryPause === undefined)
+        await this.#tryResumeWriting(this.#gap)
       else break
     }
     this.#writing = undefined
@@ -358,7 +359,7 @@ export class EventLog implements AsyncDisposable {
    * Tries to resume writing, in a new segment. The snapshot at the start of that segment includes the
    * changes from the lost records.
    */
-  async #retry(gap: Gap): Promise<void> {
+  async #tryResumeWriting(gap: Gap): Promise<void> {
     try {
       if (!this.#isLoaded) await this.#load()
       await this.#startSegment(this.#nextIndex++) // uses up an index, so that each segment gets a unique name
@@ -384,7 +385,7 @@ export class EventLog implements AsyncDisposable {
       this.#retryPause = undefined
       if (!this.#isClosed) this.#writing ??= this.#writeQueue()
     })
-    await this.#writer.abandon()
+    await this.#writer.abandonSegment()
   }
 
   #startGap(reason: string): Gap {

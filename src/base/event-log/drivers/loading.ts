@@ -1,7 +1,7 @@
 import { makeDirectory, messageOf } from '../../tools/index.ts'
 import { decodeLine, readHead } from '../line.ts'
 import { Pools } from '../pools.ts'
-import { changesPools, readFirstSnapshot, replay } from './reading.ts'
+import { changesPools, readFirstSnapshot, replaySegment } from './reading.ts'
 import { readLines, listSegments, type Segment } from './segments.ts'
 
 interface NewestSegment {
@@ -43,23 +43,23 @@ export async function loadEventLog(directory: string): Promise<LoadedEventLog> {
     const next = await readFirstSnapshot(segments[i + 1]?.path as string).catch(() => undefined)
     if (next?.previous !== undefined) Object.assign(segment, next.previous)
   }
-  const newest = await loadNewest(segments.at(-1))
+  const newest = await loadNewestSegment(segments.at(-1))
   return { ...newest, segments, pools: await rebuildPoolsIfIncomplete(newest.pools, segments) }
 }
 
 const EMPTY = { lastIndex: 0, lastAt: 0, snapshotBytes: 0, damagedLines: 0, incompleteBytes: 0 }
 
-async function loadNewest(segment: Segment | undefined): Promise<NewestSegment> {
+async function loadNewestSegment(segment: Segment | undefined): Promise<NewestSegment> {
   if (segment === undefined) return { ...EMPTY, pools: new Pools({ isComplete: true }) }
   try {
-    return await readNewest(segment)
+    return await readNewestSegment(segment)
   } catch (failure) {
     const lastIndex = segment.firstIndex + UNREADABLE_SKIP
     return { ...EMPTY, lastIndex, pools: new Pools(), readError: messageOf(failure) }
   }
 }
 
-async function readNewest(segment: Segment): Promise<NewestSegment> {
+async function readNewestSegment(segment: Segment): Promise<NewestSegment> {
   const pools = new Pools()
   const result = { ...EMPTY, lastIndex: segment.firstIndex - 1 }
   let minAt = Number.POSITIVE_INFINITY
@@ -93,7 +93,8 @@ async function rebuildPoolsIfIncomplete(newest: Pools, segments: readonly Segmen
   for (let first = segments.length - 2; first >= 0 && !pools.isComplete; first--) {
     pools = new Pools()
     // Skip unreadable segments, because an incomplete result is better than none.
-    for (const { path } of segments.slice(first)) await replay(pools, path).catch(() => undefined)
+    for (const { path } of segments.slice(first))
+      await replaySegment(pools, path).catch(() => undefined)
   }
   return pools
 }

@@ -28,7 +28,7 @@ export async function readPage(
   )
   for (const { path } of builder.keepsOldest ? candidates : candidates.reverse()) {
     try {
-      await readInto(builder, path)
+      await readSegmentIntoPage(builder, path)
     } catch (failure) {
       // ENOENT means that the segment was deleted in the meantime.
       if (!hasCode(failure, 'ENOENT')) onError(path, failure)
@@ -38,7 +38,7 @@ export async function readPage(
   return builder.build()
 }
 
-async function readInto(builder: PageBuilder, path: string): Promise<void> {
+async function readSegmentIntoPage(builder: PageBuilder, path: string): Promise<void> {
   for await (const lines of readLines(path)) {
     for (const { bytes, isIncomplete } of lines) {
       const head = readHead(bytes)
@@ -80,7 +80,7 @@ export async function readPools(
     const pools = new Pools()
     let segmentsRead = 0
     for (let i = first; i <= last; i++)
-      if (await replayIfExists(pools, segments[i]?.path as string, i === last ? ms : undefined))
+      if (await replaySegmentIfExists(pools, segments[i]?.path as string, i === last ? ms : undefined))
         segmentsRead++
     if (!pools.isComplete && first > 0) continue
     if (segmentsRead === 0) return undefined
@@ -89,13 +89,13 @@ export async function readPools(
   return undefined
 }
 
-async function replayIfExists(
+async function replaySegmentIfExists(
   pools: Pools,
   path: string,
   untilMs: number | undefined,
 ): Promise<boolean> {
   try {
-    await replay(pools, path, untilMs)
+    await replaySegment(pools, path, untilMs)
     return true
   } catch (failure) {
     if (hasCode(failure, 'ENOENT')) return false
@@ -104,7 +104,7 @@ async function replayIfExists(
 }
 
 /** Applies the records of a segment to `pools`, up to the time `untilMs`. */
-export async function replay(
+export async function replaySegment(
   pools: Pools,
   path: string,
   untilMs = Number.POSITIVE_INFINITY,

@@ -36,7 +36,7 @@ export interface EventLogConfig {
 
 /**
  * Appends records to the newest segment, and starts new segments. Its methods throw on file system
- * errors. After an error, call `abandon` to remove any incomplete record from the end of the file.
+ * errors. After an error, call `abandonSegment` to remove any incomplete record from the end of the file.
  */
 export class SegmentWriter {
   readonly #config: EventLogConfig
@@ -94,7 +94,7 @@ export class SegmentWriter {
     const path = segmentPath(directory, firstIndex)
     const snapshot = this.#encodeSnapshot(firstIndex - 1, at, pools)
     await makeDirectory(directory, 0o700) // the directory may have been deleted
-    await this.#removeOldest(this.#segmentBytesMax(snapshot.length))
+    await this.#removeOldestSegments(this.#segmentBytesMax(snapshot.length))
     const file = await this.#open(path, true)
     try {
       await file.appendFile(snapshot)
@@ -108,7 +108,7 @@ export class SegmentWriter {
     this.#file = file
     this.#segments.push({ path, firstIndex, bytes: snapshot.length, minAt: at, maxAt: at })
     this.#snapshotBytes = snapshot.length
-    await closeSynced(previousFile)
+    await syncAndClose(previousFile)
   }
 
   /** Appends lines to the newest segment. After an error, some of the bytes may be in the file. */
@@ -135,7 +135,7 @@ export class SegmentWriter {
   }
 
   /** Stops writing to the newest segment after an error. Never throws. */
-  async abandon(): Promise<void> {
+  async abandonSegment(): Promise<void> {
     const last = this.#segments.at(-1)
     const file = this.#file
     this.#file = undefined
@@ -147,7 +147,7 @@ export class SegmentWriter {
   async close(): Promise<void> {
     const file = this.#file
     this.#file = undefined
-    await closeSynced(file)
+    await syncAndClose(file)
   }
 
   /**
@@ -170,7 +170,7 @@ export class SegmentWriter {
   }
 
   /** Deletes the oldest segments until another `neededBytes` fit within `maxBytes`. */
-  async #removeOldest(neededBytes: number): Promise<void> {
+  async #removeOldestSegments(neededBytes: number): Promise<void> {
     let total = this.#segments.reduce((sum, segment) => sum + segment.bytes, 0)
     while (total + neededBytes > this.#config.maxBytes) {
       const oldest = this.#segments[0]
@@ -183,7 +183,7 @@ export class SegmentWriter {
   }
 }
 
-async function closeSynced(file: FileHandle | undefined): Promise<void> {
+async function syncAndClose(file: FileHandle | undefined): Promise<void> {
   try {
     await file?.datasync()
   } finally {

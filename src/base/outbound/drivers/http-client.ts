@@ -12,7 +12,7 @@ import {
   describeNetworkError,
   toTlsOptions,
 } from './connection.ts'
-import { findLocalPortProblem } from './local-port.ts'
+import { findUntrustedPeerReason } from './local-port.ts'
 
 /**
  * The default size limit of a response. For comparison, Consul's response for 5,000 instances is about
@@ -114,7 +114,7 @@ export class StatusError extends Error {
    * @returns the pattern's first capture group, or the whole match if it has none. Returns `***` if
    *   that value is a secret, and undefined if nothing matches
    */
-  find(pattern: RegExp): string | undefined {
+  findInBody(pattern: RegExp): string | undefined {
     const [match, found = match] = pattern.exec(this.#body) ?? []
     return found !== undefined && this.#secrets.includes(found) ? HIDDEN : found
   }
@@ -146,7 +146,7 @@ export class HttpClient {
    *   response
    */
   async requestJson<T>(request: HttpRequest, schema: z.ZodType<T>): Promise<HttpResponse<T>> {
-    using exchange = await this.#open(request)
+    using exchange = await this.#sendWithFailover(request)
     try {
       const { response, endpoint, connection } = exchange
       const { responseBytesMax = RESPONSE_BYTES_MAX, hidesSecrets = false } = request
@@ -154,7 +154,7 @@ export class HttpClient {
       if (!read.isWhole) throw createTooLongError(endpoint, responseBytesMax)
       const text = hidesSecrets ? withoutSecrets(read.text, listSecrets(connection)) : read.text
       return {
-        value: parse(text, schema, endpoint),
+        value: parseJsonResponse(text, schema, endpoint),
         text,
         status: response.statusCode ?? 0,
         headers: response.headers,
@@ -169,11 +169,11 @@ export class HttpClient {
    * arrive together are yielded as one batch.
    */
   async *watch<T>(request: HttpRequest, schema: z.ZodType<T>): AsyncGenerator<T[]> {
-    using exchange = await this.#open(request)
+    using exchange = await this.#sendWithFailover(request)
     try {
       const { response, endpoint } = exchange
       const parseAll = (lines: string[]) =>
-        lines.filter(line => line.trim() !== '').map(line => parse(line, schema, endpoint))
+        lines.filter(line => line.trim() !== '').map(line => parseJsonResponse(line, schema, endpoint))
       let rest = ''
       for await (const chunk of response.setEncoding('utf8') as AsyncIterable<string>) {
         const lines = chunk.split('\n')
@@ -200,18 +200,18 @@ export class HttpClient {
    * Sends the request. If connecting to an address fails, immediately tries the next address, which is
    * safe because nothing has been sent yet.
    */
-  async #open(request: HttpRequest) {
+  async #sendWithFailover(request: HttpRequest) {
     const connection = await this.#connect()
     for (let left = connection.endpoints.length; ; left--) {
       try {
-        return await this.#exchange(connection, request)
+        return await this.#sendToCurrentAddress(connection, request)
       } catch (failure) {
         if (left <= 1 || !(failure instanceof NotConnectedError)) throw failure
       }
     }
   }
 
-  async #exchange(connection: Connection, request: HttpRequest) {
+  async #sendToCurrentAddress(connection: Connection, request: HttpRequest) {
     const { signal, timeoutMs = RESPONSE_MS_MAX } = request
     signal.throwIfAborted()
     const turn = this.#addressIndex
@@ -256,7 +256,9 @@ export class HttpClient {
       const isPeerVerified =
         'socketPath' in target.socket || (target.usesTls && tls.skipsVerify !== true)
       const problem =
-        secret === undefined || isPeerVerified ? undefined : await findLocalPortProblem(socket, secret)
+        secret === undefined || isPeerVerified
+          ? undefined
+          : await findUntrustedPeerReason(socket, secret)
       if (problem !== undefined) throw new NotConnectedError(`${endpoint} ${problem}`)
       isConnected = true
       sent.end(content)
@@ -335,7 +337,7 @@ function createTooLongError(endpoint: string, bytesMax = RESPONSE_BYTES_MAX): Er
   return new InvalidResponseError(`${endpoint} returned more than ${bytesMax / 2 ** 20} MiB`)
 }
 
-function parse<T>(text: string, schema: z.ZodType<T>, endpoint: string): T {
+function parseJsonResponse<T>(text: string, schema: z.ZodType<T>, endpoint: string): T {
   if (hasTooManyBrackets(text))
     throw new InvalidResponseError(`${endpoint} returned more than ${BRACKETS_MAX} items`)
   let json: unknown

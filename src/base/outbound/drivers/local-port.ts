@@ -31,7 +31,7 @@ const namesByUid = new Map<number, string | undefined>()
  * @returns the reason why it may not, as a phrase that follows the peer's address in a message.
  *   Undefined if the peer is trusted or is on another host
  */
-export async function findLocalPortProblem(
+export async function findUntrustedPeerReason(
   socket: Socket,
   secret: SecretRecipients,
 ): Promise<string | undefined> {

@@ -29,7 +29,7 @@ export async function replaceFile(
   await removeLeftoverTemporariesOnce(path)
   const temporary = reserveTemporaryPath(path)
   try {
-    await writeSynced(temporary, content, mode)
+    await writeAndSyncFile(temporary, content, mode)
     await rename(temporary, path)
   } catch (failure) {
     await rm(temporary, { force: true })
@@ -80,7 +80,7 @@ export async function removeLeftoverTemporaries(path: string): Promise<void> {
     const pid = TEMPORARY_PATTERN.exec(name.slice(basename(path).length))?.[1]
     if (pid === undefined) continue
     const temporary = join(dirname(path), name)
-    if (await isLeftover(temporary, Number(pid)))
+    if (await isLeftoverTemporary(temporary, Number(pid)))
       await rm(temporary, { force: true }).catch(() => undefined)
   }
 }
@@ -100,7 +100,7 @@ async function listNamesWithPrefix(path: string): Promise<string[]> {
 }
 
 /** Returns true if the process that wrote the temporary file has exited. */
-async function isLeftover(temporary: string, pid: number): Promise<boolean> {
+async function isLeftoverTemporary(temporary: string, pid: number): Promise<boolean> {
   if (pid !== process.pid) return !isRunning(pid)
   // In a container, an earlier process may have had the same pid as this one. Its files were written
   // before this process started.
@@ -120,7 +120,11 @@ function isRunning(pid: number): boolean {
   }
 }
 
-async function writeSynced(path: string, content: string | Uint8Array, mode: number): Promise<void> {
+async function writeAndSyncFile(
+  path: string,
+  content: string | Uint8Array,
+  mode: number,
+): Promise<void> {
   const file = await open(path, 'w', mode)
   try {
     await file.writeFile(content)

@@ -1,6 +1,6 @@
 import type { Server, Socket } from 'node:net'
 import { groupBy } from '../group-by.ts'
-import { unmappedIp } from '../address.ts'
+import { stripIpv4MappedPrefix } from '../address.ts'
 
 const PER_ADDRESS_MAX = 64
 const UNTRUSTED_CONNECTIONS_MAX = 128
@@ -49,5 +49,5 @@ export function limitConnections(
 }
 
 function ipOf({ remoteAddress = '' }: Socket): string {
-  return unmappedIp(remoteAddress)
+  return stripIpv4MappedPrefix(remoteAddress)
 }

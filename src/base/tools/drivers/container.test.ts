@@ -1,19 +1,21 @@
 import { expect, test } from 'vitest'
-import { detectTemporaryStorage, uniqueHostName } from './container.ts'
+import { detectTemporaryStorage, makeHostNameUnique } from './container.ts'
 
 const ID = '3f2a'.padEnd(64, '0')
 const mounts = (path: string) => `612 600 254:0 ${path} /etc/hostname rw,relatime - ext4 /dev/vda rw\n`
 
 test('containers with the same hostname get different names in the cluster', () => {
-  expect(uniqueHostName('shop', mounts(`/var/lib/docker/containers/${ID}/hostname`))).toBe('shop-3f2a')
-  expect(uniqueHostName('shop', mounts(`/run/containers/storage/${ID}/userdata/hostname`))).toBe(
+  expect(makeHostNameUnique('shop', mounts(`/var/lib/docker/containers/${ID}/hostname`))).toBe(
+    'shop-3f2a',
+  )
+  expect(makeHostNameUnique('shop', mounts(`/run/containers/storage/${ID}/userdata/hostname`))).toBe(
     'shop-3f2a',
   )
 })
 
 test('the hostname is used unchanged on a plain machine, and in a container that has the default hostname', () => {
-  expect(uniqueHostName(ID.slice(0, 12), mounts(`/x/${ID}/hostname`))).toBe(ID.slice(0, 12))
-  expect(uniqueHostName('web-1', mounts('/'))).toBe('web-1')
+  expect(makeHostNameUnique(ID.slice(0, 12), mounts(`/x/${ID}/hostname`))).toBe(ID.slice(0, 12))
+  expect(makeHostNameUnique('web-1', mounts('/'))).toBe('web-1')
 })
 
 test('a directory counts as temporary on tmpfs, in a container without a volume, and in an anonymous volume', () => {

@@ -27,12 +27,15 @@ export function isRoot(): boolean {
  * Returns the host name. In a container, it appends the first four characters of the container's ID,
  * because several containers can have the same `hostname`.
  */
-export function uniqueHostName(hostName: string, mounts = readText('/proc/self/mountinfo')): string {
+export function makeHostNameUnique(
+  hostName: string,
+  mounts = readText('/proc/self/mountinfo'),
+): string {
   const id = CONTAINER_ID.exec(mounts)?.[1]
   return id === undefined || id.startsWith(hostName) ? hostName : `${hostName}-${id.slice(0, 4)}`
 }
 
-/** True if `uniqueHostName` could have made `name` from `hostName`, such as `s2-e8ec` from `s2`. */
+/** True if `makeHostNameUnique` could have made `name` from `hostName`, such as `s2-e8ec` from `s2`. */
 export function isDerivedFromHostName(name: string, hostName: string): boolean {
   return name.startsWith(hostName) && /^-[0-9a-f]{4}$/.test(name.slice(hostName.length))
 }

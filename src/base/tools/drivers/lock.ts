@@ -14,7 +14,7 @@ import {
 import { basename } from 'node:path'
 import { type Clock, sleep } from '../clock.ts'
 import { MusterError } from '../errors.ts'
-import { processIds, tryProcAccess } from './process-identity.ts'
+import { listProcessIds, tryProcAccess } from './process-identity.ts'
 
 /** Locking failed, for example because `flock` is missing. Nothing is locked. */
 class LockError extends MusterError {
@@ -104,7 +104,7 @@ export function findLockHolders(path: string): number[] {
     tryProcAccess([], () => readdirSync(`/proc/${pid}/fd`)).some(fd =>
       tryProcAccess(false, () => isFile(`/proc/${pid}/fd/${fd}`)),
     )
-  return processIds().filter(pid => pid !== process.pid && holds(pid))
+  return listProcessIds().filter(pid => pid !== process.pid && holds(pid))
 }
 
 /** `flock` exits with this status if another process holds the lock. */

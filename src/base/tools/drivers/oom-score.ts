@@ -21,7 +21,7 @@ const workingPrefixCache = new Map<string, boolean>()
  */
 export function buildOomScorePrefix(score: number): string[] {
   const prefixFor = (value: number) => [findSystemProgram('choom'), '-n', String(value), '--']
-  if (!isWorkingPrefix(prefixFor(OOM_SCORES.build))) return []
+  if (!isWorkingCommandPrefix(prefixFor(OOM_SCORES.build))) return []
   return prefixFor(Math.max(score, Number(readFileSync('/proc/self/oom_score_adj', 'latin1'))))
 }
 
@@ -35,7 +35,7 @@ export function setOomScore(pids: readonly number[], score: number): void {
  * Returns true if a trivial command runs successfully with this command prefix. The result is cached
  * for each program.
  */
-export function isWorkingPrefix([program = '', ...args]: readonly string[]): boolean {
+export function isWorkingCommandPrefix([program = '', ...args]: readonly string[]): boolean {
   if (workingPrefixCache.has(program)) return workingPrefixCache.get(program) === true
   const { status, signal, error } = spawnSync(program, [...args, '/bin/sh', '-c', ':'], {
     stdio: 'ignore',

@@ -5,7 +5,7 @@ import { expect, test } from 'vitest'
 import { systemRandom } from '../random.ts'
 import {
   allocateFreePort,
-  listeningPorts,
+  findListeningPorts,
   findNextFreePort,
   describePortHolder,
 } from './port-holder.ts'
@@ -17,11 +17,11 @@ test('the process that listens on a port is found, and no process is found after
   for (const ip of ['127.0.0.1', '0.0.0.0'])
     expect(describePortHolder({ ip, port })).toMatch(new RegExp(`\\(pid ${process.pid}\\)$`))
   expect(describePortHolder({ ip: '127.0.0.2', port })).toBeUndefined()
-  expect(listeningPorts(process.pid)).toContain(port)
+  expect(findListeningPorts(process.pid)).toContain(port)
   server.close()
   await once(server, 'close')
   expect(describePortHolder({ ip: '127.0.0.1', port })).toBeUndefined()
-  expect(listeningPorts(process.pid)).not.toContain(port)
+  expect(findListeningPorts(process.pid)).not.toContain(port)
 })
 
 test('100 listening ports are all found while they have open connections', async () => {
@@ -30,7 +30,7 @@ test('100 listening ports are all found while they have open connections', async
   const ports = servers.map(server => (server.address() as AddressInfo).port)
   const clients = ports.map(port => connect(port, '127.0.0.1'))
   await Promise.all(clients.map(client => once(client, 'connect')))
-  const found = listeningPorts(process.pid)
+  const found = findListeningPorts(process.pid)
   for (const client of clients) client.end()
   await Promise.all(servers.map(server => once(server.close(), 'close')))
   expect(found).toEqual(expect.arrayContaining(ports))

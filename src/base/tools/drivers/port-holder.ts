@@ -3,21 +3,21 @@ import { readFile } from 'node:fs/promises'
 import { createServer, isIPv4 } from 'node:net'
 import { type Address, canonicalIp, ipFromBytes, isWildcard } from '../address.ts'
 import type { Random } from '../random.ts'
-import { listProcessTree, listOpenFiles, processIds, tryProcAccess } from './process-identity.ts'
+import { listProcessTree, listOpenFiles, listProcessIds, tryProcAccess } from './process-identity.ts'
 
 /**
  * Describes the process that listens on a TCP address of this machine, for use in error messages.
  * @returns a string such as `nginx (pid 812)`, or undefined if nothing listens on the address
  */
 export function describePortHolder(address: Address): string | undefined {
-  const socket = listeningSockets('/proc/net').find(
-    ({ ip, port }) => port === address.port && isConflicting(ip, address.ip),
+  const socket = readListeningSockets('/proc/net').find(
+    ({ ip, port }) => port === address.port && areBindIpsConflicting(ip, address.ip),
   )
   return (
     socket &&
     describeSocketOwner(
       socket,
-      processIds().find(pid => listOpenFiles(pid).includes(socket.name)),
+      listProcessIds().find(pid => listOpenFiles(pid).includes(socket.name)),
     )
   )
 }
@@ -49,23 +49,23 @@ export function listPortHolders(
   directory = '/proc/net',
 ): ReadonlyMap<number, { name: string; pid: number } | undefined> {
   const owners = new Map(
-    processIds().flatMap(pid => listOpenFiles(pid).map(file => [file, pid] as const)),
+    listProcessIds().flatMap(pid => listOpenFiles(pid).map(file => [file, pid] as const)),
   )
   const holderOf = (socket: string) => {
     const pid = owners.get(socket)
     return pid === undefined ? undefined : { name: processName(pid), pid }
   }
-  return new Map(listeningSockets(directory).map(({ port, name }) => [port, holderOf(name)]))
+  return new Map(readListeningSockets(directory).map(({ port, name }) => [port, holderOf(name)]))
 }
 
 /**
  * Returns the TCP ports on which a process and its descendants listen.
  * @returns undefined if the process has exited or belongs to another user
  */
-export function listeningPorts(pid: number): number[] | undefined {
+export function findListeningPorts(pid: number): number[] | undefined {
   const files = new Set(listProcessTree(pid).flatMap(listOpenFiles))
   if (files.size === 0) return undefined
-  const sockets = listeningSockets(`/proc/${pid}/net`).filter(({ name }) => files.has(name))
+  const sockets = readListeningSockets(`/proc/${pid}/net`).filter(({ name }) => files.has(name))
   return [...new Set(sockets.map(({ port }) => port))].sort((a, b) => a - b)
 }
 
@@ -83,7 +83,7 @@ export async function findListenerUids(
   clientPort: number,
 ): Promise<readonly (number | 'unknown')[]> {
   const ip = canonicalIp(serverAddress.ip.replace(/%.*/, '')) ?? ''
-  const onPort = listeningSockets('/proc/net').filter(({ port }) => port === serverAddress.port)
+  const onPort = readListeningSockets('/proc/net').filter(({ port }) => port === serverAddress.port)
   // The kernel picks the listener with the most specific address, so search in that order. Any user can
   // add a less specific listener on the same port, such as an IPv6-only one on [::].
   for (const candidateIp of isIPv4(ip) ? [ip, '0.0.0.0', '::'] : [ip, '::']) {
@@ -168,7 +168,7 @@ const UDP_ROWS_MAX = 4_096
  * partial list would make used ports look free.
  * @param directory `/proc/net`, or `/proc/PID/net` for the network namespace of a process
  */
-export function listeningSockets(
+export function readListeningSockets(
   directory: string,
   protocol: 'tcp' | 'udp' = 'tcp',
 ): ListeningSocket[] {
@@ -216,7 +216,7 @@ function readListeningRows(path: string, protocol: 'tcp' | 'udp'): string[][] | 
 }
 
 /** Returns true if listeners on these two IP addresses can't share a port. */
-export function isConflicting(a: string, b: string): boolean {
+export function areBindIpsConflicting(a: string, b: string): boolean {
   return isWildcard(a) || isWildcard(b) || a === canonicalIp(b)
 }
 

@@ -71,7 +71,7 @@ export function signalGroup(leader: ProcessIdentity, signal: NodeJS.Signals): bo
  */
 export function listProcessGroup(group: number): ProcessStat[] {
   if (!sendSignal(-group, 0)) return [] // avoid reading all of /proc if the group is empty
-  return processIds()
+  return listProcessIds()
     .map(readProcess)
     .filter(stat => stat !== undefined)
     .filter(stat => stat.group === group && stat.session === group && !isDead(stat))
@@ -90,7 +90,7 @@ export function listProcessTree(pid: number): number[] {
   return [...family]
 }
 
-export function processIds(): number[] {
+export function listProcessIds(): number[] {
   return readdirSync('/proc')
     .filter(name => /^\d+$/.test(name))
     .map(Number)

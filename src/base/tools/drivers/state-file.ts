@@ -48,7 +48,7 @@ export class StateFile<T> {
    * @throws the system error, in which case the file is unchanged
    */
   write(value: T): Promise<void> {
-    this.#waiting ??= { value, done: this.#writes.run(() => this.#writeWaiting()) }
+    this.#waiting ??= { value, done: this.#writes.run(() => this.#writePendingValue()) }
     this.#waiting.value = value
     return this.#waiting.done
   }
@@ -76,7 +76,7 @@ export class StateFile<T> {
     return this.#writes.run(() => Promise.resolve())
   }
 
-  async #writeWaiting(): Promise<void> {
+  async #writePendingValue(): Promise<void> {
     await Promise.resolve() // `write` may not have set `#waiting` yet
     const { value } = this.#waiting ?? {}
     this.#waiting = undefined

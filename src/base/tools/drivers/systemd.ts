@@ -34,7 +34,7 @@ export async function readUnitState(name: string): Promise<string | undefined> {
  * Doesn't wait for the agent to come up.
  * @returns false if this host has no systemd, or the unit isn't installed
  */
-export async function startUnit(): Promise<boolean> {
+export async function enableAndStartMusterUnit(): Promise<boolean> {
   if ((await readUnitState('muster')) === undefined) return false
   await promisify(execFile)('systemctl', ['enable', '--now', '--no-block', 'muster'])
   return true

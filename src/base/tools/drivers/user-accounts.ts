@@ -109,7 +109,7 @@ export function listNonRootWritableEntries(path: string): PathEntry[] {
 }
 
 /** Returns true if the user owns the file or directory, or has permission to write to it. */
-export function canChange(account: Account, { uid, gid, sharedWith }: PathEntry): boolean {
+export function canModifyEntry(account: Account, { uid, gid, sharedWith }: PathEntry): boolean {
   if (uid === account.uid || sharedWith === 'all') return true
   return sharedWith === 'group' && account.groups.includes(gid)
 }

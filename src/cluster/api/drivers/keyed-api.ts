@@ -145,7 +145,7 @@ export class KeyedApi implements AsyncDisposable {
   }
 
   async #logIn(response: ServerResponse, code: string): Promise<void> {
-    const key = await this.#deps.keys.exchange(code)
+    const key = await this.#deps.keys.exchangeCodeForKey(code)
     if (key === undefined) return this.#refuse(response, 401, NO_CODE)
     const { secret, user, role, untilMs } = key
     const body: Login = { key: secret, user, role, untilMs }

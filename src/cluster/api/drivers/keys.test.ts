@@ -26,10 +26,10 @@ test("a link lasts 10 minutes, a viewer's key lasts 30 days, and a metrics key n
   const metrics = await first.add('metrics', 'anna')
   const keys = await load() // Simulates a restart of the agent.
   nowMs = 599_999
-  const { secret = '' } = (await keys.exchange(early.secret)) ?? {}
-  expect(await (await load()).exchange(early.secret)).toBeUndefined()
+  const { secret = '' } = (await keys.exchangeCodeForKey(early.secret)) ?? {}
+  expect(await (await load()).exchangeCodeForKey(early.secret)).toBeUndefined()
   nowMs = 600_000
-  expect(await keys.exchange(late.secret)).toBeUndefined()
+  expect(await keys.exchangeCodeForKey(late.secret)).toBeUndefined()
   nowMs = 30 * 86_400_000
   expect(keys.find(secret)).toMatchObject({ role: 'viewer' })
   nowMs += 600_000
@@ -42,7 +42,7 @@ test('creating many links evicts the oldest links, but never a key', async () =>
   const metrics = await keys.add('metrics', 'anna')
   const [oldest] = await Promise.all(Array.from({ length: 101 }, () => keys.add('operator', 'anna')))
   expect(keys.list()).toHaveLength(101)
-  expect(await keys.exchange(oldest?.secret ?? '')).toBeUndefined()
+  expect(await keys.exchangeCodeForKey(oldest?.secret ?? '')).toBeUndefined()
   expect(keys.find(metrics.secret)).toBeDefined()
 })
 
@@ -52,7 +52,7 @@ test('if the file cannot be written, new keys still work, and a revoked key stay
   // A directory at the path of the temporary file makes every write fail.
   const full = `${path}.${process.pid}.tmp`
   mkdirSync(full)
-  expect(await keys.exchange((await keys.add('operator', 'anna')).secret)).toBeDefined()
+  expect(await keys.exchangeCodeForKey((await keys.add('operator', 'anna')).secret)).toBeDefined()
   expect(keys.isSaved).toBe(false)
   expect((await load()).find(secret)).toBeDefined()
   await keys.revoke('bob')

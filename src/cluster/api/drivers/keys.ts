@@ -91,7 +91,7 @@ export class Keys {
    * Exchanges a one-time code for an API key.
    * @returns undefined if the code is unknown, expired or already used
    */
-  async exchange(code: string): Promise<KeyWithSecret | undefined> {
+  async exchangeCodeForKey(code: string): Promise<KeyWithSecret | undefined> {
     const found = this.#find('code', code)
     if (found === undefined) return undefined
     // Remove it before any `await`, so that two requests can't both use it.
@@ -114,12 +114,12 @@ export class Keys {
 
   /**
    * Revokes keys and one-time codes, and returns those that it revoked.
-   * @param which a key's ID, a user name, or `all`
+   * @param idOrUser a key's ID, a user name, or `all`
    */
-  async revoke(which: string): Promise<KeyReport[]> {
-    const matches = ({ id, user }: KeyReport) => [id, user, 'all'].includes(which)
+  async revoke(idOrUser: string): Promise<KeyReport[]> {
+    const matches = ({ id, user }: KeyReport) => [id, user, 'all'].includes(idOrUser)
     const revoked = this.list().filter(matches)
-    await this.#replace(this.#keys.filter(key => !matches(toKeyReport(key))))
+    await this.#replaceAndSave(this.#keys.filter(key => !matches(toKeyReport(key))))
     return revoked
   }
 
@@ -144,7 +144,7 @@ export class Keys {
     const added = { hash: hashSecret(secret), kind, role, user, untilMs }
     const all = [...this.#filterUnexpired(this.#keys), added]
     const evicted = all.filter(key => key.kind === kind && key.role === role).slice(0, -KEYS_MAX)
-    await this.#replace(all.filter(key => !evicted.includes(key)))
+    await this.#replaceAndSave(all.filter(key => !evicted.includes(key)))
     return { ...toKeyReport(added), secret }
   }
 
@@ -152,7 +152,7 @@ export class Keys {
    * Replaces the keys, and saves them. Never throws, because a full disk must not lock the operator
    * out.
    */
-  async #replace(keys: readonly StoredKey[]): Promise<void> {
+  async #replaceAndSave(keys: readonly StoredKey[]): Promise<void> {
     this.#keys = keys
     try {
       await this.#file.write(keys)

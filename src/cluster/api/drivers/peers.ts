@@ -18,7 +18,7 @@ import {
   memoize,
   messageOf,
   createNetworkMatcher,
-  unmappedIp,
+  stripIpv4MappedPrefix,
 } from '../../../base/tools/index.ts'
 import { authorizeAgentRequest } from '../access.ts'
 import type { AskOptions, RawResponse, RawRequest, RouteTable } from '../endpoints.ts'
@@ -110,8 +110,8 @@ export async function startPeerApi(
     // Close the connection if its key was removed after the handshake. A legitimate agent will
     // reconnect with its new key.
     if (findSecret(identities.get(socket)) === undefined) return void socket.destroy()
-    const ip = unmappedIp(socket.remoteAddress ?? '?')
-    const attributedRequest = { ...withSender(request, ip), isRestricted: !mayCommand(ip) }
+    const ip = stripIpv4MappedPrefix(socket.remoteAddress ?? '?')
+    const attributedRequest = { ...withSenderIp(request, ip), isRestricted: !mayCommand(ip) }
     const access = authorizeAgentRequest(
       deps.routes,
       attributedRequest,
@@ -181,7 +181,14 @@ export class PeerClient implements Disposable {
     // Only reuse a pooled connection for requests that are safe to retry, because the other agent may
     // be closing that connection at the same moment.
     const agent = (method === 'GET' || route?.isIdempotent === true) && this.#connections
-    const options = { ...clientOptions(address, key), method, path, agent, timeout: timeoutMs, signal }
+    const options = {
+      ...buildTlsClientOptions(address, key),
+      method,
+      path,
+      agent,
+      timeout: timeoutMs,
+      signal,
+    }
     let outgoing = request(options)
     const timer = this.#clock.after(timeoutMs, () => outgoing.destroy(new Error('no response in time')))
     try {
@@ -215,7 +222,12 @@ export function openPeerStream(
   signal: AbortSignal,
 ): Promise<Duplex> {
   return new Promise((resolve, reject) => {
-    const outgoing = request({ ...clientOptions(address, balancerKey), path, headers: UPGRADE, signal })
+    const outgoing = request({
+      ...buildTlsClientOptions(address, balancerKey),
+      path,
+      headers: UPGRADE,
+      signal,
+    })
     outgoing.on('upgrade', (_response, stream, firstBytes) => {
       stream
         .setTimeout(0)
@@ -230,7 +242,7 @@ export function openPeerStream(
   })
 }
 
-function clientOptions({ ip, port }: Address, key: Uint8Array) {
+function buildTlsClientOptions({ ip, port }: Address, key: Uint8Array) {
   return {
     secureContext: CLIENT_CONTEXT,
     host: ip,
@@ -249,7 +261,7 @@ function clientOptions({ ip, port }: Address, key: Uint8Array) {
  * Appends the sender's IP address to the parameter `user`, for the event log. Another agent can fake the
  * user name, but not its address.
  */
-function withSender(request: ReceivedRequest, ip: string): ReceivedRequest {
+function withSenderIp(request: ReceivedRequest, ip: string): ReceivedRequest {
   const query = new URLSearchParams(request.query)
   const user = (query.get('user') || 'operator').replaceAll(/\p{C}/gu, '').slice(0, USER_CHARACTERS_MAX)
   query.set('user', `${user} from ${ip}`)

@@ -163,7 +163,7 @@ async function* streamFromTemporaryCopy(
 ): AsyncGenerator<Buffer> {
   await using temporary = await volumes.snapshots.createTemporaryDirectory()
   const disk = new Disk(applicationPaths(stateDir, application).directory, 'a temporary copy')
-  await disk.watch(signal, watched => steps.fill(temporary.directory, watched))
+  await disk.runWithSpaceCheck(signal, watched => steps.fill(temporary.directory, watched))
   yield* steps.read(temporary.directory)
 }
 

@@ -26,7 +26,7 @@ import {
   type ServiceSpec,
 } from '../../../host/supervisor/index.ts'
 import { AppDirectory, renameOrDelete } from '../../../host/volumes/index.ts'
-import { killInLayers } from '../../../replicas/applications/index.ts'
+import { killProcessesInLayers } from '../../../replicas/applications/index.ts'
 import type { LocalTree } from '../../protocol/drivers/tree.ts'
 import { adviseOnMissingPackage } from '../missing-packages.ts'
 import type { Disk } from './disk.ts'
@@ -90,7 +90,7 @@ export async function lockBuild(layer: string, signal: AbortSignal): Promise<Dis
  * Runs the build commands in a copy of the code. Only the caches are kept for the next build.
  * @param onBuilt Called with a directory that contains the build output, and that only root has ever
  *   had access to.
- * @throws ProgramError, or any error of `Disk.watch`.
+ * @throws ProgramError, or any error of `Disk.runWithSpaceCheck`.
  */
 export async function runBuild<T>(
   code: LocalTree,
@@ -106,23 +106,23 @@ export async function runBuild<T>(
   await killApplicationProcesses(application, user, BUILD_LABEL) // left over from a deploy that was killed
   const since = `${layer}/since-${computeCacheKey(code, commands)}`
   const keepsCaches = existsSync(since) && Date.now() < statSync(since).mtimeMs + CACHE_AGE_MAX_MS
-  await (keepsCaches ? removeBuilt(...scratch, result) : removeBuilt(layer))
+  await (keepsCaches ? removeBuildFiles(...scratch, result) : removeBuildFiles(layer))
   let isFull = false
   try {
     for (const directory of [since, ...scratch.slice(1)]) mkdirSync(directory, { recursive: true })
     chownSync(layer, 0, options.gid)
     linkCaches(options)
-    await disk.watch(options.signal, async signal => {
+    await disk.runWithSpaceCheck(options.signal, async signal => {
       signal.addEventListener('abort', () => (isFull = !options.signal.aborted))
       await run(['cp', '-a', '--reflink=auto', code.directory, app], { signal })
       await run(['chown', '-hR', `${user.uid}:${user.gid}`, ...scratch])
       for (const command of commands) await runCommand(command, { ...options, signal })
       await copyBuildOutput(result, { ...options, signal })
     })
-    await removeBuilt(...scratch)
+    await removeBuildFiles(...scratch)
     return await onBuilt(`${result}/files`)
   } finally {
-    await removeBuilt(...scratch, result, ...(isFull ? [layer] : []))
+    await removeBuildFiles(...scratch, result, ...(isFull ? [layer] : []))
   }
 }
 
@@ -137,12 +137,13 @@ export async function killApplicationProcesses(
   label?: string,
 ): Promise<void> {
   const attempt = async () =>
-    !killScopes(findScopes({ application, ...(label && { label }) })) && !killInLayers(user.uid)
+    !killScopes(findScopes({ application, ...(label && { label }) })) &&
+    !killProcessesInLayers(user.uid)
   if (!(await poll(attempt, { pauseMs: 20, timeoutMs: KILL_TIMEOUT_MS })))
     throw new Error(`some processes of ${application} could not be killed. Reboot this host`)
 }
 
-async function removeBuilt(...paths: readonly string[]): Promise<void> {
+async function removeBuildFiles(...paths: readonly string[]): Promise<void> {
   for (const path of paths) await renameOrDelete({ delete: new AppDirectory(path) })
 }
 

@@ -79,7 +79,7 @@ export class Disk {
   }
 
   /** Throws if writing this many bytes would leave less than the reserve free. */
-  assertRoom(bytes: number): void {
+  assertFreeSpace(bytes: number): void {
     const free = this.#readFreeBytes()
     if (free - bytes < this.#reserveBytes)
       throw this.#createFullError(
@@ -91,7 +91,10 @@ export class Disk {
    * Runs a step that writes an unknown amount of data, and aborts the step's signal if the free space
    * drops below the reserve.
    */
-  async watch<T>(signal: AbortSignal, step: (signal: AbortSignal) => Promise<T>): Promise<T> {
+  async runWithSpaceCheck<T>(
+    signal: AbortSignal,
+    step: (signal: AbortSignal) => Promise<T>,
+  ): Promise<T> {
     const full = new AbortController()
     const check = () =>
       this.#readFreeBytes() < this.#reserveBytes &&

@@ -46,7 +46,7 @@ export async function inspectVolumes(
     found[name] = {
       hasFiles: isFilled,
       isLost: state.isLost || !exists,
-      obstacle: await volumes.findObstacle(state).catch(() => undefined),
+      obstacle: await volumes.findRenameObstacle(state).catch(() => undefined),
       newImage,
       lacksBytes:
         newImage &&

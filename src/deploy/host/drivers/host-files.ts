@@ -111,7 +111,11 @@ export class HostFiles {
   constructor(stateDir: string, application: string, dockerSocket?: string) {
     this.data = createDataPlace(stateDir, application, dockerSocket)
     this.transfers = new Transfers(this.data, ({ release, movedFiles: moved }, onLine) =>
-      this.setAside({ named: listDeclaredPathsInRelease(this.#readRelease(release)), moved, onLine }),
+      this.setAsideWrittenFiles({
+        named: listDeclaredPathsInRelease(this.#readRelease(release)),
+        moved,
+        onLine,
+      }),
     )
     this.paths = applicationPaths(stateDir, application)
     this.#stateDir = stateDir
@@ -125,11 +129,11 @@ export class HostFiles {
    * Creates the application's user and directories, which only root and that user can access. If the
    * disk is full, frees the ballast to make room.
    */
-  async prepare(salt: string | undefined, isClean = false): Promise<void> {
+  async setUpUserAndDirectories(salt: string | undefined, isClean = false): Promise<void> {
     const { directory, current, releases, trees, layers } = this.paths
     this.#mustPrune = true
     this.#isPrepared = true
-    if (isClean && (this.#disk.isFull || isSliceFull(this.#application))) await this.#freeze()
+    if (isClean && (this.#disk.isFull || isSliceFull(this.#application))) await this.#freezeProcesses()
     this.#disk.freeBallast()
     this.#account ??= await this.#addUser(applicationUserName(this.#application))
     if (!existsSync(layers)) {
@@ -154,7 +158,7 @@ export class HostFiles {
   getTreeReceiver(tree: string, isNew = false): TreeReceiver {
     const known = isNew ? undefined : this.#receivers.get(tree)
     const receiver =
-      known ?? this.trees.receive(tree, parseTreePart(tree) === 'app' ? this.#getUser() : ROOT)
+      known ?? this.trees.createReceiver(tree, parseTreePart(tree) === 'app' ? this.#getUser() : ROOT)
     this.#receivers.set(tree, receiver)
     return receiver
   }
@@ -228,7 +232,7 @@ export class HostFiles {
    * empty writable layer, and adds the previous release's assets. The new assets are also added to the
    * running release.
    */
-  async activate(
+  async prepareRelease(
     {
       release,
       assets,
@@ -248,7 +252,7 @@ export class HostFiles {
       const hasMetadata = Object.values(release.settings.services).some(
         each => each.writable_layer && each.cloud_metadata,
       )
-      await this.#layers.renew(
+      await this.#layers.createEmptyLayer(
         writableLayer,
         this.trees.open(findAppTree(release)),
         this.#getUser(),
@@ -262,7 +266,7 @@ export class HostFiles {
   }
 
   /** Returns true if a release's file, trees and writable layer all still exist on this host. */
-  isReady(id: string): boolean {
+  hasReleaseFiles(id: string): boolean {
     const release = this.#readRelease(id)
     if (release === undefined) return false
     const { trees = [], writableLayer } = release
@@ -273,14 +277,14 @@ export class HostFiles {
   /** Kills any remaining processes of the application. Its services must already be stopped. */
   async killProcesses(): Promise<void> {
     await killApplicationProcesses(this.#application, this.#getUser())
-    this.#thaw()
+    this.#thawProcesses()
   }
 
   /**
    * Sets aside all files that the application wrote outside its volumes, and removes its containers.
    * The application must be completely stopped.
    */
-  async setAside(leaving: SetAsideOptions): Promise<void> {
+  async setAsideWrittenFiles(leaving: SetAsideOptions): Promise<void> {
     const layer = findLastLayer(this.data)
     if (layer !== undefined) await this.#setLayerAside(layer, leaving)
     if (this.#hasContainers()) await setContainersAside(this.data, [], leaving)
@@ -327,7 +331,7 @@ export class HostFiles {
    * connection to the user's machine.
    */
   async close(): Promise<void> {
-    this.#thaw()
+    this.#thawProcesses()
     await this.transfers.close()
     await this.trees.removeUnfinished()
     if (this.#mustPrune) await this.prune()
@@ -444,7 +448,7 @@ export class HostFiles {
    * Freezes the application's processes until `killProcesses` is called. Otherwise an intruder could
    * immediately use up the disk space and process slots that the build needs.
    */
-  async #freeze(): Promise<void> {
+  async #freezeProcesses(): Promise<void> {
     const application = this.#application
     const freeze = () => {
       const all = findScopes({ application })
@@ -460,7 +464,7 @@ export class HostFiles {
     await this.#layers.emptyTmp()
   }
 
-  #thaw(): void {
+  #thawProcesses(): void {
     if (this.#freezing === undefined) return
     clearInterval(this.#freezing)
     this.#freezing = undefined
@@ -508,7 +512,7 @@ export class HostFiles {
       const added = entries.filter(
         ({ path, bytes }) => bytes > 0 && statSync(`${directory}/${path}`).nlink === 1,
       )
-      this.#disk.assertRoom(sumOf(added, 'bytes'))
+      this.#disk.assertFreeSpace(sumOf(added, 'bytes'))
       await run(['sh', '-c', 'tar -C "$0" -c . | docker load --quiet >/dev/null', directory], {
         signal: work.signal,
         failure: `cannot load ${image}:`,

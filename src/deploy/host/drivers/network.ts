@@ -66,7 +66,10 @@ export async function observeNetwork(): Promise<Survey['network']> {
  * Listens for TCP connections and responds to each with `token`, until the signal aborts. It uses the
  * gossip port if that is free, and a random port otherwise.
  */
-export async function listenForDial(token: string, signal: AbortSignal): Promise<{ port: number }> {
+export async function listenForNetworkProbe(
+  token: string,
+  signal: AbortSignal,
+): Promise<{ port: number }> {
   const server = createServer(socket => socket.on('error', () => undefined).end(token)).unref()
   await once(server.listen({ port: GOSSIP_PORT, signal }), 'listening').catch(() =>
     once(server.listen({ port: 0, signal }), 'listening'),
@@ -76,11 +79,11 @@ export async function listenForDial(token: string, signal: AbortSignal): Promise
 
 /**
  * Connects to each of `ips`, to find one at which the other host responds with `token` (see
- * `listenForDial`).
+ * `listenForNetworkProbe`).
  * @returns The first such address as `ip`, and this host's address on that connection as `from`.
  *   Undefined if no address responds.
  */
-export async function dial(ips: readonly string[], port: number, token: string) {
+export async function findReachableIp(ips: readonly string[], port: number, token: string) {
   const ask = async (ip: string) => {
     const socket = connect({ host: ip, port, signal: AbortSignal.timeout(DIAL_TIMEOUT_MS) })
     await once(socket, 'connect')

@@ -22,7 +22,7 @@ test('a restore continues if the first status request to the agent times out (V3
 
   const host = new HostState('shop', socket)
   // The application has no user on this machine, so there are no processes to kill.
-  Object.assign(await host.files(), { async killProcesses() {} })
+  Object.assign(await host.getFiles(), { async killProcesses() {} })
   const vacated = HANDLERS.vacate(
     { isClean: false, named: {}, keepsFiles: true },
     {

@@ -13,7 +13,7 @@ import {
   parseHostPort,
   poll,
   sleep,
-  startUnit,
+  enableAndStartMusterUnit,
   systemClock,
   VERSION,
   waitForLock,
@@ -29,7 +29,7 @@ import {
   InitRefusedError,
   observeCluster,
   stopIdleHaproxy,
-  waitForStart,
+  waitForAgentStart,
 } from '../../../init/index.ts'
 import {
   ensureOffsiteWritable,
@@ -59,7 +59,7 @@ import {
   publicIpsPath,
   type Release,
 } from '../../../replicas/applications/schema.ts'
-import { createSocketAsk, waitForRollout } from '../../../replicas/rollout/client.ts'
+import { createAskViaSocket, waitForRollout } from '../../../replicas/rollout/client.ts'
 import { readReleasesUsedByRuns } from '../../../replicas/cron/index.ts'
 import type { Operation, RequestFor, ResponseFor } from '../../protocol/operations.ts'
 import { summarizeApplication, type Survey } from '../../protocol/survey.ts'
@@ -72,12 +72,12 @@ import { inspectHost } from './inspection.ts'
 import {
   awaitHandshakes,
   configureTunnel,
-  dial,
-  listenForDial,
+  findReachableIp,
+  listenForNetworkProbe,
   makeTunnelKey,
   observeNetwork,
 } from './network.ts'
-import { demote, promote, readJoinList, setJoinList } from './role.ts'
+import { removeBalancerRole, promoteToBalancer, readJoinList, setJoinList } from './role.ts'
 import { snapshotVolume } from './volume-copies.ts'
 import { INSTALL_LOCK, computeBuildDigest } from '../../protocol/drivers/own-files.ts'
 import { formatInitMessage } from '../../../init/sentences.ts'
@@ -115,7 +115,7 @@ export class HostState {
    * @param fallbackStateDir The state directory to assume if the agent doesn't respond. Without it, the call
    *   fails in that case.
    */
-  async files(fallbackStateDir?: string): Promise<HostFiles> {
+  async getFiles(fallbackStateDir?: string): Promise<HostFiles> {
     const application = this.#application
     const socket = this.#socket
     if (this.#files !== undefined) return this.#files
@@ -160,40 +160,42 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
   survey,
   inspect: ({ withChecks }, { socket, application }) => inspectHost(socket, application, withChecks),
   probeLog: (body, { socket }) => apiRequest(socket, 'POST /internal/probe-log', { body }),
-  listen: ({ word }, { host }) => listenForDial(word, (host.listening = new AbortController()).signal),
-  dial: async ({ ips, port, word }) => ({ way: await dial(ips, port, word) }),
+  listen: ({ word }, { host }) =>
+    listenForNetworkProbe(word, (host.listening = new AbortController()).signal),
+  dial: async ({ ips, port, word }) => ({ way: await findReachableIp(ips, port, word) }),
   stopListening: async (_, { host }) => host.listening.abort(),
   makeTunnelKey: (_, context) => withInstallLock(context, makeTunnelKey),
   tunnel: (tunnel, context) => withInstallLock(context, () => configureTunnel(tunnel)),
   handshakes: async ({ keys }, { signal }) => ({ silent: await awaitHandshakes(keys, signal) }),
   init: (request, context) => withInstallLock(context, () => init(request, context)),
-  promote: (request, context) => withInstallLock(context, () => promote(request, context)),
-  demote: (_, context) => withInstallLock(context, () => demote(context)),
+  promote: (request, context) => withInstallLock(context, () => promoteToBalancer(request, context)),
+  demote: (_, context) => withInstallLock(context, () => removeBalancerRole(context)),
   setJoinList: (request, context) => withInstallLock(context, () => setJoinList(request, context)),
   setPublicIps,
   async prepare({ salt, isClean }, context) {
-    const files = await context.host.files()
-    await files.prepare(salt, isClean)
+    const files = await context.host.getFiles()
+    await files.setUpUserAndDirectories(salt, isClean)
     await apiRequest(context.socket, 'POST /internal/firewall')
     if (isClean) await files.deleteBuildCaches(context)
   },
   listTree: async ({ tree }, { host }) => ({
-    payload: await (await host.files()).trees.open(tree).list(),
+    payload: await (await host.getFiles()).trees.open(tree).list(),
   }),
   readTree: async ({ tree, ranges }, { host }) => ({
-    payload: await (await host.files()).trees.open(tree).read(ranges),
+    payload: await (await host.getFiles()).trees.open(tree).read(ranges),
   }),
   beginTree: async ({ tree, payload }, { host }) => ({
-    batches: await (await host.files()).getTreeReceiver(tree, true).begin(payload),
+    batches: await (await host.getFiles()).getTreeReceiver(tree, true).begin(payload),
   }),
   writeTree: async ({ tree, ranges, payload }, { host }) =>
-    void (await (await host.files()).getTreeReceiver(tree).write(ranges, payload)),
-  endTree: async ({ tree }, { host }) => void (await (await host.files()).getTreeReceiver(tree).end()),
+    void (await (await host.getFiles()).getTreeReceiver(tree).write(ranges, payload)),
+  endTree: async ({ tree }, { host }) =>
+    void (await (await host.getFiles()).getTreeReceiver(tree).end()),
   build: async (request, context) => ({
-    tree: await (await context.host.files()).build(request, context),
+    tree: await (await context.host.getFiles()).build(request, context),
   }),
   async startDatabases(request, { host, socket, signal, onLine }) {
-    host.buildLease = new BuildLease(request, (await host.files()).data, socket)
+    host.buildLease = new BuildLease(request, (await host.getFiles()).data, socket)
     await host.buildLease.open(signal, onLine)
   },
   stopDatabases: async ({ hasFailed }, { host, onLine }) => host.buildLease?.close(hasFailed, onLine),
@@ -210,7 +212,7 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
   interrupt: async ({ id }, { socket }) =>
     void (await apiRequest(socket, 'POST /internal/deploy-interrupt', { id })),
   async settle({ services }, { socket, signal }) {
-    const ask = createSocketAsk(socket, undefined)
+    const ask = createAskViaSocket(socket, undefined)
     const waits = services.map(service => waitForRollout({ ask, clock: systemClock, service }, signal))
     return { outcomes: await Promise.all(waits) }
   },
@@ -225,31 +227,35 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
       })
       onLine('backup.repository passed its check')
     }
-    const repository = new Repository((await host.files()).data.stateDir, application)
+    const repository = new Repository((await host.getFiles()).data.stateDir, application)
     const { offsite } = (keepsOffsite ? repository.readSettings() : settings) ?? {}
     await repository.writeSettings({ ...settings, offsite })
   },
   async listOffsite({ offsite: given }, { host, application, signal }) {
     const offsite =
-      given ?? new Repository((await host.files()).data.stateDir, application).readSettings()?.offsite
+      given ??
+      new Repository((await host.getFiles()).data.stateDir, application).readSettings()?.offsite
     return { snapshots: offsite ? await listSnapshots(offsite, application, signal) : [] }
   },
   async lastWrite({ volume }, { host, signal }) {
-    const { directory } = await (await host.files()).data.volumes.inspect(volume)
+    const { directory } = await (await host.getFiles()).data.volumes.inspect(volume)
     let atMs: number | undefined
     for await (const { modifiedMs } of listFiles(directory ? { '': directory } : {}, signal))
       atMs = Math.max(atMs ?? 0, modifiedMs)
     return { atMs }
   },
   async keepCopy(request, { host, onLine }) {
-    const snapshot = await snapshotVolume((await host.files()).data, { ...request, reason: 'replaced' })
+    const snapshot = await snapshotVolume((await host.getFiles()).data, {
+      ...request,
+      reason: 'replaced',
+    })
     if (snapshot)
       onLine(
         `this host's copy of the volume ${request.volume} was saved as the pinned snapshot ${shortIdOf(snapshot)}`,
       )
   },
   async ownVolumes({ stateDir }, { host, application }) {
-    const { data } = await host.files(stateDir)
+    const { data } = await host.getFiles(stateDir)
     const { volumes, deploy } = readVolumes(data.stateDir, application)
     const found = await inspectVolumes(data, {})
     return {
@@ -261,29 +267,31 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
   fence,
   snapshots,
   deleteSnapshot: async ({ id }, { host, signal }) =>
-    deleteSnapshot((await host.files()).data, id, signal),
+    deleteSnapshot((await host.getFiles()).data, id, signal),
   deleteVolume: async (request, context) =>
-    deleteVolume((await context.host.files()).data, request, {
+    deleteVolume((await context.host.getFiles()).data, request, {
       ...context,
       ip: (await fetchHostReport(context)).ip,
     }),
   backUp,
   pullImages: async (request, context) =>
-    (await context.host.files()).transfers.pullImages(request, context),
-  stage: async (request, context) => (await context.host.files()).transfers.stage(request, context),
+    (await context.host.getFiles()).transfers.pullImages(request, context),
+  stage: async (request, context) => (await context.host.getFiles()).transfers.stage(request, context),
   beginRead: async (request, context) =>
-    (await context.host.files()).transfers.beginRead(request, context),
-  readArchive: async (_, { host }) => (await host.files()).transfers.read(),
+    (await context.host.getFiles()).transfers.beginRead(request, context),
+  readArchive: async (_, { host }) => (await host.getFiles()).transfers.read(),
   beginWrite: async (request, context) =>
-    (await context.host.files()).transfers.beginWrite(request, context),
-  writeArchive: async (piece, { host }) => (await host.files()).transfers.write(piece),
-  verify: async (request, context) => (await context.host.files()).transfers.verify(request, context),
-  commit: async (request, context) => (await context.host.files()).transfers.commit(request, context),
+    (await context.host.getFiles()).transfers.beginWrite(request, context),
+  writeArchive: async (piece, { host }) => (await host.getFiles()).transfers.write(piece),
+  verify: async (request, context) =>
+    (await context.host.getFiles()).transfers.verifyStagedVolumes(request, context),
+  commit: async (request, context) =>
+    (await context.host.getFiles()).transfers.commit(request, context),
   settleVolumes: async (_, { host, onLine }) => ({
-    replaced: await (await host.files()).transfers.settle(onLine),
+    replaced: await (await host.getFiles()).transfers.finalizeOrUndoCommit(onLine),
   }),
   async prune(_, context) {
-    const files = await context.host.files()
+    const files = await context.host.getFiles()
     await preserveDataIfRemoved(context)
     await files.prune(context.onLine)
     await files.transfers.removeAbandonedStaging(context.onLine)
@@ -334,13 +342,13 @@ async function survey({ next }: RequestFor<'survey'>, context: OperationContext)
     throw failure
   })
   if (host === undefined) return baseSurvey
-  const files = await context.host.files()
+  const files = await context.host.getFiles()
   const { members } = await apiRequest(socket, 'GET /v1/members')
   const { stateDir } = host
   const releases = host.application.complete.map(({ release }) =>
     readReleaseIfAny(stateDir, application, release),
   )
-  await files.transfers.recover(stop => withdrawOffers(stop, context), context.onLine)
+  await files.transfers.recoverPendingCommit(stop => withdrawOffers(stop, context), context.onLine)
   const repository = new Repository(stateDir, application)
   await repository.list(context.signal).catch(() => undefined)
   const snapshots = repository.listAll(files.data.volumes, host.ip)
@@ -355,13 +363,13 @@ async function survey({ next }: RequestFor<'survey'>, context: OperationContext)
     // Only report a stored release if it is still usable. Another deploy may have deleted it when it
     // finished, or replaced a volume with contents that lack a path that the release needs.
     stored: [...context.host.stored].flatMap(([id, deploy]) =>
-      deploy === volumes.deploy && files.isReady(id) ? id : [],
+      deploy === volumes.deploy && files.hasReleaseFiles(id) ? id : [],
     ),
     staged: files.transfers.verified,
     hasDatabase: listApplications(stateDir).some(
       name => readRunningRelease(stateDir, name)?.databases.length,
     ),
-    applications: listApplications(stateDir).flatMap(name => readSummary(name, stateDir)),
+    applications: listApplications(stateDir).flatMap(name => readApplicationSummary(name, stateDir)),
     releases: releases.map(release => release ?? null),
     running: readRunningRelease(stateDir, application),
     databaseRelease: readReleaseIfAny(
@@ -405,10 +413,10 @@ async function init(request: RequestFor<'init'>, { socket }: OperationContext) {
       ? new Error(failure.problems.map(formatInitMessage).join('\n'))
       : failure
   })
-  if (!(await startUnit()))
+  if (!(await enableAndStartMusterUnit()))
     throw new Error('this host does not run systemd, or has no systemd unit named muster')
   await stopIdleHaproxy()
-  await waitForStart(socket, true)
+  await waitForAgentStart(socket, true)
   return { wasSetUp: false }
 }
 
@@ -437,7 +445,7 @@ async function setPublicIps(
 async function store(request: RequestFor<'store'>, context: OperationContext): Promise<void> {
   const { application, socket } = context
   const { id, release, keepsDatabases } = request
-  const files = await context.host.files()
+  const files = await context.host.getFiles()
   const host = await fetchHostReport(context)
   const write = (part: Release) => writeFileAtomic(files.paths.release(id), JSON.stringify(part))
   const read = (name: string | undefined) =>
@@ -449,18 +457,18 @@ async function store(request: RequestFor<'store'>, context: OperationContext): P
   if (stored === undefined || isReplaced) await write(release)
   const offer = { application, release: id, keepsDatabases }
   try {
-    // Let the agent validate the release before `checkHook` runs the hook, because the agent rejects a
+    // Let the agent validate the release before `runFailoverHookCheck` runs the hook, because the agent rejects a
     // hook that users other than root can modify.
     await apiRequest(socket, 'POST /internal/offer', offer)
     // A rollback must not depend on the hook's provider.
-    if (!keepsDatabases) await checkHook(release, running, host.node, context)
+    if (!keepsDatabases) await runFailoverHookCheck(release, running, host.node, context)
   } catch (failure) {
     if (stored !== undefined && isReplaced) await write(stored)
     throw failure
   }
   for (const id of request.pins ?? []) await new Repository(host.stateDir, application).pin(id)
   await files.createVolumes(request, context.onLine)
-  await files.activate(request, host.application, context)
+  await files.prepareRelease(request, host.application, context)
   if (isReplaced) await apiRequest(socket, 'POST /internal/offer', { ...offer, isReplaced })
   context.host.stored.set(id, deploy)
 }
@@ -474,7 +482,7 @@ async function vacate(
   context: OperationContext,
 ): Promise<void> {
   const { signal, onLine } = context
-  const files = await context.host.files()
+  const files = await context.host.getFiles()
   const { stateDir } = await fetchHostReport(context)
   const waitForStop = async (timeoutMs = Number.POSITIVE_INFINITY) => {
     const result = await poll(() => isStopped(context, stateDir), { pauseMs: 200, timeoutMs, signal })
@@ -487,7 +495,7 @@ async function vacate(
   await waitForStop()
   await files.killProcesses()
   if (isClean) await files.deleteSessions()
-  if (!keepsFiles) await files.setAside({ named, moved: [], onLine })
+  if (!keepsFiles) await files.setAsideWrittenFiles({ named, moved: [], onLine })
 }
 
 /** Returns true if the application has no services and no scheduled runs left on this host. */
@@ -509,7 +517,7 @@ async function isStopped(
  */
 async function preserveDataIfRemoved(context: OperationContext): Promise<void> {
   const { host, application, signal, onLine } = context
-  const files = await host.files()
+  const files = await host.getFiles()
   const { stateDir, volumes } = files.data
   const [last] = readSavedApplication(stateDir, application).complete
   if (last?.release !== EMPTY_RELEASE) return
@@ -522,7 +530,11 @@ async function preserveDataIfRemoved(context: OperationContext): Promise<void> {
     return warn("the application's services have not stopped yet")
   await files.killProcesses()
   await files
-    .setAside({ named: listDeclaredPathsInRelease(findLastRelease(files.data)), moved: [], onLine })
+    .setAsideWrittenFiles({
+      named: listDeclaredPathsInRelease(findLastRelease(files.data)),
+      moved: [],
+      onLine,
+    })
     .catch(warn)
   const { ip } = await fetchHostReport(context)
   const removal = last.number
@@ -610,7 +622,7 @@ async function fence(
   context: OperationContext,
 ): Promise<void> {
   const { application, socket, host, onLine } = context
-  const files = await host.files(stateDir)
+  const files = await host.getFiles(stateDir)
   await files.setFence(isFenced)
   if (!isFenced) return
   const hasStopped = async () => {
@@ -663,7 +675,7 @@ function fetchHostReport(
  * its token and domains.
  * @throws Error with the last line of the hook's output if the check fails.
  */
-async function checkHook(
+async function runFailoverHookCheck(
   release: Release,
   running: Release | undefined,
   node: string,
@@ -698,7 +710,7 @@ function buildHookInputs(release: Release | undefined, node: string) {
  * Returns a summary of where an application runs and which parts of it this host has. Returns an empty
  * array if the application was removed or its files are damaged.
  */
-function readSummary(name: string, stateDir: string) {
+function readApplicationSummary(name: string, stateDir: string) {
   try {
     const [deploy] = readSavedApplication(stateDir, name).complete
     if (deploy === undefined || deploy.release.startsWith(EMPTY_RELEASE)) return []

@@ -19,7 +19,7 @@ interface ReceiveOptions {
  * Serves requests until the input is closed. Resolves once all operations have stopped and their
  * temporary files have been removed.
  */
-export async function receive({
+export async function serveRequests({
   application,
   socket,
   input,
@@ -36,7 +36,7 @@ export async function receive({
       if (!Object.hasOwn(OPERATIONS, operation))
         throw new Error(`this version of Muster does not support the operation ${operation}`)
       const context = { application, socket, host, signal, onLine, onReport }
-      send({ value: (await handle(operation as Operation, value, context)) ?? {} })
+      send({ value: (await runOperation(operation as Operation, value, context)) ?? {} })
     } catch (failure) {
       send(describe(failure))
     }
@@ -60,6 +60,6 @@ export async function receive({
   }
 }
 
-function handle<Name extends Operation>(name: Name, value: unknown, context: OperationContext) {
+function runOperation<Name extends Operation>(name: Name, value: unknown, context: OperationContext) {
   return HANDLERS[name](OPERATIONS[name].request.parse(value) as RequestFor<Name>, context)
 }

@@ -36,7 +36,7 @@ const MOVE_MS_MAX = 600_000
  * Makes this host a load balancer. If the host already is one, only its balancer key is replaced.
  * @throws if the host can't be a load balancer, in which case its configuration stays unchanged
  */
-export async function promote(
+export async function promoteToBalancer(
   { balancerKey, listen }: RequestFor<'promote'>,
   context: Context,
 ): Promise<void> {
@@ -56,7 +56,7 @@ export async function promote(
  * @throws if clients may still be connecting to this host, or if the operator configured the load
  *   balancer manually
  */
-export async function demote(context: Context): Promise<void> {
+export async function removeBalancerRole(context: Context): Promise<void> {
   const file = readConfig()
   const { frontends: _, pools = {}, ...more } = file.toJS().balancer ?? {}
   if (Object.keys({ ...pools, ...more }).length > 0)

@@ -13,7 +13,7 @@ import {
   listAnonymousVolumes,
   ASIDE_PREFIX,
   findContainerData,
-  isAside,
+  isSetAside,
   mountLayer,
   removeContainer,
   findScratchLocations,
@@ -137,10 +137,10 @@ export async function setLayerAside(
     const isReleased = createReleaseFileMatcher(layer)
     const isScratch = createScratchMatcher(withLayerPaths(release, given), paths)
     const scratch = found
-      ? await findScratch(directories, entry => isScratch(entry.path) && !isReleased(entry))
+      ? await findScratchFiles(directories, entry => isScratch(entry.path) && !isReleased(entry))
       : []
-    await saveData(place, { replica: PROCESSES, paths, copy: copy(paths) }, options)
-    await saveScratch(place, { replica: PROCESSES, paths: scratch, copy: copy(scratch) }, options)
+    await saveDataFiles(place, { replica: PROCESSES, paths, copy: copy(paths) }, options)
+    await saveScratchFiles(place, { replica: PROCESSES, paths: scratch, copy: copy(scratch) }, options)
     // Don't mark a layer that hasn't been used yet as set aside, because another deploy may be about to
     // use it.
     if (found?.length !== 0 || scratch.length > 0 || existsSync(`${layer}/complete`))
@@ -197,7 +197,7 @@ async function setContainerAside(
   const { docker } = place.volumes
   // An earlier attempt to save this container's files failed. Don't retry, because that could fill the
   // disk again.
-  if (isAside(container))
+  if (isSetAside(container))
     throw new Error('use docker cp to copy them out, or docker rm --volumes to delete them')
   const query = { name: ASIDE_PREFIX + container.Name.slice(1) }
   await docker.execute('POST', `/containers/${container.Id}/rename`, { query })
@@ -217,14 +217,14 @@ async function setContainerAside(
       })
   }
   const paths = choosePathsToSave(left, replica, options)
-  await saveData(place, { replica, paths, copy: (...to) => copyOut(paths, ...to) }, options)
+  await saveDataFiles(place, { replica, paths, copy: (...to) => copyOut(paths, ...to) }, options)
 
   const isScratch = createScratchMatcher(
     resolveContainerPaths(container, named),
     choosePathsToSave(found, replica, { moved: [] }),
   )
   const { directories, files: others } = await findScratchLocations(docker, container, named)
-  const listed = await findScratch(
+  const listed = await findScratchFiles(
     directories,
     ({ path, bytes }) => bytes > 0 && isScratch(path),
   ).catch(() => [])
@@ -233,7 +233,7 @@ async function setContainerAside(
     await copyPaths(directories, listed, files, prefix => `.${prefix}`, signal)
     await copyOut(fetched, files, signal)
   }
-  await saveScratch(place, { replica, paths: [...listed, ...fetched], copy }, options)
+  await saveScratchFiles(place, { replica, paths: [...listed, ...fetched], copy }, options)
   await removeContainer(docker, container)
 }
 
@@ -243,7 +243,7 @@ interface FilesToSave {
   readonly copy: (files: AppDirectory, signal: AbortSignal) => Promise<void>
 }
 
-async function saveData(
+async function saveDataFiles(
   place: DataPlace,
   saved: FilesToSave,
   { onLine }: SetAsideOptions,
@@ -265,7 +265,7 @@ async function saveData(
  * Saves caches, logs and temporary files. They are probably worthless, so a failure only causes a
  * warning, and the layer or container can still be removed.
  */
-async function saveScratch(
+async function saveScratchFiles(
   place: DataPlace,
   saved: FilesToSave,
   { onLine }: SetAsideOptions,
@@ -288,7 +288,7 @@ async function saveSnapshot(
   const disk = new Disk(applicationPaths(stateDir, application).directory, 'the copy')
   const description = { volume: toWrittenVolumeName(replica), generation: 0, sequence, reason }
   return await volumes.snapshots.create(description, files =>
-    disk.watch(new AbortController().signal, signal => copy(files, signal)),
+    disk.runWithSpaceCheck(new AbortController().signal, signal => copy(files, signal)),
   )
 }
 
@@ -328,7 +328,7 @@ function createScratchMatcher(
     classifyPath(path, named) === 'scratch' && !dataPaths.some(data => isWithin(data, path))
 }
 
-async function findScratch(
+async function findScratchFiles(
   directories: Directories,
   isWanted: (entry: FileEntry) => boolean,
 ): Promise<string[]> {
@@ -375,7 +375,7 @@ function isNeededBy({ image }: ReleasedService, container: InspectedContainer): 
   const hasImage = [image, container.Image].includes(container.Config.Image)
   return (
     image !== undefined &&
-    !isAside(container) &&
+    !isSetAside(container) &&
     (hasImage || listAnonymousVolumes(container).length > 0)
   )
 }

@@ -94,7 +94,7 @@ export class TreeStore {
    * Returns the receiver for a new tree. If the receiver's `end` never succeeds, `removeUnfinished`
    * deletes the partial tree.
    */
-  receive(name: string, owner: Owner): TreeReceiver {
+  createReceiver(name: string, owner: Owner): TreeReceiver {
     const target = this.#paths.tree(TreeName.parse(name))
     const directory = this.#paths.tree(`incoming-${this.#incomingCount++}-${process.pid}`)
     const donors = this.listNames()
@@ -107,15 +107,15 @@ export class TreeStore {
         entries = await parseEntryList(list)
         if (!name.endsWith(`.${computeTreeDigest(entries)}`))
           throw new Error(describeHashMismatch('the list of files'))
-        this.#disk.assertRoom(entries.filter(({ type }) => type === 'folder').length * BLOCK_BYTES)
+        this.#disk.assertFreeSpace(entries.filter(({ type }) => type === 'folder').length * BLOCK_BYTES)
         mkdirSync(directory, 0o700)
-        missing = populateFromDonors(
+        missing = populateFromEarlierTrees(
           entries,
           `${directory}/files`,
           owner,
           donors.map(donor => this.open(donor)),
         )
-        this.#disk.assertRoom(sumOf(missing, index => bytesOnDisk(entries[index])))
+        this.#disk.assertFreeSpace(sumOf(missing, index => bytesOnDisk(entries[index])))
         for (const index of missing)
           writeFileSync(`${directory}/files/${entries[index]?.path}`, '', { flag: 'wx' })
         return splitIntoBatches(missing, entries)
@@ -125,11 +125,12 @@ export class TreeStore {
         const wanted = new Set(missing)
         if (!ranges.every(([index]) => wanted.has(index)))
           throw new Error('received a file that was not requested')
-        this.#disk.assertRoom(length)
+        this.#disk.assertFreeSpace(length)
         writeRanges(`${directory}/files`, entries, ranges, await decompress(data, length))
       },
       end: async () => {
-        for (const index of missing) finishFile(`${directory}/files`, entries[index] as Entry, owner)
+        for (const index of missing)
+          verifyAndSetAttributes(`${directory}/files`, entries[index] as Entry, owner)
         writeFileSync(`${directory}/list.json`, JSON.stringify(entries))
         await run(['sync', '-f', directory])
         // Another deploy may have uploaded the same tree in the meantime.
@@ -189,15 +190,15 @@ export function parseTreePart(tree: string): string {
  * already has. A linked file keeps its modification time, so that its ETag doesn't change.
  * @returns the indexes of the files that still have to be received
  */
-function populateFromDonors(
+function populateFromEarlierTrees(
   entries: Entry[],
   root: string,
   owner: Owner,
-  donors: readonly LocalTree[],
+  earlierTrees: readonly LocalTree[],
 ): number[] {
   const keyOf = ({ path, type, content }: Entry) => `${type} ${content} ${path}`
   const known = new Map(
-    donors
+    earlierTrees
       .toReversed()
       .flatMap(({ directory, entries: own }) =>
         own.map(entry => [keyOf(entry), { directory, entry }] as const),
@@ -248,7 +249,11 @@ function writeRanges(
   }
 }
 
-function finishFile(root: string, { path, type, content, mtime }: Entry, { uid, gid }: Owner): void {
+function verifyAndSetAttributes(
+  root: string,
+  { path, type, content, mtime }: Entry,
+  { uid, gid }: Owner,
+): void {
   const fullPath = `${root}/${path}`
   if (hashFile(fullPath) !== content) throw new Error(describeHashMismatch(JSON.stringify(path)))
   lchownSync(fullPath, uid, gid)

@@ -30,7 +30,7 @@ import {
 import type { Release } from '../../../replicas/applications/schema.ts'
 import { Repository } from '../../../replicas/backups/index.ts'
 import type { RequestFor, ResponseFor } from '../../protocol/operations.ts'
-import { fromPiece, LAST_PIECE, type Piece, toPieces } from '../../protocol/pieces.ts'
+import { decompressPiece, LAST_PIECE, type Piece, toPieces } from '../../protocol/pieces.ts'
 import { createSnapshotSource, openArchive, toPrivateServer, type Stores } from './archives.ts'
 import { Disk } from './disk.ts'
 import { readWrittenFiles } from './set-aside.ts'
@@ -47,7 +47,7 @@ interface Work {
 type OnMoved = (commit: PendingCommit, onLine: Work['onLine']) => Promise<void>
 
 /**
- * How long `recover` waits for the lock. A backup task releases the lock within seconds, so a longer
+ * How long `recoverPendingCommit` waits for the lock. A backup task releases the lock within seconds, so a longer
  * wait means that another command holds it.
  */
 const RECOVERY_WAIT_MS = 10_000
@@ -86,21 +86,24 @@ export class Transfers {
    * Finalizes or undoes the pending commit that an interrupted command left behind.
    * @param withdraw called before the commit is undone, to make sure that no deploy can still record it
    */
-  async recover(withdraw: (stop: number) => Promise<void>, onLine: Work['onLine']): Promise<void> {
+  async recoverPendingCommit(
+    withdraw: (stop: number) => Promise<void>,
+    onLine: Work['onLine'],
+  ): Promise<void> {
     if (this.pending === undefined) return
     this.#lock ??= await this.#stores.repository.waitForLock(AbortSignal.timeout(RECOVERY_WAIT_MS))
     if (this.#lock === undefined)
       throw new Error('another command is replacing the contents of a volume')
     const { pending } = this
     if (pending && !this.#isRecorded(pending)) await withdraw(pending.stop)
-    await this.settle(onLine)
+    await this.finalizeOrUndoCommit(onLine)
   }
 
   /** Deletes the contents that an interrupted command staged, unless another command holds the lock. */
   async removeAbandonedStaging(onLine: Work['onLine']): Promise<void> {
     if (this.pending !== undefined || !(await this.#replacement.hasUnfinishedWork())) return
     this.#lock ??= await this.#stores.repository.tryLock()
-    await this.settle(onLine)
+    await this.finalizeOrUndoCommit(onLine)
   }
 
   async pullImages({ release }: RequestFor<'pullImages'>, { signal }: Work): Promise<void> {
@@ -153,14 +156,17 @@ export class Transfers {
   async write({ payload }: Piece): Promise<void> {
     if (this.#writing === undefined) throw new Error('the connection was lost during the transfer')
     const { stream, staged } = this.#writing
-    const data = payload && (await fromPiece(payload))
+    const data = payload && (await decompressPiece(payload))
     const consumed = new Promise<void>(resolve =>
       data ? stream.write(data, error => error || resolve()) : stream.end(),
     )
     await Promise.race([staged, consumed])
   }
 
-  async verify({ id, volumes, release: releaseId }: RequestFor<'verify'>, work: Work): Promise<void> {
+  async verifyStagedVolumes(
+    { id, volumes, release: releaseId }: RequestFor<'verify'>,
+    work: Work,
+  ): Promise<void> {
     if (volumes.length > 0) await this.#takeLock(work)
     for (const volume of volumes) this.#replacement.findStaged(volume)
     const release = this.#readRelease(releaseId)
@@ -174,7 +180,9 @@ export class Transfers {
       const server = toPrivateServer(this.#stores.application, found.service, found.engine)
       const verify = (signal: AbortSignal) => this.#replacement.verify(server, serverVolumes, signal)
       const disk = this.#disks.get(first)
-      await (disk ? new Disk(disk, 'the data').watch(work.signal, verify) : verify(work.signal))
+      await (disk
+        ? new Disk(disk, 'the data').runWithSpaceCheck(work.signal, verify)
+        : verify(work.signal))
     }
     this.verified.push(id)
   }
@@ -199,7 +207,7 @@ export class Transfers {
    * Makes the pending commit final if a deploy has recorded it, and undoes the commit otherwise.
    * @returns the snapshots that hold the replaced contents
    */
-  async settle(onLine: Work['onLine']) {
+  async finalizeOrUndoCommit(onLine: Work['onLine']) {
     await this.#endStreams()
     this.verified.length = 0
     if (this.#lock === undefined) return []
@@ -224,7 +232,7 @@ export class Transfers {
   async close(): Promise<void> {
     await this.#endStreams()
     const { pending } = this.#lock ? this : {}
-    if (pending === undefined || this.#isRecorded(pending)) await this.settle(() => {})
+    if (pending === undefined || this.#isRecorded(pending)) await this.finalizeOrUndoCommit(() => {})
   }
 
   async #createSource(
@@ -250,7 +258,9 @@ export class Transfers {
   #stage(volume: string, source: Source, signal: AbortSignal): Promise<void> {
     const watched: Source = staged => {
       this.#disks.set(volume, staged.disk)
-      return new Disk(staged.disk, 'the data').watch(signal, limited => source(staged, limited))
+      return new Disk(staged.disk, 'the data').runWithSpaceCheck(signal, limited =>
+        source(staged, limited),
+      )
     }
     return this.#replacement.stage(volume, watched, signal)
   }

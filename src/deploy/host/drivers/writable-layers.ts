@@ -67,7 +67,12 @@ export class WritableLayers {
    * Creates an empty layer on top of a tree. An earlier layer with the same ID stays on disk, but no
    * new process starts in it.
    */
-  async renew(id: string, tree: LocalTree, { uid, gid }: Account, hasMetadata: boolean): Promise<void> {
+  async createEmptyLayer(
+    id: string,
+    tree: LocalTree,
+    { uid, gid }: Account,
+    hasMetadata: boolean,
+  ): Promise<void> {
     const link = this.#paths.layer(id)
     const layer = `${link}.${Date.now()}`
     const layerGid = this.chooseFreeGid(hasMetadata)
@@ -191,7 +196,7 @@ export class WritableLayers {
   }
 
   async #copy(tree: LocalTree, layer: string): Promise<void> {
-    this.#disk.assertRoom(sumOf(tree.entries, 'bytes'))
+    this.#disk.assertFreeSpace(sumOf(tree.entries, 'bytes'))
     await removeRecursively(...['current/app', 'work', 'files'].map(name => `${layer}/${name}`))
     await run(['cp', '-a', '--reflink=auto', tree.directory, `${layer}/current/app`])
     symlinkSync('current/app', `${layer}/files`)

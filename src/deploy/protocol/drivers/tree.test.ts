@@ -37,7 +37,7 @@ function setUp() {
   mkdirSync(paths.trees, { recursive: true })
   const store = new TreeStore(paths, new Disk(stateDir))
   const send = (tree: TreeSender, digest: string) =>
-    copyTree(tree, store.receive(`code.${digest}`, OWNER))
+    copyTree(tree, store.createReceiver(`code.${digest}`, OWNER))
   return { folder, paths, store, send }
 }
 

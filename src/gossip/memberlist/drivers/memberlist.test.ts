@@ -102,7 +102,7 @@ test('a user message reaches the delegate of the other node', async () => {
   const arrived = deferred<Uint8Array>()
   await using a = await start({ name: 'a' }, { userMessage: arrived.resolve })
   await using b = await start({ name: 'b' })
-  b.sendUser({ ip: '127.0.0.1', port: a.boundPort }, Uint8Array.of(3, 1, 2))
+  b.sendUserMessage({ ip: '127.0.0.1', port: a.boundPort }, Uint8Array.of(3, 1, 2))
   expect([...(await arrived.promise)]).toEqual([3, 1, 2])
 })
 
@@ -141,7 +141,7 @@ test('a node that listens on :: reaches an IPv4 member over UDP', async () => {
   const heard = deferred<Uint8Array>()
   await using a = await start({ name: 'a', bind: { ip: '::', port: 0 }, advertise })
   await using b = await start({ name: 'b' }, { userMessage: heard.resolve })
-  a.sendUser({ ip: '127.0.0.1', port: b.boundPort }, Uint8Array.of(7))
+  a.sendUserMessage({ ip: '127.0.0.1', port: b.boundPort }, Uint8Array.of(7))
   expect([...(await heard.promise)]).toEqual([7])
 })
 

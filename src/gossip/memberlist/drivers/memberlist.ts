@@ -218,7 +218,7 @@ export class Memberlist implements AsyncDisposable {
    * Sends a user message once over UDP, so the message may get lost.
    * @param node the recipient's name, if the recipient is a member
    */
-  sendUser(to: Address, body: Uint8Array, node?: string): void {
+  sendUserMessage(to: Address, body: Uint8Array, node?: string): void {
     const member = node === undefined ? undefined : this.#swim.member(node)
     const crc = member !== undefined && understandsCrc(member)
     this.#packets.send({ to, parts: [encodeMessage({ type: 'user', body })], crc })
@@ -228,8 +228,8 @@ export class Memberlist implements AsyncDisposable {
    * Sends a user message to each named member. If a member does not ack, repeats the message
    * after 30, 90 and 200 ms.
    */
-  sendUserUntilAcked(names: readonly string[], body: Uint8Array): void {
-    this.#performEffects(this.#swim.sendUserUntilAcked(names, body, this.#deps.clock.nowMs()))
+  sendUserMessageUntilAcked(names: readonly string[], body: Uint8Array): void {
+    this.#performEffects(this.#swim.sendUserMessageUntilAcked(names, body, this.#deps.clock.nowMs()))
   }
 
   /** Call this when the delegate has a new message to gossip. */
@@ -395,7 +395,7 @@ export class Memberlist implements AsyncDisposable {
       case 'send':
         return this.#packets.send(effect)
       case 'stream-ping':
-        return void this.#streamPing(effect.to, effect.ping, effect.timeoutMs)
+        return void this.#sendFallbackPing(effect.to, effect.ping, effect.timeoutMs)
       case 'push-pull':
         return void this.#backgroundPushPull(effect.peer, effect.join, effect.node)
       case 'changed':
@@ -436,7 +436,7 @@ export class Memberlist implements AsyncDisposable {
     }
   }
 
-  async #streamPing(to: Address, ping: Ping, timeoutMs: number): Promise<void> {
+  async #sendFallbackPing(to: Address, ping: Ping, timeoutMs: number): Promise<void> {
     if ((await this.#pingOverTcp(to, ping, timeoutMs)) === 'answered')
       this.#swim.handleStreamAck(ping.seqNo)
   }

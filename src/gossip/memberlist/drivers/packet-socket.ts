@@ -1,5 +1,5 @@
 import type { Socket } from 'node:dgram'
-import { type Address, unmappedIp } from '../../../base/tools/index.ts'
+import { type Address, stripIpv4MappedPrefix } from '../../../base/tools/index.ts'
 import type { OutgoingPacket } from '../swim-types.ts'
 import { openPacket, type SealOptions, sealPacket } from '../wire/packet.ts'
 
@@ -28,7 +28,7 @@ export class PacketSocket {
     this.#config = config
     this.#ipv4Prefix = socket.address().family === 'IPv6' ? '::ffff:' : ''
     socket.on('message', (packet, { address: ip, port }) =>
-      this.#receive(packet, { ip: unmappedIp(ip), port }),
+      this.#receive(packet, { ip: stripIpv4MappedPrefix(ip), port }),
     )
     socket.on('error', failure => config.handleSendError(failure, undefined))
   }

@@ -1,5 +1,5 @@
 import type { Server, Socket } from 'node:net'
-import { limitConnections, messageOf, unmappedIp } from '../../../base/tools/index.ts'
+import { limitConnections, messageOf, stripIpv4MappedPrefix } from '../../../base/tools/index.ts'
 import type { StreamMessage } from '../wire/messages.ts'
 import { StreamReader, StreamRefusedError } from '../wire/stream.ts'
 import { type StreamConfig, encodeStream } from './exchange.ts'
@@ -125,5 +125,5 @@ export class StreamServer {
 }
 
 function getPeerIp({ remoteAddress }: Socket): string | undefined {
-  return remoteAddress && unmappedIp(remoteAddress)
+  return remoteAddress && stripIpv4MappedPrefix(remoteAddress)
 }

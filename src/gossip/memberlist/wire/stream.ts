@@ -87,14 +87,14 @@ export class StreamReader {
       this.#append(chunk)
       if (this.#length < this.#lengthNeeded) return undefined
       const message = this.#decode(this.#buffer.subarray(0, this.#length))
-      this.#finish()
+      this.#stopReading()
       return message
     } catch (thrown) {
       if (thrown instanceof NeedMoreError) {
         this.#lengthNeeded = this.#length + thrown.bytesMissing
         return undefined
       }
-      this.#finish()
+      this.#stopReading()
       throw thrown
     }
   }
@@ -152,7 +152,7 @@ export class StreamReader {
     this.#length = length
   }
 
-  #finish(): void {
+  #stopReading(): void {
     this.#isDone = true
     this.#buffer = new Uint8Array(0)
     this.#decoder = undefined

@@ -39,8 +39,8 @@ function member(name: string, last = 1): Member {
 
 function core(more: Partial<SerfCoreConfig> = {}, others: string[] = []): SerfCore {
   const made = new SerfCore({ ...config, ...more }, seededRandom(7), 0)
-  made.memberChanged('join', member('self'), 0)
-  for (const [i, name] of others.entries()) made.memberChanged('join', member(name, i + 2), 0)
+  made.handleMemberChange('join', member('self'), 0)
+  for (const [i, name] of others.entries()) made.handleMemberChange('join', member(name, i + 2), 0)
   return made
 }
 
@@ -55,22 +55,25 @@ const versions = {
 const RIVAL = { ip: '10.0.0.9', port: 7946 }
 const send = (to: SerfCore, message: SerfMessage, nowMs = 0) =>
   to.receive(encodeSerfMessage(message), nowMs)
-const gossiped = (from: SerfCore) => from.broadcasts(3, 1400).map(decodeSerfMessage)
+const gossiped = (from: SerfCore) => from.takeBroadcasts(3, 1400).map(decodeSerfMessage)
 const kinds = (effects: SerfEffect[]) => effects.map(e => (e.kind === 'event' ? e.event.kind : e.kind))
 
 test('a member that announced its leave counts as left, and one that did not counts as failed (Serf 5.2)', () => {
   const c = core({}, ['a', 'b'])
   send(c, { type: 'leave', ltime: 5, node: 'a', prune: false })
   expect(c.member('a')?.status).toBe('leaving')
-  expect(kinds(c.memberChanged('leave', member('a'), 1))).toEqual(['member-leave'])
-  expect(kinds(c.memberChanged('leave', member('b'), 1))).toEqual(['member-failed'])
+  expect(kinds(c.handleMemberChange('leave', member('a'), 1))).toEqual(['member-leave'])
+  expect(kinds(c.handleMemberChange('leave', member('b'), 1))).toEqual(['member-failed'])
   expect([c.member('a')?.status, c.member('b')?.status]).toEqual(['left', 'failed'])
 })
 
 test('an intent that arrives before its member is applied when the member joins (Serf 5.6)', () => {
   const c = core()
   send(c, { type: 'leave', ltime: 5, node: 'late', prune: false })
-  expect(kinds(c.memberChanged('join', member('late'), 1))).toEqual(['member-join', 'send-until-acked'])
+  expect(kinds(c.handleMemberChange('join', member('late'), 1))).toEqual([
+    'member-join',
+    'send-until-acked',
+  ])
   expect(c.member('late')).toMatchObject({ status: 'leaving', statusLTime: 5 })
 })
 
@@ -175,7 +178,7 @@ test('a leaving node tells some members directly, and they mark it as leaving wi
 
 test('force-leave marks a failed member as left at once, and with prune removes it (Serf 5.7)', () => {
   const c = core({}, ['a', 'b'])
-  c.memberChanged('leave', member('b'), 0)
+  c.handleMemberChange('leave', member('b'), 0)
   const effects = c.broadcastLeave('b', 1, { prune: true, directTo: [], onTransmitted: () => {} })
   expect(kinds(effects)).toEqual(['member-leave', 'member-reap'])
   expect(c.member('b')).toBeUndefined()
@@ -190,7 +193,7 @@ test('a node that is told to force itself to leave refutes that and stays', () =
 
 test('a failed member is retried until the reconnect timeout, and is then reaped (Serf 5.8, 5.9)', () => {
   const c = core({ reconnectTimeoutMs: 60_000 }, ['a'])
-  c.memberChanged('leave', member('a', 2), 0)
+  c.handleMemberChange('leave', member('a', 2), 0)
   const ping = { kind: 'ping-failed-member', node: 'a', to: { ip: '10.0.0.2', port: 7946 } }
   // Serf doesn't send this ping. It quickly finds a member that restarted without its state.
   expect(c.tick(1_000)).toEqual([ping])
@@ -220,8 +223,8 @@ test('a push/pull transfers user events, clocks and members that left (Serf 11)'
   const b = core({ name: 'other' }, ['gone'])
   a.events.send('deploy', Buffer.from('v1'), true)
   a.broadcastLeave('gone', 0, { prune: false, directTo: [], onTransmitted: () => {} })
-  a.memberChanged('leave', member('gone'), 0)
-  const effects = b.mergeState(a.localState(), true, 0)
+  a.handleMemberChange('leave', member('gone'), 0)
+  const effects = b.mergeState(a.encodeLocalState(), true, 0)
   expect(kinds(effects)).toEqual(['member-changed', 'send-until-acked', 'user'])
   expect(b.member('gone')?.status).toBe('leaving')
   expect(b.events.clock.time()).toBe(a.events.clock.time())
@@ -232,7 +235,7 @@ test('a leaving member stays leaving when a peer that heard of the leave at a la
   const b = core({ name: 'b' }, ['c'])
   send(a, { type: 'leave', ltime: 6, node: 'c', prune: false })
   send(b, { type: 'leave', ltime: 5, node: 'c', prune: false })
-  b.mergeState(a.localState(), false, 0)
+  b.mergeState(a.encodeLocalState(), false, 0)
   expect(b.member('c')?.status).toBe('leaving')
 })
 
@@ -241,7 +244,7 @@ test('a join with ignoreOldEvents does not deliver old user events', () => {
   const b = core({ name: 'other' })
   a.events.send('deploy', Buffer.from('v1'), true)
   b.ignoresOldEvents = true
-  expect(b.mergeState(a.localState(), true, 0)).toEqual([])
+  expect(b.mergeState(a.encodeLocalState(), true, 0)).toEqual([])
 })
 
 test('a query that is sent both directly and by gossip is delivered only once', () => {
@@ -250,7 +253,7 @@ test('a query that is sent both directly and by gossip is delivered only once', 
   const { effects } = asker.queries.send({ name: 'load', directTo: ['other'] }, 0)
   const sent = effects.find(effect => effect.kind === 'send-until-acked')
   expect(sent?.nodes).toEqual(['other'])
-  const [gossip] = asker.broadcasts(3, 1400) as [Uint8Array]
+  const [gossip] = asker.takeBroadcasts(3, 1400) as [Uint8Array]
   expect(kinds(answerer.receive(sent?.body ?? new Uint8Array(0), 0))).toEqual(['query'])
   expect(answerer.receive(gossip, 0)).toEqual([])
 })
@@ -262,7 +265,7 @@ test('a member acknowledges a query, delivers it once and responds to it once (S
     { name: 'load', payload: Buffer.from('?'), wantAck: true, timeoutMs: 1000 },
     0,
   )
-  const [bytes] = asker.broadcasts(3, 1400) as [Uint8Array]
+  const [bytes] = asker.takeBroadcasts(3, 1400) as [Uint8Array]
   const effects = answerer.receive(bytes, 0)
   expect([kinds(effects), kinds(answerer.receive(bytes, 0))]).toEqual([['send', 'query'], []])
   const query = effects.find(e => e.kind === 'query')?.query
@@ -300,7 +303,7 @@ test("a member that does not match a query's filters gossips the query but does 
     { name: 'load', payload: new Uint8Array(0), filters: { nodes: ['x'] }, wantAck: true },
     0,
   )
-  const [bytes] = asker.broadcasts(3, 1400) as [Uint8Array]
+  const [bytes] = asker.takeBroadcasts(3, 1400) as [Uint8Array]
   expect(answerer.receive(bytes, 0)).toEqual([])
   expect(gossiped(answerer)).toMatchObject([{ type: 'query', name: 'load' }])
 })
@@ -308,7 +311,7 @@ test("a member that does not match a query's filters gossips the query but does 
 test('a node keeps its name if a majority votes for its address, and otherwise loses it (Serf 10)', () => {
   for (const won of [true, false]) {
     const c = core({}, ['a'])
-    c.conflict('self', RIVAL, 0)
+    c.handleNameConflict('self', RIVAL, 0)
     c.queries.setRivalAlive()
     const query = gossiped(c).find(m => m.type === 'query')
     if (query?.type !== 'query') throw new Error('no vote')
@@ -329,7 +332,7 @@ test('a node keeps its name if a majority votes for its address, and otherwise l
 
 test('a node that restarted with a new address keeps its name if nothing responds at its old address', () => {
   const c = core({}, ['a'])
-  c.conflict('self', RIVAL, 0)
+  c.handleNameConflict('self', RIVAL, 0)
   const query = gossiped(c).find(m => m.type === 'query')
   if (query?.type !== 'query') throw new Error('no vote')
   const claim = { name: 'self', addr: Uint8Array.of(10, 0, 0, 9), port: 7946, tags: {}, status: 1 }
@@ -348,10 +351,10 @@ test('a node that restarted with a new address keeps its name if nothing respond
 
 test('a node keeps its name if nobody votes, and does not start another vote at once', () => {
   const c = core()
-  expect(kinds(c.conflict('self', RIVAL, 0))).toContain('warning')
+  expect(kinds(c.handleNameConflict('self', RIVAL, 0))).toContain('warning')
   expect(kinds(c.tick(10_000))).toEqual(['query-end', 'warning'])
-  expect(c.conflict('self', RIVAL, 20_000)).toEqual([])
-  expect(kinds(c.conflict('self', RIVAL, 41_000))).toContain('warning')
+  expect(c.handleNameConflict('self', RIVAL, 20_000)).toEqual([])
+  expect(kinds(c.handleNameConflict('self', RIVAL, 41_000))).toContain('warning')
 })
 
 test('a relayed message is forwarded unchanged, whatever it contains (Serf 3.6)', () => {
@@ -380,33 +383,33 @@ test("an acknowledged ping updates the node's coordinate, and a reaped member lo
   const peer = core()
   expect(c.coordinate('self')).toEqual(peer.coordinate('self'))
   expect([c.coordinate('a'), c.coordinate('nobody')]).toEqual([undefined, undefined])
-  expect(c.pingDone('a', 60, peer.ackPayload())).toEqual([])
+  expect(c.handlePingAck('a', 60, peer.ackPayload())).toEqual([])
   expect(c.coordinate('a')).toEqual(peer.coordinate('self'))
   expect(c.coordinate('self')?.error).toBeLessThan(1.5)
   expect(c.stats()).toMatchObject({ coordinate_resets: '0' })
   send(c, { type: 'leave', ltime: 5, node: 'a', prune: false })
-  c.memberChanged('leave', member('a', 2), 1)
+  c.handleMemberChange('leave', member('a', 2), 1)
   c.tick(20_000)
   expect([c.member('a'), c.coordinate('a')]).toEqual([undefined, undefined])
 })
 
 test('a pruned member loses its coordinate, and an invalid coordinate is logged and ignored', () => {
   const c = core({}, ['a'])
-  c.pingDone('a', 60, core().ackPayload())
+  c.handlePingAck('a', 60, core().ackPayload())
   const before = c.coordinate('self')
-  expect(kinds(c.pingDone('a', 60, Uint8Array.of(2, 0x80)))).toEqual(['warning'])
-  expect(kinds(c.pingDone('a', 60, Uint8Array.of(1, 0xc1)))).toEqual(['warning'])
-  expect(c.pingDone('a', 60, undefined)).toEqual([])
-  expect(c.pingDone('stranger', 60, core().ackPayload())).toEqual([])
+  expect(kinds(c.handlePingAck('a', 60, Uint8Array.of(2, 0x80)))).toEqual(['warning'])
+  expect(kinds(c.handlePingAck('a', 60, Uint8Array.of(1, 0xc1)))).toEqual(['warning'])
+  expect(c.handlePingAck('a', 60, undefined)).toEqual([])
+  expect(c.handlePingAck('stranger', 60, core().ackPayload())).toEqual([])
   expect([c.coordinate('self'), c.coordinate('stranger')]).toEqual([before, undefined])
-  c.memberChanged('leave', member('a', 2), 1)
+  c.handleMemberChange('leave', member('a', 2), 1)
   send(c, { type: 'leave', ltime: 5, node: 'a', prune: true })
   expect([c.member('a'), c.coordinate('a')]).toEqual([undefined, undefined])
 })
 
 test('a second node with the same name triggers a vote, unless conflict resolution is disabled (Serf 10)', () => {
   const claimed = (c: SerfCore) => {
-    const effects = c.conflict('self', RIVAL, 0)
+    const effects = c.handleNameConflict('self', RIVAL, 0)
     return [gossiped(c).map(m => m.type === 'query' && m.name), kinds(effects)[0]]
   }
   expect(claimed(core({}, ['a']))).toEqual([['_serf_conflict'], 'warning'])
@@ -417,9 +420,9 @@ test('a flapping member counts as failed until it has stayed up for a period tha
   const c = core({}, ['a', 'b'])
   let nowMs = 0
   const flap = (): string[] => {
-    const gone = kinds(c.memberChanged('leave', member('a', 2), nowMs))
+    const gone = kinds(c.handleMemberChange('leave', member('a', 2), nowMs))
     nowMs += 2_000
-    return [...gone, ...kinds(c.memberChanged('join', member('a', 2), nowMs))]
+    return [...gone, ...kinds(c.handleMemberChange('join', member('a', 2), nowMs))]
   }
   for (let i = 0; i < 3; i++) expect(flap()).toEqual(['member-failed', 'member-join'])
   expect(flap()).toEqual(['member-failed', 'warning', 'member-changed'])
@@ -440,11 +443,11 @@ test('a flapping member counts as failed until it has stayed up for a period tha
 test('a flapping member that leaves while it is held counts as left, not as failed', () => {
   const c = core({}, ['a', 'b'])
   for (let nowMs = 0; nowMs < 8_000; nowMs += 2_000) {
-    c.memberChanged('leave', member('a', 2), nowMs)
-    c.memberChanged('join', member('a', 2), nowMs + 1_000)
+    c.handleMemberChange('leave', member('a', 2), nowMs)
+    c.handleMemberChange('join', member('a', 2), nowMs + 1_000)
   }
   expect(c.member('a')).toMatchObject({ status: 'failed', isHeld: true })
   send(c, { type: 'leave', ltime: 50, node: 'a', prune: false })
-  c.memberChanged('leave', member('a', 2), 8_000)
+  c.handleMemberChange('leave', member('a', 2), 8_000)
   expect(c.member('a')).toMatchObject({ status: 'left', isHeld: false })
 })

@@ -79,8 +79,8 @@ export class SerfCore {
     this.events = new UserEvents(config.userEventBytesMax, config.wallMs)
     if (config.restored !== undefined) {
       this.clock.witness(config.restored.clock)
-      this.events.restore(config.restored.eventClock)
-      this.queries.restore(config.restored.queryClock)
+      this.events.restoreClock(config.restored.eventClock)
+      this.queries.restoreClock(config.restored.queryClock)
     }
     this.#reapAtMs = nowMs + REAP_INTERVAL_MS
     this.#reconnectAtMs = nowMs + config.reconnectIntervalMs
@@ -127,7 +127,7 @@ export class SerfCore {
 
   // Called by memberlist
 
-  memberChanged(change: 'join' | 'leave' | 'update', member: Member, nowMs: number): SerfEffect[] {
+  handleMemberChange(change: 'join' | 'leave' | 'update', member: Member, nowMs: number): SerfEffect[] {
     const effects = this.#members.apply(change, member, nowMs)
     // If a leave message arrived before this node knew the member, the message may be outdated. Give
     // the member a chance to refute it.
@@ -140,7 +140,7 @@ export class SerfCore {
   }
 
   /** Updates the network coordinates from the ack of a direct ping. */
-  pingDone(name: string, rttMs: number, payload: Uint8Array | undefined): SerfEffect[] {
+  handlePingAck(name: string, rttMs: number, payload: Uint8Array | undefined): SerfEffect[] {
     if (payload === undefined || payload.length === 0) return []
     // Nothing would ever delete an unknown member's coordinate.
     if (this.#members.get(name) === undefined) return []
@@ -179,7 +179,7 @@ export class SerfCore {
   }
 
   /** Returns messages for the next packet: first intents, then queries, then user events. */
-  broadcasts(overheadPerMessage: number, budgetBytes: number): Uint8Array[] {
+  takeBroadcasts(overheadPerMessage: number, budgetBytes: number): Uint8Array[] {
     const limit = retransmitLimit(this.#config.retransmitMult, this.#members.size)
     const packet: Uint8Array[] = []
     let bytesLeft = budgetBytes
@@ -192,7 +192,7 @@ export class SerfCore {
   }
 
   /** Encodes this node's Serf state for a push/pull. */
-  localState(): Uint8Array {
+  encodeLocalState(): Uint8Array {
     const members = this.members()
     return encodeSerfMessage({
       type: 'pushPull',
@@ -236,7 +236,7 @@ export class SerfCore {
    * Handles a name conflict, in which the node at the address `rival` uses the same name as this node
    * or another member.
    */
-  conflict(name: string, rival: Address, nowMs: number): SerfEffect[] {
+  handleNameConflict(name: string, rival: Address, nowMs: number): SerfEffect[] {
     if (name !== this.#config.name)
       return [warning('two addresses are using the same member name', { member: name })]
     if (this.#config.resolveConflicts === false) {

@@ -76,15 +76,15 @@ test('a member still works within its limits after 10,000 malformed messages, me
     stateChangedAtMs: 0,
   })
   for (const name of ['self', 'alpha', 'bravo'])
-    core.memberChanged('join', member(name, encodeTags({})), 0)
+    core.handleMemberChange('join', member(name, encodeTags({})), 0)
   for (let nowMs = 0; nowMs < 10_000; nowMs++) {
     const bytes = mutated(corpus, random)
     core.receive(bytes, nowMs)
     core.mergeState(bytes, nowMs % 2 === 0, nowMs)
-    core.pingDone('alpha', random.float() * 100, bytes)
-    core.memberChanged('update', member('bravo', bytes.subarray(0, 512)), nowMs)
+    core.handlePingAck('alpha', random.float() * 100, bytes)
+    core.handleMemberChange('update', member('bravo', bytes.subarray(0, 512)), nowMs)
     core.tick(nowMs)
-    if (nowMs % 100 === 0) core.broadcasts(3, 1400)
+    if (nowMs % 100 === 0) core.takeBroadcasts(3, 1400)
   }
   expect(core.members()).toHaveLength(3)
   expect(Number.isFinite(core.coordinate('self')?.error)).toBe(true)

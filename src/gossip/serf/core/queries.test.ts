@@ -52,7 +52,7 @@ function core(
 ): SerfCore {
   const made = new SerfCore(config, seededRandom(7), 0)
   for (const [i, name] of ['self', ...others].entries())
-    made.memberChanged(
+    made.handleMemberChange(
       'join',
       member(name, i + 1, protocolMax(name), name === 'self' ? 'web' : 'db'),
       0,
@@ -77,7 +77,7 @@ const asked: QueryMessage = {
 const receive = (c: SerfCore, query: Partial<QueryMessage>, nowMs = 0) =>
   c.receive(encodeSerfMessage({ ...asked, ...query }), nowMs)
 const kinds = (effects: readonly SerfEffect[]) => effects.map(({ kind }) => kind)
-const gossiped = (c: SerfCore) => c.broadcasts(3, 1400).map(decodeSerfMessage)
+const gossiped = (c: SerfCore) => c.takeBroadcasts(3, 1400).map(decodeSerfMessage)
 const sentBy = (effects: readonly SerfEffect[]) => effects.flatMap(e => (e.kind === 'send' ? [e] : []))
 const delivered = (effects: readonly SerfEffect[]) =>
   (effects.find(({ kind }) => kind === 'query') as { query: ReceivedQuery }).query

@@ -112,7 +112,7 @@ export class Queries {
    * Restores the Lamport clock from Serf's snapshot file. Queries up to this time aren't delivered
    * again.
    */
-  restore(ltime: LTime): void {
+  restoreClock(ltime: LTime): void {
     if (this.clock.witness(ltime)) this.#ltimeMin = ltime + 1
   }
 
@@ -145,7 +145,7 @@ export class Queries {
   }
 
   /** Stops accepting responses to a query that this node sent. */
-  end(ltime: LTime): void {
+  closeQuery(ltime: LTime): void {
     this.#sent.delete(ltime)
   }
 

@@ -30,7 +30,7 @@ export class UserEvents {
    * Restores the Lamport clock from Serf's snapshot file. Events up to this time aren't delivered
    * again.
    */
-  restore(ltime: LTime): void {
+  restoreClock(ltime: LTime): void {
     if (this.clock.witness(ltime)) this.#ltimeMin = ltime + 1
   }
 

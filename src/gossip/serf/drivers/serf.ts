@@ -128,9 +128,9 @@ export class Serf implements AsyncDisposable {
     const core = this.#core
     return {
       ackPayload: () => core.ackPayload(),
-      broadcasts: (overhead, budget) => core.broadcasts(overhead, budget),
+      broadcasts: (overhead, budget) => core.takeBroadcasts(overhead, budget),
       queued: () => core.queued,
-      localState: () => core.localState(),
+      localState: () => core.encodeLocalState(),
       userMessage: body => this.#performEffects(core.receive(body, this.#nowMs())),
       mergeState: (state, isJoin, peerIp) => {
         const effects = core.mergeState(state, isJoin, this.#nowMs())
@@ -143,13 +143,13 @@ export class Serf implements AsyncDisposable {
           this.#implausibleClockAtMs.set(peerIp, this.#nowMs())
       },
       changed: (change, member) =>
-        this.#performEffects(core.memberChanged(change, member, this.#nowMs())),
+        this.#performEffects(core.handleMemberChange(change, member, this.#nowMs())),
       conflict: (member, rival) => {
         void this.#confirmConflict(member.name, member, rival)
-        this.#performEffects(core.conflict(member.name, rival, this.#nowMs()))
+        this.#performEffects(core.handleNameConflict(member.name, rival, this.#nowMs()))
       },
       pingDone: (member, rttMs, payload) =>
-        this.#performEffects(core.pingDone(member.name, rttMs, payload)),
+        this.#performEffects(core.handlePingAck(member.name, rttMs, payload)),
     }
   }
 
@@ -347,7 +347,7 @@ export class Serf implements AsyncDisposable {
    * Sends a user event to all members, including this node.
    * @throws MessageTooLargeError if the event exceeds the size limit
    */
-  async userEvent(name: string, payload: Uint8Array, coalesce = true): Promise<void> {
+  async sendUserEvent(name: string, payload: Uint8Array, coalesce = true): Promise<void> {
     this.#performEffects(this.#core.events.send(name, payload, coalesce))
   }
 
@@ -361,7 +361,7 @@ export class Serf implements AsyncDisposable {
     const { ltime, effects } = this.#core.queries.send(params, this.#nowMs())
     // The core accepts only one ack and one response per member, so the feed needs no limit.
     const responses = new Feed<ReceivedResponse>(Number.POSITIVE_INFINITY, () => {
-      this.#core.queries.end(ltime)
+      this.#core.queries.closeQuery(ltime)
       this.#responseFeeds.delete(ltime)
     })
     this.#responseFeeds.set(ltime, responses)
@@ -463,9 +463,9 @@ export class Serf implements AsyncDisposable {
           .then(() => void this.#waitingKeyQueries--)
         return
       case 'send':
-        return this.#memberlist?.sendUser(effect.to, effect.body, effect.node)
+        return this.#memberlist?.sendUserMessage(effect.to, effect.body, effect.node)
       case 'send-until-acked':
-        return this.memberlist.sendUserUntilAcked(effect.nodes, effect.body)
+        return this.memberlist.sendUserMessageUntilAcked(effect.nodes, effect.body)
       case 'member-changed':
         return this.#reportChange()
       case 'ping-rival':

@@ -102,7 +102,7 @@ export class RpcDispatcher {
       case 'stream':
         return this.#startStream(seq, request.filters)
       case 'stop':
-        this.#stop(request.startedSeq)
+        this.#stopSubscription(request.startedSeq)
         return createResponse(seq)
       case 'query':
         return this.#query(request)
@@ -171,7 +171,7 @@ export class RpcDispatcher {
   /**
    * Stops the stream or monitor that was started by the request with the sequence number `startedSeq`.
    */
-  #stop(startedSeq: Seq): void {
+  #stopSubscription(startedSeq: Seq): void {
     if (this.#monitorSeq === startedSeq) this.#endMonitor()
     this.#streams.delete(startedSeq)
     if (this.#streams.size > 0) return
@@ -183,7 +183,7 @@ export class RpcDispatcher {
     if (event.kind === 'conflict-lost') return // Serf's streams have no such event
     for (const [seq, filters] of this.#streams) {
       if (!filters.some(filter => matchesFilter(filter, event))) continue
-      const handle = event.kind === 'query' ? this.#createHandle(event) : 0
+      const handle = event.kind === 'query' ? this.#registerQuery(event) : 0
       this.#pushRecord(seq, encodeEventRecord(event, handle))
     }
   }
@@ -192,7 +192,7 @@ export class RpcDispatcher {
    * Registers a received query, and returns the handle that the client can use to respond until the
    * query's deadline.
    */
-  #createHandle(query: QueryEvent): number {
+  #registerQuery(query: QueryEvent): number {
     const nowMs = this.#clock.nowMs()
     for (const [handle, { deadlineMs }] of this.#receivedQueries)
       if (deadlineMs <= nowMs) this.#receivedQueries.delete(handle)

@@ -41,7 +41,11 @@ export class ReplyReader {
    * @throws CodecError if the bytes aren't valid Serf RPC, after which the reader can't be used
    */
   next(): Reply | undefined {
-    for (let bytes = this.#scanner.take(); bytes !== undefined; bytes = this.#scanner.take()) {
+    for (
+      let bytes = this.#scanner.takeNextValue();
+      bytes !== undefined;
+      bytes = this.#scanner.takeNextValue()
+    ) {
       const fields = decodeRecord(bytes)
       if (this.#header !== undefined) {
         const reply = { ...this.#header, body: fields }

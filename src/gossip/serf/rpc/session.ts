@@ -75,7 +75,7 @@ export class RpcSession {
   }
 
   #next(): SessionStep {
-    const bytes = this.#scanner.take()
+    const bytes = this.#scanner.takeNextValue()
     if (bytes === undefined) return { kind: 'wait' }
     const fields = decodeRecord(bytes)
     if (this.#isBodyNext) return this.#handleBody(fields)

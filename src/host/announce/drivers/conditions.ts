@@ -22,7 +22,7 @@ export class StopMarker {
    * Deletes the marker file.
    * @returns true if the file existed
    */
-  take(): boolean {
+  removeIfExists(): boolean {
     try {
       rmSync(this.#path)
       return true

@@ -6,7 +6,7 @@ import {
   type Deps,
   isLoopback,
   JobQueue,
-  listeningSockets,
+  readListeningSockets,
   messageOf,
   poll,
   tryProcAccess,
@@ -35,7 +35,7 @@ import {
   buildMarkCommand,
   METADATA_SET,
   parseMetadataCounters,
-  buildMetadataCommands,
+  buildBlockMetadataCommands,
   buildDeleteTableCommands,
   parseSetElements,
   parseRefusedSetNames,
@@ -162,7 +162,7 @@ export class Firewall {
    */
   static async open(config: FirewallConfig, settings: FirewallSettings, deps: Deps): Promise<Firewall> {
     const firewall = new Firewall(config, settings, deps)
-    await firewall.#readSaved()
+    await firewall.#readSavedState()
     return firewall
   }
 
@@ -173,7 +173,7 @@ export class Firewall {
     this.#nextPass ??= this.#passes.run(async () => {
       await Promise.resolve() // Yield first, because `#nextPass` may not be assigned yet.
       this.#nextPass = undefined
-      await this.#pass()
+      await this.#reconcileRules()
     })
     return this.#nextPass
   }
@@ -220,7 +220,7 @@ export class Firewall {
     const specs = this.#guardedServices()
     if (enabled !== true && specs.length === 0) return []
     if (this.#problem !== undefined)
-      return [{ code: 'ports-open', problem: this.#problem, ports: this.#portsToClose(specs) }]
+      return [{ code: 'ports-open', problem: this.#problem, ports: this.#listPortsToBlock(specs) }]
     const announced = specs.filter(spec => isAnnounced(spec, this.#config.feedsTraefik))
     const services = [...new Set(announced.map(({ name, replicaOf }) => replicaOf ?? name))]
     const addresses = this.#refused
@@ -230,7 +230,7 @@ export class Firewall {
     ]
   }
 
-  async #readSaved(): Promise<void> {
+  async #readSavedState(): Promise<void> {
     const damaged = { mayHaveTable: true, members: [] }
     this.#saved = (await this.#file.read().catch(() => damaged)) ?? this.#saved
     const forgetAtMs = this.#deps.clock.wallMs() + this.#config.forgetAfterMs
@@ -282,18 +282,18 @@ export class Firewall {
     return monitor.on('error', () => undefined).on('close', () => (this.#monitor = undefined))
   }
 
-  async #pass(): Promise<void> {
+  async #reconcileRules(): Promise<void> {
     const { clock, log } = this.#deps
     this.#members = listAllowedMembers(this.#members, this.sources.members(), clock.wallMs())
     try {
-      await this.#load(this.#buildDesiredCommands())
+      await this.#loadRules(this.#buildDesiredCommands())
       this.#problem = undefined
     } catch (failure) {
       const reason = messageOf(failure)
       if (this.#problem === undefined) log.warn({ reason }, 'cannot update the firewall rules')
       this.#problem = reason
     }
-    this.#save()
+    this.#saveState()
   }
 
   /**
@@ -304,7 +304,7 @@ export class Firewall {
     const rules = this.#computeRules(this.#guardedServices())
     if (rules.closed.length + rules.uids.length === 0 && !rules.hasContainers) {
       const mayBuild = this.sources.settings().enabled !== false && this.sources.users().size > 0
-      return mayBuild ? buildMetadataCommands(this.#table) : buildDeleteTableCommands(this.#table)
+      return mayBuild ? buildBlockMetadataCommands(this.#table) : buildDeleteTableCommands(this.#table)
     }
     const nowMs = this.#deps.clock.nowMs()
     const others = this.#udpSockets.filter(({ uid }) => !rules.uids.includes(uid))
@@ -334,7 +334,7 @@ export class Firewall {
   }
 
   /** Lists the ports that the firewall would block if its rules were loaded now. */
-  #portsToClose(specs: readonly ServiceSpec[]): string[] {
+  #listPortsToBlock(specs: readonly ServiceSpec[]): string[] {
     const rules = this.#computeRules(specs)
     const names = [
       ...rules.closed,
@@ -345,7 +345,7 @@ export class Firewall {
     return [...new Set(names)].slice(0, NAMED_PORTS_MAX)
   }
 
-  async #load(text: string): Promise<void> {
+  async #loadRules(text: string): Promise<void> {
     if (text === this.#loaded) return
     const path = join(this.#config.runDir, 'firewall.nft')
     const mark =
@@ -362,7 +362,7 @@ export class Firewall {
   }
 
   /** Saves the state in the background, because a slow disk must not delay the start of a service. */
-  #save(): void {
+  #saveState(): void {
     const mayHaveTable = this.#loaded !== buildDeleteTableCommands(this.#table)
     const next = { mayHaveTable, members: this.#members }
     if (JSON.stringify(next) === JSON.stringify(this.#saved)) return
@@ -377,7 +377,7 @@ export class Firewall {
 
 /** Returns the listening sockets that other hosts can reach. */
 function listReachableSockets(protocol: OwnedPort['protocol']): OwnedPort[] {
-  return listeningSockets('/proc/net', protocol)
+  return readListeningSockets('/proc/net', protocol)
     .filter(({ ip }) => !isLoopback(ip))
     .map(({ port, uid }) => ({ port, protocol, uid }))
 }

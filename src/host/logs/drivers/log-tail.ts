@@ -32,7 +32,7 @@ const READ_BYTES_MAX = 256 * 1024
 /** The maximum number of lines to copy to the agent's log before yielding to the event loop. */
 const READ_LINES_MAX = 2_000
 /**
- * The number of lines that `finish` reports after a service has exited. If there are more, it skips
+ * The number of lines that `readRemainingLines` reports after a service has exited. If there are more, it skips
  * ahead to the end of the log.
  */
 const FINISH_LINES_MAX = 100_000
@@ -201,7 +201,7 @@ export class LogTail {
   }
 
   /** Reports the remaining lines, even if the last line doesn't end with a newline. */
-  finish(): void {
+  readRemainingLines(): void {
     if (this.#isClosed) return
     this.#isFinishing = true
     const { size } = fstatSync(this.#fd) // Stop at the current size, because a child process may keep writing.
@@ -216,7 +216,7 @@ export class LogTail {
   close(): void {
     if (this.#isClosed) return
     this.#isClosed = true
-    this.#logSkipped(0)
+    this.#logSkippedBytes(0)
     this.#watcher?.close()
     this.#timer?.cancel()
     closeSync(this.#fd)
@@ -233,7 +233,7 @@ export class LogTail {
     this.#lastBytes = Buffer.alloc(0)
   }
 
-  #logSkipped(pauseMs: number): void {
+  #logSkippedBytes(pauseMs: number): void {
     const { bytes, loggedAtMs } = this.#skipped
     if (bytes === 0 || this.#clock.nowMs() < loggedAtMs + pauseMs) return
     this.#log.warn({ path: this.#path, bytes }, TOO_FAST)
@@ -273,10 +273,10 @@ export class LogTail {
   #poll(): void {
     if (this.#isClosed) return
     const offset = this.#readOffset
-    const hasMore = this.#share.spend(() => this.#readAndFreeSpace())
+    const hasMore = this.#share.runAndChargeTime(() => this.#readAndFreeSpace())
     if (this.#isClosed) return
     this.#polledAtMs = this.#clock.nowMs()
-    this.#logSkipped(WARNING_PAUSE_MS)
+    this.#logSkippedBytes(WARNING_PAUSE_MS)
     const { pauseMs } = this.#share
     if (hasMore || pauseMs > 0) {
       this.#unwatch()
@@ -306,7 +306,7 @@ export class LogTail {
       if (!hasMore && this.#isFinishing) this.#flush()
       if (this.#isClosed) return false // `onLine` called `close`
       try {
-        if (this.#isTruncated || this.#times.count === 0) this.#times.restart()
+        if (this.#isTruncated || this.#times.count === 0) this.#times.startNewGeneration()
         this.#isTruncated = false
         this.#freeSpace()
         this.#saveTimestamp()
@@ -429,12 +429,12 @@ export class LogTail {
     if (size !== offset) return // Rewriting the file now would lose unread lines.
     this.#isKeptForSink = this.#mustPostponeRewrite(size)
     if (this.#isKeptForSink) return
-    if (size < FILE_BYTES_MAX) this.#rewriteNewest(size)
+    if (size < FILE_BYTES_MAX) this.#rewriteNewestLines(size)
     else ftruncateSync(this.#fd, 0)
   }
 
   /**
-   * Returns true if `#rewriteNewest` must be postponed, because it would drop lines that a sink hasn't
+   * Returns true if `#rewriteNewestLines` must be postponed, because it would drop lines that a sink hasn't
    * confirmed. Once the log is larger than `bytesMax` (see `KeptLines`), the rewrite goes ahead anyway.
    */
   #mustPostponeRewrite(size: number): boolean {
@@ -448,7 +448,7 @@ export class LogTail {
   }
 
   /** Empties the file, and then writes the newest lines back at their original offsets. */
-  #rewriteNewest(size: number): void {
+  #rewriteNewestLines(size: number): void {
     const begin = this.#findRewriteOffset(size)
     const newest = Buffer.alloc(size - begin)
     readSync(this.#fd, newest, 0, newest.length, begin)
@@ -503,7 +503,7 @@ export class LogTail {
     // write their log, so they only need reserved space if a sink would otherwise miss lines.
     const isNeeded = this.#onLine ?? this.#keptLines?.(this.#path, this.#times.generation)
     if (isNeeded === undefined || stepBytes === 0 || this.#isAllocating) return
-    if (this.#reserveForTimes(stepBytes)) return
+    if (this.#reserveTimesFileSpace(stepBytes)) return
     if (this.#reservedEnd - end > stepBytes || end <= this.#reserveAfter) return
     const begin = Math.max(this.#reservedEnd, roundDownToBlock(end))
     const wantedBytes = this.#reservedEnd === 0 ? 2 * stepBytes : stepBytes
@@ -527,7 +527,7 @@ export class LogTail {
    * timestamp is recorded, so recording it must also work on a full disk.
    * @returns true if a reservation was started
    */
-  #reserveForTimes(stepBytes: number): boolean {
+  #reserveTimesFileSpace(stepBytes: number): boolean {
     const times = this.#times
     const bytes = Math.max(BLOCK_BYTES, stepBytes / 8)
     if (times.reservedBytes - times.bytes > bytes / 2) return false
@@ -592,7 +592,7 @@ export class LogTail {
     const end = (status: number | null) => {
       this.#isAllocating = false
       if (this.#isClosed) return
-      this.#share.spend(() => onEnd(status === 0))
+      this.#share.runAndChargeTime(() => onEnd(status === 0))
       if (this.#share.pauseMs === 0) this.#poll()
       else this.#pollAfter(this.#share.pauseMs)
     }

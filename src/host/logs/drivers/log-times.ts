@@ -120,7 +120,7 @@ export class LogTimes implements Disposable {
    * Deletes all records and starts a new generation. This also works on a full disk, because it
    * allocates no new space.
    */
-  restart(): void {
+  startNewGeneration(): void {
     const first = encodeRecord({ offset: 0, atMs: 0 })
     first.write(Buffer.from(systemRandom.bytes(7)).toString('hex'), TIME.begin, 'latin1')
     ftruncateSync(this.#fd, Math.min(this.bytes, RECORD_BYTES))

@@ -32,7 +32,7 @@ afterEach(() => {
 const pathOf = (log: string) => join(directory, `${log}.log`)
 
 /**
- * Follows a log as the agent does. Tests call `finish` on the result to read everything that has been
+ * Follows a log as the agent does. Tests call `readRemainingLines` on the result to read everything that has been
  * written so far.
  */
 function tailOf(log: string, maxBytes = 2 ** 24): LogTail {
@@ -82,7 +82,7 @@ test('a client that reads page by page gets each line once, no matter when servi
           tail.close()
           tail = tailOf('web')
         } else if (each === 'service') {
-          tail.finish()
+          tail.readRemainingLines()
           // The service's exit completes its unfinished line.
           if (!written.endsWith('\n') && written !== '') written += '\n'
         } else if (each === 'read') follow()
@@ -91,7 +91,7 @@ test('a client that reads page by page gets each line once, no matter when servi
           written += each
         }
       }
-      tail.finish()
+      tail.readRemainingLines()
       follow()
       expect(found.join('')).toBe(written.replaceAll(/\r?\n/g, ''))
     }),
@@ -111,7 +111,7 @@ test('lines from several services are returned in time order, and can be limited
     appendFileSync(pathOf(log), `${line}\n`)
     // The agent uses the file's modification time as the time of the line.
     utimesSync(pathOf(log), 1_000, 1_000 + index)
-    tail?.finish()
+    tail?.readRemainingLines()
   }
   expect(textsOf(read())).toEqual(['w1', 'a1', 'w2', 'a2'])
   expect(textsOf(read({ last: 3 }))).toEqual(['a1', 'w2', 'a2'])
@@ -138,7 +138,7 @@ async function overfill(): Promise<string[]> {
   for (let number = 0; number < 10_000; number++) {
     appendFileSync(pathOf('web'), `line ${number} ${'x'.repeat(90)}\n`)
     if (number % 100 !== 99) continue
-    tail.finish()
+    tail.readRemainingLines()
     page = read({ after: page.next })
     followed.push(...readAll(page))
     // Yield to the event loop, so that the tail learns that space was freed.
@@ -156,10 +156,10 @@ async function overfill(): Promise<string[]> {
 test('a service that makes its log 1 TiB long does not freeze the agent', () => {
   const tail = tailOf('web')
   appendFileSync(pathOf('web'), 'before\n')
-  tail.finish()
+  tail.readRemainingLines()
   truncateSync(pathOf('web'), 2 ** 40)
   appendFileSync(pathOf('web'), 'after\n')
-  tail.finish()
+  tail.readRemainingLines()
   expect(readAll(read())).toEqual(['before', 'after'])
 })
 
@@ -179,18 +179,18 @@ test('a log also keeps its newest lines if the file system cannot free parts of 
 test('new lines are shown after someone empties the log file', () => {
   const tail = tailOf('web')
   appendFileSync(pathOf('web'), 'one\ntwo\n')
-  tail.finish()
+  tail.readRemainingLines()
   const { next } = read()
   truncateSync(pathOf('web'))
-  tail.finish()
+  tail.readRemainingLines()
   appendFileSync(pathOf('web'), '3\n')
-  tail.finish()
+  tail.readRemainingLines()
   expect(textsOf(read({ after: next }))).toEqual(['3'])
   expect(textsOf(read())).toEqual(['3'])
 })
 
 test('the logs of removed services are deleted a week after their last line', () => {
-  for (const log of ['web', 'old', 'new']) tailOf(log).finish()
+  for (const log of ['web', 'old', 'new']) tailOf(log).readRemainingLines()
   const nowMs = Date.now()
   const weekAgo = nowMs / 1_000 - 8 * 24 * 3_600
   for (const log of ['web', 'old']) utimesSync(pathOf(log), weekAgo, weekAgo)
@@ -205,7 +205,7 @@ test('the exit of a service that wrote millions of lines does not block the agen
   )
   tails.push(tail)
   appendFileSync(pathOf('web'), `${'\n'.repeat(5_000_000)}last`)
-  tail.finish()
+  tail.readRemainingLines()
   expect(reported.at(-1)).toBe('last')
   expect(reported.length).toBeLessThan(300_000)
 })

@@ -140,7 +140,7 @@ function deleteLines(path: string): void {
  * Yields the lines after a position. If some of them are already deleted, first yields a notice with the
  * number of missed bytes.
  */
-function* linesWithGap(reader: LogReader, position: number): Generator<StoredLine> {
+function* readLinesWithGapNotice(reader: LogReader, position: number): Generator<StoredLine> {
   const { begin } = reader
   if (position < begin) {
     const text = `(muster: ${begin - position} bytes of this log were deleted before they were read)`
@@ -167,13 +167,14 @@ class OpenLogs implements Disposable {
   }
 
   findStartPositions({ after, sinceMs = 0, last }: LogQuery): Map<string, number> {
-    if (after !== undefined) return this.#map((reader, log) => after.get(log) ?? reader.begin)
-    if (last === undefined) return this.#map(reader => reader.findPositionSince(sinceMs))
+    if (after !== undefined)
+      return this.#collectPositions((reader, log) => after.get(log) ?? reader.begin)
+    if (last === undefined) return this.#collectPositions(reader => reader.findPositionSince(sinceMs))
     const newest = [...this.#readers].flatMap(([log, reader]) =>
       reader.readLastLines(last).map(({ atMs, begin }) => ({ log, atMs, begin })),
     )
     const chosen = newest.sort((a, b) => a.atMs - b.atMs).slice(-last)
-    const positions = this.#map(reader => reader.end)
+    const positions = this.#collectPositions(reader => reader.end)
     for (const { log, atMs, begin } of chosen.reverse()) if (atMs >= sinceMs) positions.set(log, begin)
     return positions
   }
@@ -181,7 +182,7 @@ class OpenLogs implements Disposable {
   /** Merges the lines of all logs by time. */
   *linesAfter(positions: LogPositions): Generator<ServiceLine> {
     const sources = [...this.#readers].map(([log, reader]) => {
-      const lines = linesWithGap(reader, positions.get(log) ?? 0)
+      const lines = readLinesWithGapNotice(reader, positions.get(log) ?? 0)
       return { log, lines, next: lines.next() }
     })
     for (;;) {
@@ -200,7 +201,7 @@ class OpenLogs implements Disposable {
     for (const reader of this.#readers.values()) reader[Symbol.dispose]()
   }
 
-  #map(positionOf: (reader: LogReader, log: string) => number): Map<string, number> {
+  #collectPositions(positionOf: (reader: LogReader, log: string) => number): Map<string, number> {
     return new Map([...this.#readers].map(([log, reader]) => [log, positionOf(reader, log)]))
   }
 }

@@ -70,14 +70,14 @@ export function readPagePart(reader: LogReader, factory: RecordFactory, query: P
     group = new LineGroup(line)
   }
   if (group !== undefined) {
-    if (factory.isServiceLog && canGrow(group, reader, query.wallMs)) return part(false)
+    if (factory.isServiceLog && mayGetMoreLines(group, reader, query.wallMs)) return part(false)
     addGroup(group)
   }
   if (offset < reader.end && reader.fileBytes >= reader.end) skipTo(reader.end, reader.timeAt(offset))
   return part(false)
 }
 
-function canGrow(group: LineGroup, reader: LogReader, wallMs: number | undefined): boolean {
+function mayGetMoreLines(group: LineGroup, reader: LogReader, wallMs: number | undefined): boolean {
   if (wallMs === undefined) return false
   return (
     group.msSinceComplete(wallMs) <=

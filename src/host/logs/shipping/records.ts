@@ -70,16 +70,16 @@ export class RecordFactory {
   createGapRecord(from: number, to: number, atMs: number): LogRecord {
     const lostBytes = to - from
     const text = `${lostBytes} bytes of the log ${this.#log} were deleted before they were shipped`
-    return { ...this.#gap(`gap-${from}-${to}`, from, atMs, text), lostBytes }
+    return { ...this.#buildGapRecord(`gap-${from}-${to}`, from, atMs, text), lostBytes }
   }
 
   /** Returns a `gap` record without a size, which reports that lines before `offset` may be missing. */
   createUnknownGapRecord(offset: number, atMs: number): LogRecord {
     const text = `the log ${this.#log} was emptied or truncated; any lines that had not been shipped yet are lost`
-    return this.#gap(`gap-${offset}`, offset, atMs, text)
+    return this.#buildGapRecord(`gap-${offset}`, offset, atMs, text)
   }
 
-  #gap(name: string, offset: number, atMs: number, text: string): LogRecord {
+  #buildGapRecord(name: string, offset: number, atMs: number, text: string): LogRecord {
     const id = `${this.#idPrefix}${name}`
     const host = this.#host.node
     return { ...this.#origin, dataset: 'gap', id, host, offset, atMs, text, severity: WARNING }

@@ -99,7 +99,7 @@ export class CommandRun {
         if (this.#runtime.prepare)
           await this.#runtime.prepare(this.#spec, true, this.#startAbort.signal)
         await this.#runtime.start(this.#spec, this.#startAbort.signal)
-      } else if ((await this.#runtime.find()) === undefined)
+      } else if ((await this.#runtime.adoptRunningInstance()) === undefined)
         this.#exit.resolve(this.#runtime.missedEnd ?? { code: 'exited', status: undefined })
       this.#runtime.saveRecord({ wasReady: false, mustRestart: false })
     } catch (failure) {

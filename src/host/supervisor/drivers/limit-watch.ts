@@ -37,7 +37,7 @@ export class LimitWatch {
     const nowMs = this.#clock.nowMs()
     for (const [key, { untilMs }] of this.#reachedLimits)
       if (untilMs < nowMs) this.#reachedLimits.delete(key)
-    for (const alert of [...this.#findNewRefusals(), ...findFullSharedMemory(services)])
+    for (const alert of [...this.#findNewForkRefusals(), ...findFullSharedMemory(services)])
       this.#reachedLimits.set(`${alert.code} ${alert.application}`, {
         alert,
         untilMs: nowMs + ALERT_MS,
@@ -45,7 +45,7 @@ export class LimitWatch {
     this.#unlimited = findUnenforcedLimits(services)
   }
 
-  #findNewRefusals() {
+  #findNewForkRefusals() {
     const before = this.#refusals
     const now = hasSlices() ? readForkRefusals() : []
     this.#refusals = new Map(now.map(({ group, count }) => [group, count]))

@@ -89,7 +89,7 @@ export async function guardHostMemory(deps: GuardDeps, signal: AbortSignal): Pro
     last.usedBytes = Math.min(last.usedBytes, host.usedBytes)
     if (isWorse || isDue) {
       // Reading /proc can fail when memory is low. Ignore that, because another sample follows.
-      const hasKilled = await guard.sample({ isUsual: isDue }).catch(() => false)
+      const hasKilled = await guard.measureAndKillIfNeeded({ isUsual: isDue }).catch(() => false)
       last = { atMs: clock.nowMs(), usedBytes: hasKilled ? 0 : host.usedBytes }
       if (hasKilled) pauseMs = FREE_MS
     }
@@ -119,7 +119,7 @@ class MemoryGuard {
    *   usual sizes
    * @returns true if an instance was killed
    */
-  async sample({ isUsual }: { readonly isUsual: boolean }): Promise<boolean> {
+  async measureAndKillIfNeeded({ isUsual }: { readonly isUsual: boolean }): Promise<boolean> {
     const { clock, supervisor, measureMemory, readMemory } = this.#deps
     const services = supervisor.services().filter(({ owner }) => owner === 'configuration')
     const measured = services.length === 0 ? [] : await measureMemory(services)

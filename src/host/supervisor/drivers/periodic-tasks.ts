@@ -1,5 +1,5 @@
 /** The tasks that the supervisor repeats at fixed intervals. */
-import { type Deps, listeningSockets, messageOf, type Timer } from '../../../base/tools/index.ts'
+import { type Deps, readListeningSockets, messageOf, type Timer } from '../../../base/tools/index.ts'
 import { deleteOldLogs } from '../../logs/index.ts'
 import type { ServiceSpec } from '../spec.ts'
 import type { Instances } from './instances.ts'
@@ -17,7 +17,7 @@ export function startPortCheck(instances: Instances, deps: Deps): Timer {
     'cannot determine which processes are listening on the ports',
     () => {
       const servers = instances.all().filter(({ needsPort }) => needsPort)
-      const sockets = servers.length === 0 ? [] : listeningSockets('/proc/net')
+      const sockets = servers.length === 0 ? [] : readListeningSockets('/proc/net')
       for (const service of servers) service.handlePortTakeover(sockets)
     },
   )

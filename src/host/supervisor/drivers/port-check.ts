@@ -3,12 +3,12 @@ import { networkInterfaces } from 'node:os'
 import {
   listProcessTree,
   describeSocketOwner,
-  isConflicting,
+  areBindIpsConflicting,
   isLoopback,
   type ListeningSocket,
   type Log,
   listOpenFiles,
-  processIds,
+  listProcessIds,
   processName,
   tryProcAccess,
   readProcess,
@@ -83,7 +83,7 @@ export class PortCheck {
    */
   #mayGetRequests({ ip }: ListeningSocket): boolean {
     const isAnyAddress = this.#spec.ip === '127.0.0.1' && this.#spec.isOnLoopback !== true
-    return isConflicting(ip, this.#spec.ip) || (isAnyAddress && !isLoopback(ip))
+    return areBindIpsConflicting(ip, this.#spec.ip) || (isAnyAddress && !isLoopback(ip))
   }
 
   #classifySockets(sockets: readonly ListeningSocket[]): void {
@@ -96,7 +96,7 @@ export class PortCheck {
     const uids = new Set([0, ...family.flatMap(readUids)])
     let processes: { readonly pid: number; readonly files: ReadonlySet<string> }[] | undefined
     const findPids = ({ name }: ListeningSocket) => {
-      processes ??= processIds().map(pid => ({ pid, files: new Set(listOpenFiles(pid)) }))
+      processes ??= listProcessIds().map(pid => ({ pid, files: new Set(listOpenFiles(pid)) }))
       return processes.filter(({ files }) => files.has(name)).map(({ pid }) => pid)
     }
     for (const socket of fresh.filter(({ name }) => !files.has(name))) {
@@ -105,7 +105,7 @@ export class PortCheck {
         // If no process holds the socket, it has been closed, or the agent isn't allowed to see the
         // service's open files.
         const pids = findPids(socket)
-        if (pids.length > 0 && !pids.some(pid => this.#worksForInstance(pid)))
+        if (pids.length > 0 && !pids.some(pid => this.#mayBelongToInstance(pid)))
           this.#holders.set(name, describeSocketOwner(socket, pids[0]))
         continue
       }
@@ -119,7 +119,7 @@ export class PortCheck {
    * Returns true if the process is in the instance's session, is a daemon that the instance may have
    * started, or is part of Docker.
    */
-  #worksForInstance(pid: number): boolean {
+  #mayBelongToInstance(pid: number): boolean {
     const main = readProcess(this.#pid)
     const other = readProcess(pid)
     if (main === undefined || other === undefined || other.session === main.session) return true

@@ -55,11 +55,11 @@ export class Reconciler {
 
   setDrainer(drainer: Drainer): void {
     this.#drainer = drainer
-    this.schedule()
+    this.schedulePass()
   }
 
   /** Requests a pass in a microtask, so that several changes are handled together. */
-  schedule(): void {
+  schedulePass(): void {
     if (this.#isScheduled) return
     this.#isScheduled = true
     queueMicrotask(() => {
@@ -70,7 +70,7 @@ export class Reconciler {
 
   reconcile(): void {
     for (const owner of this.#wanted.owners()) {
-      for (const step of this.planSteps(owner)) this.#perform(step)
+      for (const step of this.planSteps(owner)) this.#performStep(step)
     }
     this.#deps.onReconciled()
   }
@@ -99,30 +99,30 @@ export class Reconciler {
     )
   }
 
-  #perform(step: Step): void {
+  #performStep(step: Step): void {
     const service = this.#instances.get(step.key)
     if (service === undefined) return
     // A name can have at most two instances. If the successor is outdated too, cut short the older
     // instance's grace period to make room.
     if ((step.kind === 'start-beside' || step.kind === 'stop') && !service.isSurplus)
-      for (const other of this.#instances.listOtherInstances(service)) other.hurry()
+      for (const other of this.#instances.listOtherInstances(service)) other.endGracePeriod()
     if (step.kind === 'start') service.start()
     else if (step.kind === 'remove') void this.#remove(service)
     else if (step.kind === 'wait-for-port')
       service.reportWait({ code: 'port-taken', port: step.port, holder: step.holder })
     else if (step.kind === 'wait-for-volume')
       service.reportWait({ code: 'volume-taken', holder: step.holder })
-    else if (step.kind === 'start-beside') void this.#startBeside(service)
+    else if (step.kind === 'start-beside') void this.#startSuccessorAlongside(service)
     else if (step.kind === 'stop') void this.#stopWithinBudget(service)
   }
 
-  async #startBeside(service: Service): Promise<void> {
+  async #startSuccessorAlongside(service: Service): Promise<void> {
     const next = this.#wanted.find(service.owner, service.spec.name)
     if (next !== undefined && service.status.instance?.isContainer) {
       service.isBusy = true
       await service.updateHoldsData(next)
       service.isBusy = false
-      this.schedule()
+      this.schedulePass()
       if (service.holdsData || !service.status.difference || this.#deps.isStopping(service.owner))
         return
     }
@@ -134,11 +134,11 @@ export class Reconciler {
     service.isBusy = true // Prevents a second call, which would end the wait for the disruption budget.
     const hasImage = await this.#pullSuccessorImage(service)
     service.isBusy = false
-    this.schedule()
+    this.schedulePass()
     if (!hasImage) return
     const drainer = service.wasReady ? this.#drainer : undefined
     const limit = service.replaceCause && AbortSignal.timeout(LEAK_BUDGET_WAIT_MS)
-    if (drainer !== undefined) await service.waitForBudget(drainer, limit)
+    if (drainer !== undefined) await service.waitForDisruptionBudget(drainer, limit)
     // While the service waited, the configuration or the agent's own state may have changed.
     const { difference, pid, name } = service.status
     if (
@@ -154,7 +154,7 @@ export class Reconciler {
     const next = this.#wanted.find(service.owner, name)
     if (mayDrainLong(service, next, this.#instances.listOtherInstances(service)))
       service.allowLongDrain()
-    else if (next !== undefined || service.isSurplus) service.allowTransfers()
+    else if (next !== undefined || service.isSurplus) service.allowWaitForTransfers()
     service.stop(drainer)
   }
 
@@ -176,7 +176,7 @@ export class Reconciler {
       this.#withoutImage.add(service) // Other services can be replaced until the pull is retried.
       this.#deps.clock.after(PULL_RETRY_MS, () => {
         this.#withoutImage.delete(service)
-        this.schedule()
+        this.schedulePass()
       })
       return false
     }
@@ -197,7 +197,7 @@ export class Reconciler {
     await this.#addSuccessor(service)
     // Tell listeners that its name and port are now free.
     if (service.isSurplus) this.#deps.onRemoved(service.status)
-    this.schedule()
+    this.schedulePass()
   }
 
   /** Adds the successor of an outdated service, if a service with its name is still wanted. */

@@ -67,7 +67,7 @@ export class Runtimes {
    */
   async #openVolumes(spec: ServiceSpec): Promise<void> {
     await this.guard
-      .start(this.volumeUserOf(spec), async () => {})
+      .startServiceIfSafe(this.volumeUserOf(spec), async () => {})
       .catch((cause: unknown) => {
         throw new LaunchError(messageOf(cause), { cause })
       })

@@ -2,8 +2,8 @@ import {
   type Deps,
   allocateFreePort,
   type ListeningSocket,
-  listeningSockets,
-  listeningPorts,
+  readListeningSockets,
+  findListeningPorts,
   messageOf,
   type ProbeTarget,
   type Timer,
@@ -11,7 +11,7 @@ import {
 import { buildAdoptedSpec } from '../adoption.ts'
 import { isFinalExit, mayExitWithoutRestart } from '../exit-policy.ts'
 import { LaunchError } from '../errors.ts'
-import { linesAround } from '../failure.ts'
+import { selectLinesAround } from '../failure.ts'
 import { LastOutput } from '../last-output.ts'
 import { StopTimes, type Urgency } from '../grace-period.ts'
 import { MemoryTrend } from '../memory-trend.ts'
@@ -53,7 +53,7 @@ export interface ServiceDeps extends Deps {
 }
 
 /**
- * If the `finish` command exits with this status, the service isn't restarted. s6 uses the same number.
+ * If the `runFinishCommand` command exits with this status, the service isn't restarted. s6 uses the same number.
  */
 const GIVE_UP_STATUS = 125
 
@@ -86,7 +86,7 @@ export class Service implements ManagedService {
   isBusy = true
   /** Resolves when the last start has succeeded or failed. */
   spawning: Promise<void> = Promise.resolve()
-  /** Resolves once the previous instance's `finish` command has exited. */
+  /** Resolves once the previous instance's `runFinishCommand` command has exited. */
   #finishing: Promise<void> = Promise.resolve()
   #finishAbort = new AbortController()
   #startAbort = new AbortController()
@@ -101,7 +101,7 @@ export class Service implements ManagedService {
   #budgetWait: AbortController | undefined
   readonly #stopTimes = new StopTimes()
   #probeAbort = new AbortController()
-  readonly #explainer = new ProbeExplainer(listeningPorts)
+  readonly #explainer = new ProbeExplainer(findListeningPorts)
   #checkLimit: CheckLimit | undefined
   #portCheck: PortCheck | undefined
   #memory: MemoryTrend | undefined
@@ -182,7 +182,7 @@ export class Service implements ManagedService {
       spec,
       endpoint: toServiceEndpoint(spec),
       successorProblem: this.successorProblem,
-      lastLines: linesAround(this.#output.lines),
+      lastLines: selectLinesAround(this.#output.lines),
       findLoggedError: this.#output.findLoggedError,
       failure,
       checkLimit: this.#checkLimit,
@@ -216,7 +216,7 @@ export class Service implements ManagedService {
    */
   restart(): void {
     this.#budgetWait?.abort()
-    this.hurry()
+    this.endGracePeriod()
     this.mustRestart = true
     this.#saveRecord()
     this.#deps.onChange(this.status)
@@ -231,9 +231,9 @@ export class Service implements ManagedService {
   }
 
   /** Asks the supervisor to replace the instance because it is unhealthy. */
-  replace(cause: ReplaceCause): void {
+  requestReplacement(cause: ReplaceCause): void {
     if (isBroken(cause)) this.#budgetWait?.abort()
-    this.hurry()
+    this.endGracePeriod()
     this.replaceCause = cause
     this.#saveRecord()
     this.#deps.onChange(this.status)
@@ -251,7 +251,7 @@ export class Service implements ManagedService {
       return false
     }
     if (this.state === 'stopping') {
-      if (use.bytes >= use.limitBytes) this.hurry()
+      if (use.bytes >= use.limitBytes) this.endGracePeriod()
       return false
     }
     this.#memory ??= new MemoryTrend(this.#isAdopted)
@@ -276,7 +276,7 @@ export class Service implements ManagedService {
   /** Takes a ready instance out of rotation if another process has taken over its port. */
   handlePortTakeover(sockets: readonly ListeningSocket[]): void {
     if (this.#findPortProblem(sockets, false) !== undefined)
-      this.#apply(this.#core.lostPort(this.#nowMs()))
+      this.#applyEffects(this.#core.lostPort(this.#nowMs()))
   }
 
   /** Kills the instance without draining it. This counts as a crash, so the restart policy applies. */
@@ -297,7 +297,7 @@ export class Service implements ManagedService {
   }
 
   /**
-   * Allows a long drain at the next stop, so that open requests can finish. `hurry` cuts the drain
+   * Allows a long drain at the next stop, so that open requests can finish. `endGracePeriod` cuts the drain
    * short.
    */
   allowLongDrain(): void {
@@ -305,28 +305,29 @@ export class Service implements ManagedService {
   }
 
   /**
-   * Lets the next stop wait for uploads and downloads, if the instance is healthy. `hurry` ends the
+   * Lets the next stop wait for uploads and downloads, if the instance is healthy. `endGracePeriod` ends the
    * wait.
    */
-  allowTransfers(): void {
-    if (this.state === 'ready' && this.replaceCause === undefined) this.#stopTimes.allowTransfers()
+  allowWaitForTransfers(): void {
+    if (this.state === 'ready' && this.replaceCause === undefined)
+      this.#stopTimes.allowWaitForTransfers()
   }
 
   /**
    * Ends the grace period. The drain is then limited to `stop.drain`, counted from its start.
    * `stop.timeout` is counted from now, or from the end of the drain.
    */
-  hurry(): void {
-    if (!this.#stopTimes.hurry()) return
-    this.#core.limitStop(this.#nowMs(), this.spec.stop.timeout)
-    this.#schedule()
+  endGracePeriod(): void {
+    if (!this.#stopTimes.endGracePeriod()) return
+    this.#core.limitStopTimeout(this.#nowMs(), this.spec.stop.timeout)
+    this.#scheduleTick()
   }
 
   /**
    * Waits until the pool has enough servers without this instance. The instance keeps receiving traffic
    * in the meantime. Never rejects.
    */
-  async waitForBudget(drainer: Drainer, limit?: AbortSignal): Promise<void> {
+  async waitForDisruptionBudget(drainer: Drainer, limit?: AbortSignal): Promise<void> {
     this.#budgetWait?.abort()
     if (!this.wasReady || this.state !== 'ready' || this.isSurplus || isBroken(this.replaceCause))
       return
@@ -339,7 +340,7 @@ export class Service implements ManagedService {
 
   start(): void {
     this.#finishAbort = new AbortController()
-    this.#apply(this.#core.start())
+    this.#applyEffects(this.#core.start())
   }
 
   /**
@@ -357,12 +358,12 @@ export class Service implements ManagedService {
    * Reports why a stopped service hasn't been started yet, unless the same reason was already reported.
    */
   reportWait(reason: ServiceReason): void {
-    if (this.#core.reason?.code !== reason.code) this.#apply(this.#core.setWaitReason(reason))
+    if (this.#core.reason?.code !== reason.code) this.#applyEffects(this.#core.setWaitReason(reason))
   }
 
   /**
    * Stops the service. With a `drainer`, the service is drained first. To cut that drain short, call
-   * `stop` again without a `drainer`. A timeout of 0 also kills the `finish` command.
+   * `stop` again without a `drainer`. A timeout of 0 also kills the `runFinishCommand` command.
    */
   stop(drainer?: Drainer, timeoutMs?: number): void {
     if (this.#isDone) return
@@ -376,7 +377,9 @@ export class Service implements ManagedService {
       timeoutMs,
       ...this.#stopTimes.computeStopOptions(this.spec, cause),
     }
-    this.#apply(this.#core.stop(this.#nowMs(), options, cause && { code: 'being-replaced', cause }))
+    this.#applyEffects(
+      this.#core.stop(this.#nowMs(), options, cause && { code: 'being-replaced', cause }),
+    )
   }
 
   /** Stops supervising the service, but leaves its process running. */
@@ -395,7 +398,7 @@ export class Service implements ManagedService {
   }
 
   async #adopt(): Promise<void> {
-    const found = await this.#runtime.find().finally(() => (this.isUnknown = false))
+    const found = await this.#runtime.adoptRunningInstance().finally(() => (this.isUnknown = false))
     if (found === undefined) return this.#adoptExit()
     const { instance, wasReady, outdatedSpec, port, published, mustRestart } = found
     if (this.spec.hasAutoPort === true) this.spec = { ...this.spec, port }
@@ -409,7 +412,7 @@ export class Service implements ManagedService {
     this.#instance = instance
     this.#isAdopted = true
     this.wasReady = wasReady
-    this.#apply(this.#core.adopted(this.#nowMs(), wasReady, isOutdated))
+    this.#applyEffects(this.#core.adopted(this.#nowMs(), wasReady, isOutdated))
   }
 
   #adoptExit(): void {
@@ -422,7 +425,7 @@ export class Service implements ManagedService {
     this.#isAdopted = true
     this.#since = end.at
     this.#lastState = 'exited'
-    this.#apply(this.#core.ended(end.reason))
+    this.#applyEffects(this.#core.exitedPermanently(end.reason))
   }
 
   /**
@@ -440,31 +443,31 @@ export class Service implements ManagedService {
     this.#deps.endFile.save(spec, reason && { reason, at: this.#since })
   }
 
-  #apply(effects: readonly ServiceEffect[]): void {
+  #applyEffects(effects: readonly ServiceEffect[]): void {
     this.#queue.push(...effects)
-    // If this is a nested call from `#perform`, the outer loop performs the new effects.
+    // If this is a nested call from `#performEffect`, the outer loop performs the new effects.
     if (this.#isApplying || this.#isReleased) return
     this.#isApplying = true
     for (let next = this.#queue.shift(); next !== undefined; next = this.#queue.shift())
-      this.#perform(next)
+      this.#performEffect(next)
     this.#isApplying = false
-    this.#schedule()
+    this.#scheduleTick()
   }
 
-  #perform(effect: ServiceEffect): void {
-    if (effect.kind === 'report') this.#report()
+  #performEffect(effect: ServiceEffect): void {
+    if (effect.kind === 'report') this.#reportStatusChange()
     else if (effect.kind === 'spawn') this.spawning = this.#spawn()
     else if (effect.kind === 'probe') void this.#probe(effect.timeoutMs)
     else if (effect.kind === 'drain') void this.#runDrain()
     else this.#sendStopSignal(effect.signal, effect.to)
   }
 
-  #schedule(): void {
+  #scheduleTick(): void {
     this.#timer?.cancel()
     const dueMs = this.#core.nextTickMs()
     if (dueMs === undefined || this.#isReleased) return
     this.#timer = this.#deps.clock.after(dueMs - this.#nowMs(), () =>
-      this.#apply(this.#core.tick(this.#nowMs())),
+      this.#applyEffects(this.#core.tick(this.#nowMs())),
     )
   }
 
@@ -483,10 +486,10 @@ export class Service implements ManagedService {
       if (this.state === 'stopping') throw new LaunchError('it was stopped before it started')
       await waitForFreePort(this.spec, this.#deps.clock)
       this.#instance = await this.#runtime.start(this.spec, this.#startAbort.signal)
-      this.#apply(this.#core.spawned(this.#nowMs()))
+      this.#applyEffects(this.#core.spawned(this.#nowMs()))
     } catch (failure) {
       if (this.#isReleasing && this.state !== 'stopping') return // The next agent will start the service.
-      this.#apply(this.#core.spawnFailed(messageOf(failure), this.#nowMs(), this.#output.lines))
+      this.#applyEffects(this.#core.spawnFailed(messageOf(failure), this.#nowMs(), this.#output.lines))
     }
   }
 
@@ -511,22 +514,26 @@ export class Service implements ManagedService {
     this.#drainAbort.abort()
     // An outdated service must not be restarted. Calling `stop` first keeps `exited` from restarting
     // it.
-    if (this.#difference !== undefined) this.#apply(this.#core.stop(this.#nowMs()))
-    this.#apply(this.#core.exited(reason, this.#nowMs(), this.#linesBeforeSignal ?? this.#output.lines))
-    this.#finishing = this.#finish(reason)
+    if (this.#difference !== undefined) this.#applyEffects(this.#core.stop(this.#nowMs()))
+    this.#applyEffects(
+      this.#core.exited(reason, this.#nowMs(), this.#linesBeforeSignal ?? this.#output.lines),
+    )
+    this.#finishing = this.#runFinishCommand(reason)
   }
 
-  async #finish(reason: ServiceReason): Promise<void> {
-    const status = await this.#runtime.finish(this.spec, reason, this.#finishAbort.signal)
-    if (status === GIVE_UP_STATUS) this.#apply(this.#core.giveUp())
+  async #runFinishCommand(reason: ServiceReason): Promise<void> {
+    const status = await this.#runtime.runFinishCommand(this.spec, reason, this.#finishAbort.signal)
+    if (status === GIVE_UP_STATUS) this.#applyEffects(this.#core.giveUp())
   }
 
   async #probe(timeoutMs: number): Promise<void> {
     if (reportsOwnReadiness(this.spec)) {
       const probedInstance = this.#instance
-      const problem = await this.#runtime.readyProblem()
+      const problem = await this.#runtime.findReadinessProblem()
       if (probedInstance !== this.#instance) return
-      this.#apply(this.#core.probed(problem ?? this.#findProblemAfterProbe(false), this.#nowMs()))
+      this.#applyEffects(
+        this.#core.probed(problem ?? this.#findProblemAfterProbe(false), this.#nowMs()),
+      )
       return
     }
     const target = this.readinessTarget
@@ -539,7 +546,7 @@ export class Service implements ManagedService {
     this.#checkLimit = limit?.code === 'ready-http2' ? { ...limit, pool: this.spec.pool } : limit
     const { problem, advice } = this.#explainer.explain(result, target, instance.pid, this.#nowMs())
     const finalProblem = problem ?? this.#findProblemAfterProbe(target.port === this.spec.port)
-    this.#apply(this.#core.probed(finalProblem, this.#nowMs(), advice))
+    this.#applyEffects(this.#core.probed(finalProblem, this.#nowMs(), advice))
   }
 
   /**
@@ -548,7 +555,7 @@ export class Service implements ManagedService {
    */
   #findProblemAfterProbe(hasAnswered: boolean): string | undefined {
     return this.needsPort
-      ? this.#findPortProblem(listeningSockets('/proc/net'), hasAnswered)
+      ? this.#findPortProblem(readListeningSockets('/proc/net'), hasAnswered)
       : undefined
   }
 
@@ -567,7 +574,7 @@ export class Service implements ManagedService {
       const fields = { error: messageOf(failure) }
       this.#deps.log.warn(fields, 'draining a service failed; stopping it without a drain')
     }
-    if (!signal.aborted) this.#apply(this.#core.drained(this.#nowMs()))
+    if (!signal.aborted) this.#applyEffects(this.#core.drained(this.#nowMs()))
   }
 
   #sendStopSignal(signal: NodeJS.Signals, to: 'main' | 'all'): void {
@@ -593,7 +600,7 @@ export class Service implements ManagedService {
     this.#deps.onOutput(line)
   }
 
-  #report(): void {
+  #reportStatusChange(): void {
     const { state, reason } = this.#core
     const report = JSON.stringify([state, this.#instance?.id, reason])
     if (report === this.#lastReport) return

@@ -1114,9 +1114,9 @@ test('with port: auto, a new instance is ready on another port before the old on
   expect(successor.services()).toMatchObject([{ pid: next.pid, endpoint: next.endpoint }])
   const changed = [{ ...web, env: { A: '1' } }, makeServiceSpec('broken', ['false'], { port: 9 })]
   await successor.setServices('configuration', changed)
-  await successor.waitUntil(() => successor.blockedChange() !== undefined)
+  await successor.waitUntil(() => successor.findBlockedChange() !== undefined)
   // The file names of the running instance begin with `web.b`.
-  expect(successor.blockedChange()?.outdated).toEqual(['web'])
+  expect(successor.findBlockedChange()?.outdated).toEqual(['web'])
 })
 
 const readyInstance = async (supervisor: Supervisor, name: string, other?: string) =>
@@ -1302,6 +1302,6 @@ test('the oldest surplus replica loses its grace period if a new replica would e
     stops.push(await reached(supervisor, status => status.name === name && status.state === 'stopping'))
   }
   supervisor.addReplica('web')
-  supervisor.hurryExcessReplicas('web', 3)
+  supervisor.endExcessGracePeriods('web', 3)
   expect(stops.map(({ gracePeriod }) => gracePeriod?.aborted)).toEqual([true, false])
 })

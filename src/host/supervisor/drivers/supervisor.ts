@@ -11,7 +11,7 @@ import {
 import { findMissingInstances, listRecordedKeys } from '../adoption.ts'
 import type { Urgency } from '../grace-period.ts'
 import { mayReplace, ReplaceBackoff } from '../replace-policy.ts'
-import { computeLastedMs, type ReplaceCause } from '../replacement.ts'
+import { computeShortLifetimeMs, type ReplaceCause } from '../replacement.ts'
 import {
   type Owner,
   PRE_DEPLOY_SUFFIX,
@@ -87,9 +87,9 @@ export class Supervisor implements AsyncDisposable {
     this.#output = new Listeners('output', deps.log)
     this.#instances = this.#createInstances()
     this.#reconciler = this.#createReconciler()
-    this.#commands = new CommandRuns(this.#runtimes, deps, () => this.#reconciler.schedule())
+    this.#commands = new CommandRuns(this.#runtimes, deps, () => this.#reconciler.schedulePass())
     this.adoptedRuns = this.#commands.adoptedRuns
-    const listSpecs = () => [...this.specs(), ...this.wanted('configuration')]
+    const listSpecs = () => [...this.specs(), ...this.configuredServices('configuration')]
     this.#cleanup = startLogCleanup(config.stateDir, listSpecs, deps)
     this.#portCheck = startPortCheck(this.#instances, deps)
   }
@@ -109,7 +109,7 @@ export class Supervisor implements AsyncDisposable {
    * Returns the list that was last passed to `setServices`. For a service with `scale`, it contains the
    * template, not the replicas.
    */
-  wanted(owner: Owner): readonly ServiceSpec[] {
+  configuredServices(owner: Owner): readonly ServiceSpec[] {
     return this.#wanted.configured(owner)
   }
 
@@ -158,7 +158,7 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /** Returns the names of all services that have a log. */
-  loggedServices(): string[] {
+  listServicesWithLogs(): string[] {
     return [...new Set(listLogNames(this.#config.stateDir).map(toServiceName))]
   }
 
@@ -230,23 +230,23 @@ export class Supervisor implements AsyncDisposable {
   removeReplica(name: string, urgency: Urgency = 'urgent'): void {
     this.#wanted.removeReplica(name)
     for (const service of this.#instances.findByName(name)) service.markSurplus(urgency)
-    this.#reconciler.schedule()
+    this.#reconciler.schedulePass()
   }
 
   /**
    * Cuts short the grace periods of a service's replicas, so that their stops are limited to
    * `stop.drain` and `stop.timeout`.
    */
-  hurry(service: string): void {
+  endGracePeriods(service: string): void {
     for (const replica of this.#instances.all())
-      if (parseReplicaNumber(service, replica.spec.name) !== undefined) replica.hurry()
+      if (parseReplicaNumber(service, replica.spec.name) !== undefined) replica.endGracePeriod()
   }
 
   /**
    * Limits a service to `max` replicas, counting both the wanted replicas and the surplus ones that are
    * in a grace period. If there are more, their grace periods are cut short, oldest first.
    */
-  hurryExcessReplicas(service: string, max: number): void {
+  endExcessGracePeriods(service: string, max: number): void {
     const isOwn = (name: string) => parseReplicaNumber(service, name) !== undefined
     const capacity = Math.max(0, max - this.#wanted.replicaNames(service).length)
     const lingering = this.#instances
@@ -256,7 +256,7 @@ export class Supervisor implements AsyncDisposable {
           isOwn(spec.name) && isSurplus && status.gracePeriod?.aborted === false,
       )
       .sort((a, b) => b.status.since - a.status.since)
-    for (const replica of lingering.slice(capacity)) replica.hurry()
+    for (const replica of lingering.slice(capacity)) replica.endGracePeriod()
   }
 
   /**
@@ -264,8 +264,8 @@ export class Supervisor implements AsyncDisposable {
    * for this call if a service with `scale` was added or removed, because their replacements may then
    * start on other hosts, where the supervisor can't see them.
    */
-  allowRemoving(): void {
-    if (this.#wanted.keepsRemoved) this.#reconciler.schedule()
+  allowStoppingRemovedServices(): void {
+    if (this.#wanted.keepsRemoved) this.#reconciler.schedulePass()
     this.#wanted.keepsRemoved = false
   }
 
@@ -287,8 +287,11 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /** Returns the services that `setServices` would change. */
-  preview(owner: Owner, next: readonly ServiceSpec[]): { name: string; change: 'new' | Difference }[] {
-    return this.#wanted.preview(owner, next)
+  previewChanges(
+    owner: Owner,
+    next: readonly ServiceSpec[],
+  ): { name: string; change: 'new' | Difference }[] {
+    return this.#wanted.previewChanges(owner, next)
   }
 
   /**
@@ -321,7 +324,7 @@ export class Supervisor implements AsyncDisposable {
     const { name, pid } = service.status
     const reason = { code: 'being-replaced', cause }
     this.#deps.log.warn({ service: name, pid, reason }, 'a service is unhealthy')
-    service.replace(cause)
+    service.requestReplacement(cause)
     return true
   }
 
@@ -348,7 +351,7 @@ export class Supervisor implements AsyncDisposable {
         code: 'memory-limit',
         bytes,
         limitBytes,
-        lastedMs: computeLastedMs(service.replaced, service.ageMs),
+        lastedMs: computeShortLifetimeMs(service.replaced, service.ageMs),
       })
   }
 
@@ -384,7 +387,7 @@ export class Supervisor implements AsyncDisposable {
    * Returns the configuration change that is blocked, if there is one: the new services that have
    * failed, and the outdated services that keep running because of that.
    */
-  blockedChange():
+  findBlockedChange():
     | { readonly outdated: readonly string[]; readonly failed: readonly ServiceStatus[] }
     | undefined {
     const waiting = this.#reconciler
@@ -410,7 +413,7 @@ export class Supervisor implements AsyncDisposable {
     const owners = owner === undefined ? this.#wanted.owners() : [owner]
     for (const stopped of owners) this.#stoppedOwners.add(stopped)
     const owned = this.#instances.all().filter(service => owners.includes(service.owner))
-    for (const service of owned) service.hurry()
+    for (const service of owned) service.endGracePeriod()
     await Promise.allSettled(owned.map(({ adopting }) => adopting))
     const isDatabase = ({ spec }: Service) => spec.ownsData === true && spec.pool === undefined
     const stopping = owned.filter(
@@ -421,7 +424,7 @@ export class Supervisor implements AsyncDisposable {
     await Promise.all(
       stopping.map(async service => {
         if (drainer !== undefined)
-          await service.waitForBudget(drainer, AbortSignal.timeout(budgetWaitMs))
+          await service.waitForDisruptionBudget(drainer, AbortSignal.timeout(budgetWaitMs))
         service.stop(drainer, timeoutMs)
       }),
     )
@@ -482,7 +485,7 @@ export class Supervisor implements AsyncDisposable {
       onOutput: output => this.#output.notify(output),
       onChange: status => {
         this.#changes.notify(status)
-        this.#reconciler.schedule()
+        this.#reconciler.schedulePass()
       },
       removeReplica: name => this.removeReplica(name),
       reconcile: () => this.#reconciler.reconcile(),
@@ -516,7 +519,7 @@ export class Supervisor implements AsyncDisposable {
   }
 
   #logBlockedChange(): void {
-    const blocked = this.blockedChange()
+    const blocked = this.findBlockedChange()
     const wasBlocked = this.#isChangeBlocked
     this.#isChangeBlocked = blocked !== undefined
     if (blocked === undefined || wasBlocked) return

@@ -49,7 +49,7 @@ async function makeHost() {
     volumes,
     mounts: [{ volume: DATA_DIR, target: '/data', isReadOnly: false, engine }],
   })
-  const start = () => guard.start(serviceWith('files'), async () => 'started')
+  const start = () => guard.startServiceIfSafe(serviceWith('files'), async () => 'started')
   const runServer = () => guard.recordRunningService(serviceWith('postgres'), undefined, {})
   const sh = shellIn(root)
   return { root, sh, volumes, replacement, commit, replace, readSnapshots, start, runServer }

@@ -17,7 +17,7 @@ import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import {
   DockerClient,
-  ignoreMissing,
+  ignoreDockerNotFound,
   InspectedVolume,
   listContainers,
 } from '../../../base/docker/index.ts'
@@ -217,7 +217,10 @@ export class Volumes {
   }
 
   /** Changes a volume's record, if it has one. */
-  async update(name: string, change: (record: VolumeRecord) => Partial<VolumeRecord>): Promise<void> {
+  async updateRecord(
+    name: string,
+    change: (record: VolumeRecord) => Partial<VolumeRecord>,
+  ): Promise<void> {
     await this.updateRecords(records => {
       const record = records.volumes.find(each => each.name === name)
       return record ? withRecord(records, { ...record, ...change(record) }) : records
@@ -230,7 +233,7 @@ export class Volumes {
    */
   async allocateSequenceNumber(name: string, known = 0): Promise<number> {
     let sequence = known + 1
-    await this.update(name, record => {
+    await this.updateRecord(name, record => {
       sequence = Math.max(known, record.sequence) + 1
       return { sequence }
     })
@@ -238,7 +241,7 @@ export class Volumes {
   }
 
   /** Returns why a volume's directory can't be replaced by a rename, or undefined if it can. */
-  async findObstacle({ name, exists, directory }: VolumeState): Promise<Obstacle | undefined> {
+  async findRenameObstacle({ name, exists, directory }: VolumeState): Promise<Obstacle | undefined> {
     if (exists && directory === undefined) return 'other-driver'
     const path = directory ? revealPath(directory) : this.resolveMountSource(name)
     if (isBindMount(name) && directory && (await hasFiles(directory))) return 'bind-mount-has-files'
@@ -295,7 +298,7 @@ export class Volumes {
   async delete(name: string): Promise<void> {
     if (isBindMount(name)) throw new Error('Muster never deletes a bind mount')
     const { directory } = await this.inspect(name)
-    await this.update(name, () => ({ identity: DELETED }))
+    await this.updateRecord(name, () => ({ identity: DELETED }))
     // Only empty `DATA_DIR`, because the application's processes need the directory even if they store
     // nothing in it.
     if (name === DATA_DIR) await (directory && renameOrDelete({ deleteContents: directory }))
@@ -345,7 +348,7 @@ export class Volumes {
     if (!isBindMount(path)) {
       const volume = await this.docker
         .requestJson('GET', `/volumes/${path}`, InspectedVolume)
-        .catch(ignoreMissing)
+        .catch(ignoreDockerNotFound)
       if (volume === undefined) return {}
       if (volume.Driver !== 'local' || Object.keys(volume.Options ?? {}).length > 0)
         return { identity: { born: volume.CreatedAt, inode: '' } }

@@ -19,7 +19,7 @@ import {
   volumesIn,
   writeFiles,
 } from '../../../../test/support/volume-host.ts'
-import { processIds } from '../../../base/tools/drivers/process-identity.ts'
+import { listProcessIds } from '../../../base/tools/drivers/process-identity.ts'
 import { DATA_DIR } from '../mounts.ts'
 import { AppDirectory, runConfined } from './app-directory.ts'
 import {
@@ -209,7 +209,7 @@ test('an application cannot stop a confined program with a signal (S53)', async 
   const script = 'touch /files/started; until [ -e /files/done ]; do sleep 0.01; done'
   const running = runConfined(['sh', '-c', script, 'waiter'], { write: { '/files': data } })
   await until(() => existsSync(`${root}/data/started`))
-  const [pid] = processIds().filter(each => /^sh -c touch .* waiter $/.test(readCommandLine(each)))
+  const [pid] = listProcessIds().filter(each => /^sh -c touch .* waiter $/.test(readCommandLine(each)))
   const status = readFileSync(`/proc/${pid}/status`, 'utf8')
   const attempt = spawnSync('sh', ['-c', `kill -0 ${pid}`], {
     uid: USER_ID,
@@ -248,7 +248,7 @@ test('a confined program is killed when its caller dies', async () => {
   onTestFinished(() => void caller.kill('SIGKILL'))
   caller.stdin.end(program)
   const countFollowers = () =>
-    processIds().filter(pid => readCommandLine(pid) === 'tail -f /files/page ').length
+    listProcessIds().filter(pid => readCommandLine(pid) === 'tail -f /files/page ').length
   await until(() => countFollowers() === 2)
   caller.kill('SIGKILL')
   await once(caller, 'exit')

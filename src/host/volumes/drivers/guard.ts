@@ -4,7 +4,7 @@
  */
 import {
   type DockerClient,
-  ignoreMissing,
+  ignoreDockerNotFound,
   type InspectedContainer,
   InspectedImage,
 } from '../../../base/docker/index.ts'
@@ -42,7 +42,7 @@ export class VolumeGuard {
    * @throws VolumeLostError, another error that explains why the service must not start, or whatever
    *   `start` throws
    */
-  start<T>({ mounts, volumes }: VolumeUser, start: () => Promise<T>): Promise<T> {
+  startServiceIfSafe<T>({ mounts, volumes }: VolumeUser, start: () => Promise<T>): Promise<T> {
     const sourceOf = ({ volume }: DataMount) => volumes?.resolveMountSource(volume) ?? volume
     const sources = [...new Set(filterWritableMounts(mounts).map(sourceOf))].sort()
     return this.#withVolumeLocks(sources, async () => {
@@ -86,7 +86,7 @@ export class VolumeGuard {
       const isServer = isServerMount(mount)
       const { directory } = (isServer && (await volumes?.inspect(mount.volume))) || {}
       const hasData = directory !== undefined && (await hasFiles(directory))
-      await volumes?.update(mount.volume, ({ images, hadData }) => {
+      await volumes?.updateRecord(mount.volume, ({ images, hadData }) => {
         const others = images.filter(each => each.service !== service && !(isServer && each.isServer))
         const all = image ? [...others, { service, ...image, isServer }] : others
         return {
@@ -132,5 +132,5 @@ export function runsServerAt(config: InspectedContainer['Config'], target: strin
 /** Returns the ID of an image, or undefined if Docker doesn't have the image. */
 export async function readImageId(docker: DockerClient, image: string): Promise<string | undefined> {
   const path = `/images/${encodeURIComponent(image)}/json`
-  return (await docker.requestJson('GET', path, InspectedImage).catch(ignoreMissing))?.Id
+  return (await docker.requestJson('GET', path, InspectedImage).catch(ignoreDockerNotFound))?.Id
 }

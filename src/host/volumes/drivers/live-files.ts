@@ -63,7 +63,7 @@ export async function copySpecialFiles(
   const output = streamOutput(
     ({ output, signal: stopped }) =>
       streamInput(
-        listCandidates(volume, stopped),
+        listSpecialFileCandidates(volume, stopped),
         io => runConfined(command, { ...options, ...io, output }),
         stopped,
       ),
@@ -118,7 +118,10 @@ export async function whilePaused({ socket, id }: Container, work: () => Promise
   }
 }
 
-async function* listCandidates(volume: AppDirectory, signal: AbortSignal): AsyncGenerator<Buffer> {
+async function* listSpecialFileCandidates(
+  volume: AppDirectory,
+  signal: AbortSignal,
+): AsyncGenerator<Buffer> {
   for await (const { type, rawPath, bytes, allocatedBytes } of listFiles({ '': volume }, signal)) {
     if (type !== 'f' || bytes === 0) continue
     const mayBeDatabase = bytes % SQLITE_PAGE_BYTES_MIN === 0

@@ -4,7 +4,7 @@
  */
 import { existsSync, renameSync, rmdirSync } from 'node:fs'
 import { dirname } from 'node:path'
-import { type DockerClient, ignoreMissing } from '../../../base/docker/index.ts'
+import { type DockerClient, ignoreDockerNotFound } from '../../../base/docker/index.ts'
 import { syncDirectory } from '../../../base/tools/index.ts'
 import { type AppDirectory, revealPath, runConfined } from './app-directory.ts'
 
@@ -23,7 +23,7 @@ export type DirectoryChange =
 export async function renameOrDelete(change: DirectoryChange): Promise<void> {
   if ('deleteDockerVolume' in change) {
     const { docker, deleteDockerVolume: name } = change
-    await docker.execute('DELETE', `/volumes/${name}`, { timeoutMs: 0 }).catch(ignoreMissing)
+    await docker.execute('DELETE', `/volumes/${name}`, { timeoutMs: 0 }).catch(ignoreDockerNotFound)
   } else if ('rename' in change) {
     const paths = [revealPath(change.rename), revealPath(change.to)] as const
     renameSync(...paths)

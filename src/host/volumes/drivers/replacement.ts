@@ -112,7 +112,7 @@ export class Replacement {
         continue
       }
       const { files: directory, dump } = this.#buildStagingPaths(volume, path)
-      if (existsSync(dump)) await prepareForInit(directory, server.user, path)
+      if (existsSync(dump)) await prepareForDatabaseInit(directory, server.user, path)
       files.push({ volume, directory, isLive: false, ...(existsSync(dump) && { dump }) })
     }
     await verifyServer(this.#volumes, server, files, signal)
@@ -212,7 +212,7 @@ export class Replacement {
 
   async #resolveReplaceablePath(volume: string): Promise<string> {
     const state = await this.#volumes.inspect(volume)
-    const obstacle = await this.#volumes.findObstacle(state)
+    const obstacle = await this.#volumes.findRenameObstacle(state)
     if (obstacle !== undefined || state.directory === undefined)
       throw new Error(`Muster cannot replace the volume ${volume} (${obstacle ?? 'missing'})`)
     return revealPath(state.directory)
@@ -293,7 +293,11 @@ function buildSwapDirectories(path: string) {
  * Makes an empty directory writable for any user, so that a database image can initialize it regardless
  * of the user that it runs as. The images restrict the permissions again themselves.
  */
-async function prepareForInit(directory: AppDirectory, user: string | undefined, livePath: string) {
+async function prepareForDatabaseInit(
+  directory: AppDirectory,
+  user: string | undefined,
+  livePath: string,
+) {
   const { uid, gid } = statSync(livePath)
   chmodSync(revealPath(directory), 0o1777)
   const owner = /^\d+(:\d+)?$/.test(user ?? '') ? String(user) : `${uid}:${gid}`

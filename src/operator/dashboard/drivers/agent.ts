@@ -89,7 +89,10 @@ export function parseAgentJson<T>(json: string): T {
  * Runs `step` in a loop, with a pause after each run.
  * @returns a function that stops the loop
  */
-export function repeat(pauseMs: number, step: (signal: AbortSignal) => Promise<void>): () => void {
+export function runPeriodically(
+  pauseMs: number,
+  step: (signal: AbortSignal) => Promise<void>,
+): () => void {
   const ended = new AbortController()
   void (async () => {
     while (!ended.signal.aborted) {
@@ -101,11 +104,11 @@ export function repeat(pauseMs: number, step: (signal: AbortSignal) => Promise<v
 }
 
 /**
- * Like `repeat`, but pauses while the tab is hidden, because a browser shares only six connections to
+ * Like `runPeriodically`, but pauses while the tab is hidden, because a browser shares only six connections to
  * the agent among all of its tabs.
  */
-export const repeatWhileVisible: typeof repeat = (pauseMs, step) =>
-  effect(() => (isVisible.value ? repeat(pauseMs, step) : undefined))
+export const repeatWhileVisible: typeof runPeriodically = (pauseMs, step) =>
+  effect(() => (isVisible.value ? runPeriodically(pauseMs, step) : undefined))
 
 /**
  * Chooses where a login key is stored. An operator's key is deleted when the tab closes. A viewer's key

@@ -15,7 +15,7 @@ import {
   nowMs,
   seconds,
 } from '../state.ts'
-import { AgentError, callApi, parseAgentJson, repeat, request } from './agent.ts'
+import { AgentError, callApi, parseAgentJson, runPeriodically, request } from './agent.ts'
 
 const RETRY_MS = 400
 /**
@@ -38,15 +38,15 @@ const SECONDS_MAX = 600
 export function subscribeToAgent(): void {
   effect(() => {
     if (login.value === undefined) return undefined
-    const [pauseMs, read] = isVisible.value ? [RETRY_MS, readStream] : [HIDDEN_POLL_MS, readOnce]
-    return repeat(pauseMs, async ended => {
+    const [pauseMs, read] = isVisible.value ? [RETRY_MS, readStream] : [HIDDEN_POLL_MS, fetchReportOnce]
+    return runPeriodically(pauseMs, async ended => {
       const error = await read(ended).catch((error: unknown) => error)
-      if (error !== undefined && !ended.aborted) loseContact(error)
+      if (error !== undefined && !ended.aborted) recordLostContact(error)
     })
   })
 }
 
-async function readOnce(ended: AbortSignal): Promise<void> {
+async function fetchReportOnce(ended: AbortSignal): Promise<void> {
   const signal = AbortSignal.any([ended, AbortSignal.timeout(SILENCE_MS_MAX)])
   const data = await callApi('GET /v1/report', {}, { signal })
   batch(() => applyEvent({ event: 'report', data }))
@@ -60,7 +60,7 @@ async function readStream(ended: AbortSignal): Promise<never> {
   const dead = new AbortController()
   const signal = AbortSignal.any([ended, dead.signal])
   const startTimers = () => [
-    setTimeout(loseContact, SILENCE_MS_MAX),
+    setTimeout(recordLostContact, SILENCE_MS_MAX),
     setTimeout(() => dead.abort(), GIVE_UP_MS),
   ]
   let timers = startTimers()
@@ -124,7 +124,7 @@ function applyTrafficHistory(history: TrafficHistory): void {
   hour.value = history.hour
 }
 
-function loseContact(error?: unknown): void {
+function recordLostContact(error?: unknown): void {
   if (error instanceof AgentError && error.status === 429) contact.value = 'busy'
   else if (contact.peek() !== 'handover' && contact.peek() !== 'stop') contact.value = 'lost'
 }

@@ -21,7 +21,7 @@ import {
 import { toFullName } from '../../../cluster/tags/tags.ts'
 import { openPool } from '../pools.ts'
 import { details, past, shownMs } from '../state.ts'
-import { percent, withFinalPeriod } from '../formatting.ts'
+import { formatPercent, withFinalPeriod } from '../formatting.ts'
 import { useTruncatedList } from './lists.tsx'
 import { Log } from './log.tsx'
 import { Mark, type SHAPES } from './mark.tsx'
@@ -56,7 +56,11 @@ export function Services() {
                 {replicas.map((replica, index) => (
                   <Replica key={index} {...replica} />
                 ))}
-                {schedule ? <Runs {...schedule} /> : replicas.length === 0 && <li>no replica</li>}
+                {schedule ? (
+                  <ScheduleStatus {...schedule} />
+                ) : (
+                  replicas.length === 0 && <li>no replica</li>
+                )}
               </ul>
               {variables.length > 0 && (
                 <small>
@@ -96,7 +100,7 @@ export function Resources() {
           {shown.map(({ host, cpus, memoryBytes, diskBytes }) => (
             <tr key={host}>
               <td>{host}</td>
-              <td class="n">{cpus === undefined ? '–' : percent(cpus)}</td>
+              <td class="n">{cpus === undefined ? '–' : formatPercent(cpus)}</td>
               <td class="n">{size(memoryBytes)}</td>
               <td class="n">{size(diskBytes)}</td>
             </tr>
@@ -151,7 +155,7 @@ function Replica({ host, state, note }: ReportReplica) {
   )
 }
 
-function Runs(schedule: ScheduleReport) {
+function ScheduleStatus(schedule: ScheduleReport) {
   const { last } = schedule
   return (
     <li class="noted">

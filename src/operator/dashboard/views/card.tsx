@@ -8,7 +8,7 @@ import { usePolledResponse } from '../drivers/polling.ts'
 import { hasManyPools, serverDisplayName } from '../pools.ts'
 import { isLive, login, opened, place, readyIds, report, traffic } from '../state.ts'
 import { liveSummary } from '../summary.ts'
-import { formatAmount, percent, withFinalPeriod, formatDurationParts } from '../formatting.ts'
+import { formatAmount, formatPercent, withFinalPeriod, formatDurationParts } from '../formatting.ts'
 import { Action } from './action.tsx'
 import { Evidence, Log } from './log.tsx'
 import { Text } from './text.tsx'
@@ -104,11 +104,11 @@ export function Card({ server, pool }: ServerInPool) {
         </p>
       ))}
       {isLive.value ? (
-        <LiveParts server={server} pool={pool} />
+        <LiveServerDetails server={server} pool={pool} />
       ) : (
         <>
           <dl>
-            <Facts server={server} />
+            <ServerDetails server={server} />
           </dl>
           <p class="hint">The log and the buttons are only shown in the live view.</p>
         </>
@@ -121,7 +121,7 @@ export function Card({ server, pool }: ServerInPool) {
  * Shows the parts of the card that exist only in the live view: the buttons, resource usage and log.
  * Most of their data comes from the agent on the server's host.
  */
-function LiveParts({ server, pool }: ServerInPool) {
+function LiveServerDetails({ server, pool }: ServerInPool) {
   const node = server.unreachable === undefined ? server.member : undefined
   const { response: host, error } = usePolledResponse(
     'GET /v1/host',
@@ -138,7 +138,7 @@ function LiveParts({ server, pool }: ServerInPool) {
   const canDrain = server.member !== undefined && (server.address !== undefined || !server.container)
   return (
     <>
-      {canDrain && <Drain server={server} pool={pool} />}
+      {canDrain && <DrainButton server={server} pool={pool} />}
       {node && supervised && (
         <Action
           label="Restart"
@@ -149,7 +149,7 @@ function LiveParts({ server, pool }: ServerInPool) {
         />
       )}
       <dl>
-        <Facts server={server} />
+        <ServerDetails server={server} />
         {host && <Resources host={host} service={server.container ? undefined : service} />}
       </dl>
       {node && supervised && (
@@ -176,7 +176,7 @@ function LiveParts({ server, pool }: ServerInPool) {
   )
 }
 
-function Drain({ server: { name, state, isCutOff }, pool }: ServerInPool) {
+function DrainButton({ server: { name, state, isCutOff }, pool }: ServerInPool) {
   const pathInPool = toRawRequest('POST /v1/drain', { server: name, pool }).path
   const undoInPool = report.value?.jobs.find(({ stop }) => stop?.path === pathInPool)?.stop
   // Undo only this pool's drain, and keep the drains in other pools.
@@ -217,7 +217,7 @@ function DockerCommands({ name, host }: ReportContainer) {
   )
 }
 
-function Facts({ server: { id, container, weight, isBackup } }: { server: ReportServer }) {
+function ServerDetails({ server: { id, container, weight, isBackup } }: { server: ReportServer }) {
   const { requests = 0, failed = 0, responseMs, times } = traffic.value?.servers?.[id] ?? {}
   const none =
     traffic.value?.servers?.[id] === undefined && readyIds.value.has(id) ? 'not measured' : 'none'
@@ -257,7 +257,10 @@ function Resources({ host, service }: { host: HostReport; service: Service | und
       <Fact name="Directory" parts={[directory]} />
       <Fact
         name="CPU"
-        parts={[cpu !== undefined && `${percent(cpu)} of a core`, `host ${percent(host.cpu)}`]}
+        parts={[
+          cpu !== undefined && `${formatPercent(cpu)} of a core`,
+          `host ${formatPercent(host.cpu)}`,
+        ]}
       />
       <Fact
         name="Memory"

@@ -67,7 +67,7 @@ export function Chart({ title, lines, format, tone }: Props) {
     atMs !== undefined &&
     atMs >= fromMs && <path class={name} d={`M${Math.min(WIDTH, toX(atMs))} 0V${HEIGHT}`} />
   const computeLineCoordinates = (line: ChartLine) =>
-    splitIntoRuns(points, line, stepMs).map(run =>
+    splitIntoLineSegments(points, line, stepMs).map(run =>
       run.map(point => [
         Math.min(WIDTH, Math.max(0, toX(point.atMs + stepMs / 2))),
         toY(tone ? 0 : (point[line] ?? 0)),
@@ -177,7 +177,7 @@ function clampToChartSpan(atMs: number): number {
  * Splits the points into runs of consecutive points. A run ends at each time step that has no value for
  * `line`.
  */
-function splitIntoRuns(
+function splitIntoLineSegments(
   points: readonly MetricPoint[],
   line: ChartLine,
   stepMs: number,

@@ -77,7 +77,7 @@ export function Changes({ changes }: { changes: readonly ReportChange[] }) {
  * Lists problems with container labels: first the containers that got no route, then the labels that
  * have no effect.
  */
-export function Labels({ report: { refusals = [], pools } }: { report: HealthReport }) {
+export function LabelProblems({ report: { refusals = [], pools } }: { report: HealthReport }) {
   const pool = openPool.value
   const containers = pools
     .filter(({ name }) => name === (pool ?? name))
@@ -145,7 +145,7 @@ export function Routes({ routes }: { routes: readonly ReportRoute[] }) {
               </td>
               <td>{pool === undefined ? <small>no pool</small> : findPoolTitle(pool)}</td>
               <PoolCells pool={pool ?? ''} />
-              {hasCertificates && <Certificate endMs={certificateEndMs} />}
+              {hasCertificates && <CertificateExpiry endMs={certificateEndMs} />}
             </tr>
           ))}
         </tbody>
@@ -169,7 +169,7 @@ function PoolCells({ pool }: { pool: string }) {
   )
 }
 
-function Certificate({ endMs }: { endMs: number | undefined }) {
+function CertificateExpiry({ endMs }: { endMs: number | undefined }) {
   if (endMs === undefined) return <td class="n">–</td>
   const leftMs = endMs - shownMinuteMs.value
   return (

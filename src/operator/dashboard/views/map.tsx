@@ -62,7 +62,7 @@ export function TrafficMap({ report: { addresses, balancers, pools } }: { report
   )
   return (
     <section class="map" ref={map} aria-label="Where traffic goes">
-      <Bands places={places} />
+      <TrafficBands places={places} />
       <div class="entry">
         <div class="addresses">
           <b>Users</b>
@@ -125,7 +125,7 @@ function Balancer({ name, problem, isDown, isOnly }: ReportBalancer & { isOnly: 
  * requests has a warning color. Waiting requests widen only the bands that lead to the load balancers.
  * Each load balancer's bands reflect its share of all requests.
  */
-function Bands({ places }: { places: Signal<MapLayout | undefined> }) {
+function TrafficBands({ places }: { places: Signal<MapLayout | undefined> }) {
   if (places.value === undefined) return null
   const { start, y, balancers, rows } = places.value
   const pool = openPool.value

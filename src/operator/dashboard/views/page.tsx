@@ -21,7 +21,7 @@ import { Card, closeCard, openCard, openServer } from './card.tsx'
 import { Failures } from './failures.tsx'
 import { Metrics } from './metrics.tsx'
 import { Hosts, Providers, VirtualIps, Sinks } from './hosts.tsx'
-import { Changes, Jobs, Labels, Routes } from './lists.tsx'
+import { Changes, Jobs, LabelProblems, Routes } from './lists.tsx'
 import { Balancers, TrafficMap } from './map.tsx'
 import { EntryList, OtherSearchMatches } from './entry-list.tsx'
 import { Deploys, Resources, Services, Volumes } from './application.tsx'
@@ -85,7 +85,7 @@ function Body({ report }: { report: HealthReport }) {
 function renderFrontPageColumns(report: HealthReport) {
   return [
     <>
-      <Labels report={report} />
+      <LabelProblems report={report} />
       <Failures />
       {hasManyPools.value ? (
         <section>
@@ -110,7 +110,7 @@ function renderEntryColumns(report: HealthReport, { application }: Entry) {
       {openPool.value && <Failures />}
       {openPool.value && <TrafficMap report={report} />}
       <Workers report={report} />
-      <Labels report={report} />
+      <LabelProblems report={report} />
       {application ? <Services /> : <Routes routes={report.routes} />}
     </>,
     <>

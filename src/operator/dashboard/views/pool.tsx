@@ -49,7 +49,7 @@ export function Pool({ pool }: { pool: ReportPool }) {
       {rows.map(server => (
         <Row key={server.id} server={server} />
       ))}
-      {dots.length > 0 && <Dots servers={dots} />}
+      {dots.length > 0 && <ServerDots servers={dots} />}
       {isNew && pool.title === pool.name && (
         <p class="nothing">
           A server appears here when a host has a service with <code>pool: {pool.name}</code>
@@ -143,7 +143,7 @@ function Row({ server }: { server: ReportServer }) {
 }
 
 /** Shows servers as dots. The whole group is one tab stop, and the arrow keys move between the dots. */
-function Dots({ servers }: { servers: readonly ReportServer[] }) {
+function ServerDots({ servers }: { servers: readonly ReportServer[] }) {
   const move = (event: KeyboardEvent) => {
     const { nextElementSibling: next, previousElementSibling: previous } = event.target as Element
     const target = { ArrowRight: next, ArrowLeft: previous }[event.key]

@@ -107,7 +107,7 @@ export function buildServerId(pool: string, { name, server, service, member, lab
 }
 
 /** Returns the alert without the fields that are internal to this module. */
-export function toPublic(active: ActiveAlert): Alert {
+export function toPublicAlert(active: ActiveAlert): Alert {
   const { forMs: _forMs, topic: _topic, host: _host, ...alert } = active
   return alert
 }
@@ -126,8 +126,8 @@ export function isSharedWithOtherHosts(alert: Pick<Alert, 'severity' | 'code' | 
  * @param isRestricted true if that agent isn't allowed to read logs. The description and error line are
  *   then withheld, because they can quote a log.
  */
-export function toShared(alert: ActiveAlert, nowMs: number, isRestricted = false): SharedAlert {
-  const { sinceMs, next, errorLine, ...rest } = toPublic(alert)
+export function toSharedAlert(alert: ActiveAlert, nowMs: number, isRestricted = false): SharedAlert {
+  const { sinceMs, next, errorLine, ...rest } = toPublicAlert(alert)
   return {
     ...rest,
     ...(isRestricted ? { description: alert.summary } : { errorLine }),
@@ -141,7 +141,7 @@ export function toShared(alert: ActiveAlert, nowMs: number, isRestricted = false
  * Converts an alert that was received from another agent. Its next step is kept as quoted text, so that
  * it is never presented as a command to run.
  */
-export function fromShared({ agoMs, next, ...alert }: SharedAlert, nowMs: number): ActiveAlert {
+export function fromSharedAlert({ agoMs, next, ...alert }: SharedAlert, nowMs: number): ActiveAlert {
   return {
     ...alert,
     summary: say`${alert.summary}`,

@@ -3,7 +3,7 @@ import { resolve } from 'node:path'
 import { expect, test } from 'vitest'
 import { alertText, type AlertType, MISSING, renderAlertTexts } from '../../../base/tools/index.ts'
 import type { ServiceFacts } from './facts.ts'
-import { type ActiveAlert, fromShared, toShared } from './alert.ts'
+import { type ActiveAlert, fromSharedAlert, toSharedAlert } from './alert.ts'
 import { findAlerts } from './alerts.ts'
 import {
   BAD,
@@ -995,7 +995,7 @@ test("if a service's environment variables differ between hosts, the alert names
 
 test("another agent's alert is listed once, and its next step is never a command", () => {
   const own = firstAlert(down({}))
-  const told = (id: string) => fromShared({ ...toShared(own, 0), id }, 0)
+  const told = (id: string) => fromSharedAlert({ ...toSharedAlert(own, 0), id }, 0)
   const alerts = alertsIn(node({ ...down({}), reported: [told(own.id), told('other'), told('other')] }))
   expect(alerts.map(({ id, next }) => [id, next.command])).toEqual([
     [own.id, 'muster why web-2'],
@@ -1005,7 +1005,7 @@ test("another agent's alert is listed once, and its next step is never a command
 
 test('a member that is not allowed to read logs gets no log lines in shared alerts', () => {
   const alert = firstAlert(service({ state: 'backoff', reason: 'token=1', errorLine: 'token=1' }))
-  expect(JSON.stringify(toShared(alert, 0, true))).not.toMatch(/token|no database/)
+  expect(JSON.stringify(toSharedAlert(alert, 0, true))).not.toMatch(/token|no database/)
 })
 
 test('workers with the same name on two hosts get separate alerts', () => {

@@ -7,13 +7,18 @@ import { type Case, hasPart, isServing, makeCases, listCasePools, findUnreadyPoo
 import { findEnvironmentDifferences } from './environments.ts'
 import type { Facts } from './facts.ts'
 import { LOST_VISIBILITY_CODES } from './inhibition.ts'
-import { containerRule } from './rules/containers.ts'
-import { agentRule, failureRule, routeRule, tagsRule } from './rules/members.ts'
-import { isHaproxyDown, nodeRule } from './rules/node.ts'
-import { type PoolCase, poolRule } from './rules/pools.ts'
-import { replicaRule } from './rules/replicas.ts'
-import { drainRule, serverRule } from './rules/servers.ts'
-import { serviceRule } from './rules/services.ts'
+import { evaluateContainerRule } from './rules/containers.ts'
+import {
+  evaluateAgentRule,
+  evaluateMemberFailureRule,
+  evaluateRouteRule,
+  evaluateTagsRule,
+} from './rules/members.ts'
+import { isHaproxyDown, evaluateNodeRule } from './rules/node.ts'
+import { type PoolCase, evaluatePoolRule } from './rules/pools.ts'
+import { evaluateReplicaRule } from './rules/replicas.ts'
+import { evaluateDrainRule, evaluateServerRule } from './rules/servers.ts'
+import { evaluateServiceRule } from './rules/services.ts'
 import type { Condition } from './rules/table.ts'
 
 /**
@@ -30,22 +35,22 @@ const FAILED_REQUEST_CODES = ['requests-fail', 'site-down']
  */
 export function findAlerts(facts: Facts): ActiveAlert[] {
   const cases = makeCases(facts).toSorted((a, b) => Number(isServing(a)) - Number(isServing(b)))
-  const raised = raisedAlerts(facts)
+  const raised = listRaisedAlerts(facts)
   const outdated = [...raised, ...facts.reported].filter(({ code }) => code === 'release-outdated')
   // A host that missed a deploy raises one alert for the whole application, so the alert isn't repeated
   // for each service.
   const isReportedByHosts = ({ hosts }: Replicas) =>
     hosts.every(host => !host.isOutdated || outdated.some(({ labels }) => labels.subject === host.name))
   const all: ActiveAlert[] = [
-    ...nodeAlerts(facts),
+    ...findNodeAlerts(facts),
     ...cases.flatMap(about => keepFirstFault(caseAlerts(about))),
     ...facts.scaled.flatMap(replicas =>
-      replicaAlerts(facts, replicas).filter(
+      findReplicaAlerts(facts, replicas).filter(
         ({ code }) => code !== 'release-outdated' || !isReportedByHosts(replicas),
       ),
     ),
     ...raised,
-    ...buildPoolCases(facts).flatMap(about => makeAlerts(facts, poolRule(about))),
+    ...buildPoolCases(facts).flatMap(about => makeAlerts(facts, evaluatePoolRule(about))),
     ...facts.reported,
   ]
   const { addresses, node } = facts
@@ -72,7 +77,7 @@ export function findAlertsForSearchTerm(facts: Facts): {
   const { replicas, pools } = findSearchedReplicasAndPools(facts)
   const services = facts.services.filter(service => service.node === node)
   const names = [searchTerm, ...[...cases, ...facts.members, ...services].map(({ name }) => name)]
-  const raised = raisedAlerts(facts)
+  const raised = listRaisedAlerts(facts)
   // Skip alerts about the local node itself, because most of them don't affect its servers. The
   // exception is `name-clash`, because a node that has lost its name announces no servers.
   const isNamed = ({ code, topic, labels: { subject } }: ActiveAlert) =>
@@ -91,9 +96,9 @@ export function findAlertsForSearchTerm(facts: Facts): {
     [
       ...(cases.length === 0 || isAboutService
         ? []
-        : [...raised, ...nodeAlerts(facts)].filter(hidesServers)),
-      ...(replicas === undefined ? [] : replicaAlerts(facts, replicas)),
-      ...pools.flatMap(about => makeAlerts(facts, poolRule(about))),
+        : [...raised, ...findNodeAlerts(facts)].filter(hidesServers)),
+      ...(replicas === undefined ? [] : findReplicaAlerts(facts, replicas)),
+      ...pools.flatMap(about => makeAlerts(facts, evaluatePoolRule(about))),
       ...cases.flatMap(caseAlerts),
       ...raised.filter(isNamed),
       ...[...raised, ...facts.reported].filter(isAboutRequests),
@@ -125,8 +130,8 @@ export function findSearchedReplicasAndPools(facts: Facts): {
 }
 
 /** Finds the alerts of a service or pool that has a `scale` setting. */
-export function replicaAlerts(facts: Facts, replicas: Replicas): ActiveAlert[] {
-  return makeAlerts(facts, ...replicaRule({ facts, name: replicas.name, replicas }))
+export function findReplicaAlerts(facts: Facts, replicas: Replicas): ActiveAlert[] {
+  return makeAlerts(facts, ...evaluateReplicaRule({ facts, name: replicas.name, replicas }))
 }
 
 /**
@@ -149,20 +154,20 @@ export function findMissingServers(cases: readonly Case[]): Case[] {
 export const caseAlerts = memoize((about: Case): readonly ActiveAlert[] => {
   const { facts } = about
   const member = hasPart(about, 'member') ? about : undefined
-  const failure = member && failureRule(member)
+  const failure = member && evaluateMemberFailureRule(member)
   const conditions = failure
     ? [failure]
     : [
-        hasPart(about, 'labeled') ? containerRule(about) : undefined,
-        hasPart(about, 'service') ? serviceRule(about) : undefined,
-        member && tagsRule(member),
-        hasPart(about, 'server') ? serverRule(about) : undefined,
-        member && agentRule(member),
-        ...(member ? routeRule(member) : []),
+        hasPart(about, 'labeled') ? evaluateContainerRule(about) : undefined,
+        hasPart(about, 'service') ? evaluateServiceRule(about) : undefined,
+        member && evaluateTagsRule(member),
+        hasPart(about, 'server') ? evaluateServerRule(about) : undefined,
+        member && evaluateAgentRule(member),
+        ...(member ? evaluateRouteRule(member) : []),
       ]
   const alerts = makeAlerts(
     facts,
-    hasPart(about, 'drain') ? drainRule(about) : undefined,
+    hasPart(about, 'drain') ? evaluateDrainRule(about) : undefined,
     ...conditions,
   )
   // Operators drain a server in order to work on it, so it is expected to crash, stop or be switched
@@ -172,7 +177,7 @@ export const caseAlerts = memoize((about: Case): readonly ActiveAlert[] => {
 })
 
 /** Returns the alerts that the other components of this agent have raised. */
-export function raisedAlerts(facts: Facts): ActiveAlert[] {
+export function listRaisedAlerts(facts: Facts): ActiveAlert[] {
   // If HAProxy is down, the `haproxy-down` alert reports the problem.
   const problem = isHaproxyDown(facts) ? undefined : facts.balancer?.problem
   const environments = findEnvironmentDifferences(facts.environments)
@@ -201,8 +206,8 @@ export function buildPoolCases(facts: Facts): PoolCase[] {
   })
 }
 
-function nodeAlerts(facts: Facts): ActiveAlert[] {
-  return makeAlerts(facts, ...nodeRule(facts))
+function findNodeAlerts(facts: Facts): ActiveAlert[] {
+  return makeAlerts(facts, ...evaluateNodeRule(facts))
 }
 
 function makeAlerts(facts: Facts, ...conditions: readonly (Condition | undefined)[]): ActiveAlert[] {

@@ -5,7 +5,12 @@
 import { groupBy, memoize, NORMAL_START_MS } from '../../../base/tools/index.ts'
 import type { HistoryRecord } from '../../../cluster/api/index.ts'
 import { listAnnouncedPools, listUnreadyPools } from '../../../cluster/tags/index.ts'
-import { type Detection, isListed, toMemberName, toNamedServer } from '../../../balancer/pool/index.ts'
+import {
+  type Detection,
+  isFromServerList,
+  toMemberName,
+  toNamedServer,
+} from '../../../balancer/pool/index.ts'
 import type { LabeledServerStatus } from '../../../balancer/routes/index.ts'
 import type { Replicas } from '../../../replicas/autoscaler/index.ts'
 import type { DrainFacts, Facts, MemberFacts, ServerFacts, ServiceFacts } from './facts.ts'
@@ -104,7 +109,7 @@ export const makeCases = memoize((facts: Facts): readonly Case[] => {
   const serverCases = servers.map(server => {
     // Don't match a listed server to a member. Its host can have the same name as a member, but that
     // member doesn't announce the server.
-    const memberName = isListed(server) ? '' : findMemberName(server)
+    const memberName = isFromServerList(server) ? '' : findMemberName(server)
     const service = servicesByNode
       .get(memberName)
       ?.find(

@@ -62,7 +62,8 @@ const TRAFFIC_CODES = ['balancers-down', 'pool-empty', 'pool-silent', 'requests-
  */
 export function withHostConditions<T extends Alert>(alert: T, host: string, facts: Facts): T {
   const { conditions = [] } = facts.cluster
-  const cause = isFault(alert) && conditions.find(each => explains(each, alert, host, facts))
+  const cause =
+    isFault(alert) && conditions.find(each => conditionExplainsAlert(each, alert, host, facts))
   if (!cause) return alert
   const advice =
     cause.condition === 'overloaded'
@@ -84,7 +85,12 @@ export function isConditionCurrent({ condition, status, goneMs }: ConditionFacts
   return status !== 'failed' || (condition === 'overloaded' && goneMs < OVERLOAD_GRACE_MS)
 }
 
-function explains(cause: ConditionFacts, alert: Alert, host: string, facts: Facts): boolean {
+function conditionExplainsAlert(
+  cause: ConditionFacts,
+  alert: Alert,
+  host: string,
+  facts: Facts,
+): boolean {
   const { code, labels, severity } = alert
   if (!isConditionCurrent(cause)) return false
   const isRestart = cause.condition !== 'overloaded'

@@ -102,11 +102,13 @@ function createCauseFinder(rule: Inhibition, sources: readonly ActiveAlert[]) {
   const byKey = groupBy(entries, ({ key }) => key)
   return (target: ActiveAlert) =>
     listMatchKeys(target)
-      .flatMap(key => byKey.get(key)?.find(({ source }) => explains(source, target, rule)) ?? [])
+      .flatMap(
+        key => byKey.get(key)?.find(({ source }) => sourceExplainsTarget(source, target, rule)) ?? [],
+      )
       .sort((a, b) => a.rank - b.rank)[0]?.source
 }
 
-function explains(source: ActiveAlert, target: ActiveAlert, rule: Inhibition): boolean {
+function sourceExplainsTarget(source: ActiveAlert, target: ActiveAlert, rule: Inhibition): boolean {
   const { withinMs = Number.POSITIVE_INFINITY } = rule
   if (source.code === target.code || (target.sinceMs ?? 0) - (source.sinceMs ?? 0) > withinMs)
     return false

@@ -27,7 +27,7 @@ import {
 import { describeContainerState, containerText } from './rules/containers.ts'
 import { servesOnlyScaledPools } from './rules/members.ts'
 import { formatTimeAgo, nameAndRotationText } from './rules/message-fragments.ts'
-import { type PoolCase, poolRule, poolSummary } from './rules/pools.ts'
+import { type PoolCase, evaluatePoolRule, poolSummary } from './rules/pools.ts'
 import { notRunningText, serverAndServiceText } from './rules/services.ts'
 
 /**
@@ -63,7 +63,7 @@ function describeSearchedStates(facts: Facts): string[] {
   const unserved = (facts.routes ?? []).filter(({ pool }) => pool === NO_SITE_POOL && !hasRefusal)
   const states = [
     replicas && replicasSentence(replicas),
-    ...pools.filter(about => poolRule(about) === undefined).map(describePoolState),
+    ...pools.filter(about => evaluatePoolRule(about) === undefined).map(describePoolState),
     ...addresses.map(addressSummary),
     ...cases.map(describeCaseState),
     ...cases.map(about =>

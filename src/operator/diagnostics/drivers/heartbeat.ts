@@ -35,7 +35,7 @@ export class Heartbeat {
   }
 
   /** Returns true if the host has rebooted since the last heartbeat. */
-  async hasBooted(): Promise<boolean> {
+  async hasHostRebooted(): Promise<boolean> {
     return (await stat(this.#inMemory).catch(() => undefined)) === undefined
   }
 

@@ -84,7 +84,7 @@ export class AlertHistory {
    * @param now the current report, which supplies the parts that the event log doesn't store
    * @throws NotFoundError if the event log doesn't cover that time
    */
-  async momentAt(atMs: number, now: HealthReport): Promise<ReportMoment> {
+  async readReportAt(atMs: number, now: HealthReport): Promise<ReportMoment> {
     const past = await this.alertsAt(atMs)
     if (past === undefined) throw new NotFoundError(`${now.node} has no record of that time`)
     const byPool = groupBy((await this.#eventLog.poolsAt(atMs))?.servers ?? [], ({ pool }) => pool)

@@ -33,7 +33,7 @@ export class Builds {
     const atMs = this.#running.get(progress.id)?.atMs ?? Math.round(clock.wallMs())
     const build = { ...progress, application, atMs, heardAtMs: clock.nowMs() }
     this.#running.delete(build.id)
-    if (build.outcome === 'failed') this.#record(build, 'failed')
+    if (build.outcome === 'failed') this.#recordUnsuccessfulBuild(build, 'failed')
     if (build.outcome === 'running' && this.#running.size < BUILDS_MAX)
       this.#running.set(build.id, build)
   }
@@ -55,12 +55,15 @@ export class Builds {
     for (const build of this.#running.values()) {
       if (this.#deps.clock.nowMs() - build.heardAtMs < PROGRESS_TIMEOUT_MS) continue
       this.#running.delete(build.id)
-      this.#record({ ...build, reason: 'its build stopped reporting progress' }, 'unknown')
+      this.#recordUnsuccessfulBuild(
+        { ...build, reason: 'its build stopped reporting progress' },
+        'unknown',
+      )
     }
     return [...this.#running.values()]
   }
 
-  #record(build: Build, outcome: 'failed' | 'unknown'): void {
+  #recordUnsuccessfulBuild(build: Build, outcome: 'failed' | 'unknown'): void {
     const { application, user: actor, reason, lines: buildLines } = build
     const offer = toOffer(build)
     const deploy = { application, number: offer.number, outcome, reason, offer, buildLines }

@@ -48,7 +48,7 @@ export class Changes {
   }[] = []
 
   add(record: EventLogRecord): void {
-    if (record.kind === 'command') this.#followDeploy(record)
+    if (record.kind === 'command') this.#trackIncompleteDeploy(record)
     const change = this.#toChange(record)
     if (change !== undefined) this.addChange({ ...change, atMs: record.at })
   }
@@ -80,7 +80,7 @@ export class Changes {
     )
   }
 
-  #followDeploy({ deploy, at }: RecordOf<'command'>): void {
+  #trackIncompleteDeploy({ deploy, at }: RecordOf<'command'>): void {
     if (deploy === undefined) return
     const { application, outcome } = deploy
     const last = this.#incompleteDeploys.find(each => each.application === application)

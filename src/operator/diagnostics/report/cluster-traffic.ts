@@ -47,12 +47,12 @@ export class ClusterTraffic {
    * throws.
    */
   fetchLatestCounts(withServers = true): Promise<void> {
-    return this.#counts.ask(withServers)
+    return this.#counts.refreshFromOthers(withServers)
   }
 
-  /** Returns the traffic of the last second and of the last 5 minutes. Call `ask` first. */
+  /** Returns the traffic of the last second and of the last 5 minutes. Call `refreshFromOthers` first. */
   currentSample(withServers = true): TrafficSample {
-    const all = this.#counts.newest(withServers)
+    const all = this.#counts.latestFromAll(withServers)
     const { [ALL_POOLS]: total = toTrafficMetrics(emptyTally()), ...pools } = sumBalancerCounts(
       all,
       'second',
@@ -74,7 +74,7 @@ export class ClusterTraffic {
   }
 
   /** Collects the metrics of all load balancers, including this one. */
-  async metrics(query: MetricQuery): Promise<AllMetrics> {
+  async fetchMetrics(query: MetricQuery): Promise<AllMetrics> {
     return combineBalancerMetrics(
       query,
       this.#clock.wallMs(),
@@ -82,12 +82,12 @@ export class ClusterTraffic {
     )
   }
 
-  async history(query: MetricQuery): Promise<MetricHistory> {
-    return buildMetricHistory(await this.metrics(query))
+  async fetchHistory(query: MetricQuery): Promise<MetricHistory> {
+    return buildMetricHistory(await this.fetchMetrics(query))
   }
 
-  async failures(query: MetricQuery): Promise<FailureList> {
-    return buildFailureList(await this.metrics(query))
+  async fetchFailures(query: MetricQuery): Promise<FailureList> {
+    return buildFailureList(await this.fetchMetrics(query))
   }
 }
 

@@ -21,7 +21,7 @@ test.for([
     node: 'lb-1',
   })
   const starting = gaps.start()
-  gaps.beat()
+  gaps.recordHeartbeat()
   clock.advance(3)
   await starting
   expect(entries).toMatchObject(

@@ -217,7 +217,13 @@ export class Notifier {
     if (line === undefined)
       throw new NotFoundError(`${node} has no notify setting; see docs/guides/notifications.md`)
     const status = computeOverallStatus(this.#notified?.alerts ?? [])
-    return await this.#run(line, status, { status, summary, detail: '', firing: [], resolved: [] })
+    return await this.#runNotifyCommand(line, status, {
+      status,
+      summary,
+      detail: '',
+      firing: [],
+      resolved: [],
+    })
   }
 
   /**
@@ -226,7 +232,7 @@ export class Notifier {
    * @param isCurrent returns false once a later move has superseded this one, which stops the retries.
    *   The message is then pointless, because a load balancer that was cut off had no clients.
    */
-  async sendMoveMessage(summary: string, isCurrent: () => boolean): Promise<void> {
+  async sendVirtualIpMoveMessage(summary: string, isCurrent: () => boolean): Promise<void> {
     const { signal } = this.#stopped
     for (let failures = 0; failures < MOVE_TRIES_MAX; failures++) {
       if ((await this.sendMessage(summary).catch(() => undefined)) === undefined) return
@@ -331,14 +337,18 @@ export class Notifier {
             ...resolved,
           ]
         : [...resolved, headline, serversSummary(), ...unresolved]
-    const problem = await this.#run(command, computeOverallStatus([...ended, ...remaining]), {
-      status: computeOverallStatus(told),
-      summary,
-      // Put each item on its own line, so that users can copy a command at the end of it.
-      detail: details.filter(Boolean).join('\n'),
-      firing: begun.slice(0, SENT_MAX),
-      resolved: ended.map(alert => ({ ...alert, group: undefined })),
-    })
+    const problem = await this.#runNotifyCommand(
+      command,
+      computeOverallStatus([...ended, ...remaining]),
+      {
+        status: computeOverallStatus(told),
+        summary,
+        // Put each item on its own line, so that users can copy a command at the end of it.
+        detail: details.filter(Boolean).join('\n'),
+        firing: begun.slice(0, SENT_MAX),
+        resolved: ended.map(alert => ({ ...alert, group: undefined })),
+      },
+    )
     if (this.#stopped.signal.aborted) return
     if (problem === undefined)
       return this.#storeLastMessage({ atMs: Math.round(clock.wallMs()), alerts: told })
@@ -350,7 +360,11 @@ export class Notifier {
     )
   }
 
-  async #run(command: string, before: Status, message: Message): Promise<string | undefined> {
+  async #runNotifyCommand(
+    command: string,
+    before: Status,
+    message: Message,
+  ): Promise<string | undefined> {
     const { clock, eventLog, node } = this.#deps
     const { status, summary, detail } = message
     const env = {

@@ -54,7 +54,7 @@ test('a member that poses as a load balancer can add a warning, but cannot suppr
 test("the state of a failed load balancer's alert is unknown, unless a live load balancer has the same alert", async () => {
   const { views, other } = await viewsAfterAlert({ mayCommand: true })
   other.status = 'failed'
-  expect(views.unknownAlerts([])).toEqual(['pool'])
-  views.unknownAlerts([alertWith('pool')])
-  expect(views.unknownAlerts([])).toEqual([])
+  expect(views.listUnobservableAlertIds([])).toEqual(['pool'])
+  views.listUnobservableAlertIds([alertWith('pool')])
+  expect(views.listUnobservableAlertIds([])).toEqual([])
 })

@@ -13,7 +13,7 @@ import { bySeverity, type Clock, say } from '../../../base/tools/index.ts'
 import { listAliveBalancers, isBalancer, listOtherBalancers } from '../../../cluster/tags/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
 import type { Serf } from '../../../gossip/serf/index.ts'
-import { fromShared, limitToWarnings, toPublic, toShared } from '../alerts/alert.ts'
+import { fromSharedAlert, limitToWarnings, toPublicAlert, toSharedAlert } from '../alerts/alert.ts'
 import type { BalancerView } from '../responses.ts'
 import { canCacheResponse } from '../why/other-agents.ts'
 import type { Notified } from './notifier.ts'
@@ -86,7 +86,7 @@ export class OtherBalancerViews {
    * @param firing the alerts that are firing on the remaining load balancers. These are removed from
    *   the stored views, because their end can be observed there.
    */
-  unknownAlerts(firing: readonly Alert[]): string[] {
+  listUnobservableAlertIds(firing: readonly Alert[]): string[] {
     const heard = this.views()
     return [...this.#storedViews].flatMap(([name, last]) => {
       if (heard.includes(last.view)) return []
@@ -114,7 +114,7 @@ export class OtherBalancerViews {
     if (this.#following.has(name)) return void this.#following.set(name, true)
     do {
       this.#following.set(name, false)
-      await this.#ask([name], undefined)
+      await this.#fetchViews([name], undefined)
     } while (this.#following.get(name) === true)
     this.#following.delete(name)
   }
@@ -123,7 +123,7 @@ export class OtherBalancerViews {
    * Fetches the views of the other load balancers if they are stale. If this load balancer's own view
    * has changed, the same request announces that change. Never throws.
    */
-  async exchange(own: DatedBalancerView): Promise<void> {
+  async exchangeViews(own: DatedBalancerView): Promise<void> {
     const { serf, clock } = this.#deps
     const others = listOtherBalancers(serf)
     const key = JSON.stringify([others, buildChangeKey(own), own.notifies, own.notified?.alerts])
@@ -138,7 +138,7 @@ export class OtherBalancerViews {
       return
     const hasChanged = key !== this.#lastExchange.key || this.#misses.size > 0
     this.#lastExchange = { key, atMs: clock.nowMs() }
-    await this.#ask(others, hasChanged ? own.balancer : undefined)
+    await this.#fetchViews(others, hasChanged ? own.balancer : undefined)
   }
 
   #lastViews(): DatedBalancerView[] {
@@ -149,7 +149,7 @@ export class OtherBalancerViews {
     return [...this.#storedViews.values()].map(({ view }) => view)
   }
 
-  async #ask(names: readonly string[], changed: string | undefined): Promise<void> {
+  async #fetchViews(names: readonly string[], changed: string | undefined): Promise<void> {
     if (!this.#deps.peers.canAsk('GET /internal/view')) return
     const askedAtMs = this.#deps.clock.nowMs()
     const views = await askForViews(this.#deps, names, changed, view => this.#store(view, askedAtMs))
@@ -196,7 +196,7 @@ export async function askForSummary({ serf, peers, clock }: Deps): Promise<Summa
     alerts[0] ?? ({ severity: 'info' } as const)
   const [view] = [...responses.values()].sort((a, b) => bySeverity(getWorstAlert(a), getWorstAlert(b)))
   if (view !== undefined) {
-    const alerts = view.alerts.map(alert => toPublic(fromShared(alert, clock.wallMs())))
+    const alerts = view.alerts.map(alert => toPublicAlert(fromSharedAlert(alert, clock.wallMs())))
     return { summary: buildSummary(alerts, view.count), alerts }
   }
   const known = serf.members().flatMap(({ name, tags }) => (isBalancer(tags) ? name : []))
@@ -222,7 +222,7 @@ export function toResponse(
 ): BalancerView {
   const { alerts, notifies, notified } = view
   return {
-    alerts: alerts.map(alert => toShared(alert, nowMs, isRestricted)),
+    alerts: alerts.map(alert => toSharedAlert(alert, nowMs, isRestricted)),
     notifies,
     notified: notified && {
       agoMs: Math.max(0, Math.round(nowMs - notified.atMs)),
@@ -235,7 +235,7 @@ function fromResponse(balancer: string, view: BalancerView, nowMs: number): Date
   const { alerts, notifies, notified } = view
   return {
     balancer,
-    alerts: alerts.map(alert => toPublic(fromShared(alert, nowMs))),
+    alerts: alerts.map(alert => toPublicAlert(fromSharedAlert(alert, nowMs))),
     notifies,
     notified: notified && {
       atMs: Math.max(0, Math.round(nowMs - notified.agoMs)),

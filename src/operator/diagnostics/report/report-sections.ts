@@ -23,7 +23,11 @@ import {
 import { isBalancer } from '../../../cluster/tags/index.ts'
 import type { BalancerSettings, BalancerStatus } from '../../../balancer/haproxy/index.ts'
 import { NO_SITE_POOL } from '../../../balancer/pool/index.ts'
-import { addressBalancerText, addressRole, addressUseText } from '../../../balancer/vip/sentences.ts'
+import {
+  describeBalancerState,
+  chooseDisplayedRole,
+  describeRemainingVipUse,
+} from '../../../balancer/vip/sentences.ts'
 import {
   type Case,
   hasOtherReadyInstance,
@@ -197,7 +201,7 @@ function buildReportServer(pool: string, about: Case, canAskOthers: boolean): Re
     weight: state === 'ready' ? server?.weight : undefined,
     isBackup: server?.isBackup || undefined,
     isCutOff: isCutOff || undefined,
-    unreachable: whyUnreachable(about, canAskOthers),
+    unreachable: explainUnreachable(about, canAskOthers),
   }
 }
 
@@ -222,7 +226,7 @@ function toReportState({ server, drain }: Case): ReportServer['state'] {
     : 'out'
 }
 
-function whyUnreachable(
+function explainUnreachable(
   { server, member, facts, labeled }: Case,
   canAskOthers: boolean,
 ): string | undefined {
@@ -327,8 +331,8 @@ export function buildReportVirtualIps(
         ['ready', 'drained', 'leaving'].includes(health) && role !== 'fault' && !isSilent
       return {
         name,
-        role: addressRole(address, balancer),
-        note: addressBalancerText(address, balancer),
+        role: chooseDisplayedRole(address, balancer),
+        note: describeBalancerState(address, balancer),
         needsLook: !isHealthy,
       }
     })
@@ -442,7 +446,9 @@ function toDrainJob({
 }: DrainFacts): ReportJob {
   const usesAddress = addresses !== undefined && (addresses.held > 0 || addresses.connections !== 0)
   const isDone = sessions === 0 && heldBack === undefined && !usesAddress
-  const left = usesAddress ? addressUseText(addresses) : `${formatCount(sessions, 'request')} left`
+  const left = usesAddress
+    ? describeRemainingVipUse(addresses)
+    : `${formatCount(sessions, 'request')} left`
   const progress = heldBack === undefined ? left : 'still in rotation'
   const query = new URLSearchParams({ server, ...(pool === undefined ? {} : { pool }) })
   return {

@@ -30,7 +30,7 @@ import { isBalancer } from '../../../cluster/tags/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
 import type { EventLog, EventLogRecord } from '../../../base/event-log/index.ts'
 import type { Sample } from '../../../balancer/metrics/index.ts'
-import { isSharedWithOtherHosts, toPublic, toShared } from '../alerts/alert.ts'
+import { isSharedWithOtherHosts, toPublicAlert, toSharedAlert } from '../alerts/alert.ts'
 import { findAlerts } from '../alerts/alerts.ts'
 import { listUndrainedFailedMembers, makeCases } from '../alerts/cases.ts'
 import type { Facts, RaisedAlert } from '../alerts/facts.ts'
@@ -192,15 +192,15 @@ export class Reporter {
     // catches them all.
     scope.defer(eventLog.listeners.add(wake))
     scope.defer(eventLog.listeners.add(record => this.#changes.add(record)))
-    scope.defer(eventLog.listeners.add(record => this.#countMove(record)))
+    scope.defer(eventLog.listeners.add(record => this.#countVirtualIpMove(record)))
     scope.defer(sources.serf.onChange(wake))
-    const hasBooted = await new Heartbeat(this.#deps.config()).hasBooted()
+    const hasBooted = await new Heartbeat(this.#deps.config()).hasHostRebooted()
     const gapMs = await this.#gaps.start()
     if (hasBooted && gapMs > 0) scope.run(signal => this.#notifyAboutDowntime(gapMs, signal))
     await this.past.load()
     await this.#pass()
     scope.defer(balancing.metrics.onSample(sample => this.#tick(sample)))
-    scope.defer(balancing.metrics.onMiss(() => this.#tick(undefined)))
+    scope.defer(balancing.metrics.onMissedSample(() => this.#tick(undefined)))
     scope.defer(async () => {
       this.end('stop')
       await this.#passLoop
@@ -223,11 +223,11 @@ export class Reporter {
    * @param atMs the wall clock time. Defaults to the present.
    * @throws NotFoundError if the event log doesn't cover that time
    */
-  async moment(atMs?: number): Promise<ReportMoment> {
+  async fetchReportAt(atMs?: number): Promise<ReportMoment> {
     this.#askedAtMs = this.#deps.sources.clock.nowMs()
     const { traffic } = this.#deps
     if (atMs !== undefined && atMs < this.#wallMs())
-      return await this.past.momentAt(atMs, this.report())
+      return await this.past.readReportAt(atMs, this.report())
     await traffic.fetchLatestCounts()
     return { ...this.#currentMoment(), traffic: this.#sample() }
   }
@@ -250,7 +250,9 @@ export class Reporter {
   async clusterView({ isRestricted }: RequestSender): Promise<ClusterView> {
     const { alerts } = this.report()
     const { count } = await this.#buildSummary(alerts)
-    const shared = alerts.filter(isFault).map(alert => toShared(alert, this.#wallMs(), isRestricted))
+    const shared = alerts
+      .filter(isFault)
+      .map(alert => toSharedAlert(alert, this.#wallMs(), isRestricted))
     return { alerts: shared, count }
   }
 
@@ -286,12 +288,12 @@ export class Reporter {
    * Returns the alerts that can only be detected from the traffic samples, plus `partitioned` if it
    * applies.
    */
-  raised(): RaisedAlert[] {
+  raisedAlerts(): RaisedAlert[] {
     return [...this.#haproxyDown, ...this.#cutOff, ...this.#traffic.alerts]
   }
 
   /** Returns the faults that the other load balancers report. */
-  reported(): Alert[] {
+  otherBalancerAlerts(): Alert[] {
     return this.#others.views().flatMap(({ alerts }) => alerts)
   }
 
@@ -308,7 +310,7 @@ export class Reporter {
    * @param changed the name of a load balancer that announces a change to its own view. That view is
    *   then fetched.
    */
-  view(changed: string | undefined, { isRestricted }: RequestSender): BalancerView {
+  handleViewRequest(changed: string | undefined, { isRestricted }: RequestSender): BalancerView {
     if (changed !== undefined) void this.#others.fetchChangedView(changed)
     return toResponse(this.#ownView(), this.#wallMs(), isRestricted)
   }
@@ -358,19 +360,19 @@ export class Reporter {
   #tick(sample: Sample | undefined): void {
     if (this.#bye !== undefined) return
     const second = ++this.#seconds
-    this.#gaps.beat()
-    const conditions = () => JSON.stringify(this.raised().map(({ code }) => code))
+    this.#gaps.recordHeartbeat()
+    const conditions = () => JSON.stringify(this.raisedAlerts().map(({ code }) => code))
     const before = conditions()
     this.#traffic.add(this.#deps.sources.clock.nowMs(), sample)
     this.#watchHaproxy(sample)
-    const areServersDue = second % this.#secondsForAllServers() === 0
+    const areServersDue = second % this.#allServersIntervalSeconds() === 0
     const { jobs, scale = [], alerts, pools } = this.report()
     // The explanation of a replica count includes the request rate, so it needs frequent updates while
     // someone is watching.
     const showsRate = this.#isWatched() && scale.some(({ need }) => need !== undefined)
     const isQuiet = !this.#hasFault && jobs.length === 0 && !showsRate
     const isPassDue = isQuiet
-      ? second % Math.max(QUIET_PASS_SECONDS, this.#secondsForAllServers()) === 0
+      ? second % Math.max(QUIET_PASS_SECONDS, this.#allServersIntervalSeconds()) === 0
       : areServersDue
     if (this.#haveAddressesChanged() || conditions() !== before || isPassDue) this.wake()
     this.#deps.traffic.setPools(pools)
@@ -378,12 +380,12 @@ export class Reporter {
     this.#refreshRemoteFacts()
     const own = this.#ownView()
     const others = this.#others.views()
-    void this.#others.exchange(own)
+    void this.#others.exchangeViews(own)
     this.past.record(alerts)
     void this.notifier.update({
       alerts,
       unknown: [
-        ...this.#others.unknownAlerts(alerts),
+        ...this.#others.listUnobservableAlertIds(alerts),
         ...this.#unobserved.ids,
         ...alerts.flatMap(({ id, labels }) => (labels.reason === HOST_CONDITION_REASON ? id : [])),
       ],
@@ -420,7 +422,7 @@ export class Reporter {
    * Counts the moves of each virtual IP. The first active load balancer that this agent sees doesn't
    * count as a move.
    */
-  #countMove(record: EventLogRecord): void {
+  #countVirtualIpMove(record: EventLogRecord): void {
     if (record.kind === 'address' && 'from' in record.why && record.why.from !== undefined)
       this.#moves.set(record.address, (this.#moves.get(record.address) ?? 0) + 1)
   }
@@ -454,7 +456,7 @@ export class Reporter {
   #refreshRemoteFacts(): void {
     const ageMsMax = this.#isWatched() ? RESPONSE_AGE_MS.watched : RESPONSE_AGE_MS.unwatched
     void this.#deps.sources.others
-      .askDue(this.#downMembers, ageMsMax)
+      .askMembersIfDue(this.#downMembers, ageMsMax)
       .then(hasNews => hasNews && this.wake())
   }
 
@@ -481,7 +483,7 @@ export class Reporter {
     this.#hasFault = active.some(
       alert => isFault(alert) || alert.labels.reason === HOST_CONDITION_REASON,
     )
-    this.#localAlerts = withCauses(firing).map(toPublic)
+    this.#localAlerts = withCauses(firing).map(toPublicAlert)
     const down = makeCases(facts).filter(({ server }) => server?.state === 'down')
     this.#downMembers = new Set(down.flatMap(({ member }) => member?.name ?? []))
     const alive = facts.members.filter(({ status }) => status === 'alive').map(({ name }) => name)
@@ -491,7 +493,7 @@ export class Reporter {
       Math.floor(facts.nowMs),
     ))
       this.#changes.addChange(change)
-    const alerts = mergeAlerts([...this.#localAlerts, ...this.reported()])
+    const alerts = mergeAlerts([...this.#localAlerts, ...this.otherBalancerAlerts()])
     this.past.record(alerts)
     const report = this.#buildReport(facts, alerts)
     const json = JSON.stringify(report)
@@ -543,7 +545,7 @@ export class Reporter {
     const pools = parts.buildReportPools(
       facts,
       balancing.status(),
-      balancing.metrics.backups(),
+      balancing.metrics.backupServers(),
       peers.canAsk('GET /internal/facts'),
     )
     this.#serversSummary = parts.serversSummary(pools, facts)
@@ -603,7 +605,7 @@ export class Reporter {
    * Returns the interval in seconds between two reports of all servers. It is 1 to 5 s for up to 1,000
    * servers, and 25 s for 5,000 servers.
    */
-  #secondsForAllServers(): number {
+  #allServersIntervalSeconds(): number {
     const servers = this.#serverCount()
     const secondsMin = Math.max(1, Math.ceil(servers / SERVERS_PER_SECOND_MAX))
     return Math.max(secondsMin, Math.min(5, Math.ceil(servers / SERVERS_PER_SECOND)))

@@ -60,7 +60,7 @@ class Counter {
    */
   async kill(forMs: number): Promise<void> {
     // Waits for pending writes.
-    for (const range of ['1h', '24h', '7d'] as const) await this.store.metrics({ range })
+    for (const range of ['1h', '24h', '7d'] as const) await this.store.readCounts({ range })
     this.wallMs += forMs
     this.store = this.#newStore()
     await this.store.load()
@@ -80,7 +80,7 @@ async function allOf(range: Range, ...counters: Counter[]) {
   const query = { range, pool: 'web' }
   const responses = new Map()
   for (const [index, { store }] of counters.entries()) {
-    const json = JSON.stringify(serializeCounts(await store.metrics(query)))
+    const json = JSON.stringify(serializeCounts(await store.readCounts(query)))
     responses.set(`lb-${index + 1}`, Counts.parse(JSON.parse(json)))
   }
   return { query, untilMs: counters[0]?.wallMs ?? 0, responses, missing: [] }

@@ -29,7 +29,7 @@ import {
   type Tally,
 } from '../../../balancer/metrics/index.ts'
 import { absenceText, failureText } from '../../../balancer/metrics/sentences.ts'
-import { type MetricsLack, gapText, lackText } from './sentences.ts'
+import { type MetricsLack, gapText, metricsLimitationText } from './sentences.ts'
 
 /** The responses of all load balancers to one metrics query. */
 export interface AllMetrics {
@@ -112,7 +112,7 @@ function describeCoverage({ query: { range }, untilMs, responses, missing }: All
     (whole.isSampled ? [...lacks, 'sampled' as MetricsLack] : lacks).map(lack => ({ lack, balancer })),
   )
   const notes = [...groupBy(lacks, ({ lack }) => lack)].map(([lack, group]) =>
-    lackText(
+    metricsLimitationText(
       lack,
       group.map(({ balancer }) => balancer),
     ),

@@ -21,12 +21,12 @@ import {
   isBalancer,
   isAllowedServerAddress,
   listOtherBalancers,
-  readableTags,
+  withoutInternalTags,
   readPortRanges,
   recordOf,
   listTraefikAgents,
 } from '../../../cluster/tags/index.ts'
-import { fromShared, limitToWarnings } from '../alerts/alert.ts'
+import { fromSharedAlert, limitToWarnings } from '../alerts/alert.ts'
 import type {
   AgentFacts,
   BalancerFacts,
@@ -72,7 +72,7 @@ export async function collectFacts(
 ): Promise<Facts> {
   const { serf, balancer, eventLog, clock } = sources
   const node = serf.local().name
-  const knownReplicas = sources.overview.known()
+  const knownReplicas = sources.overview.listKnownReplicas()
   const replicas = findReplicas(knownReplicas, searchTerm)
   // The first replica has the same name as its service, but a query for that name is about all
   // replicas.
@@ -93,11 +93,11 @@ export async function collectFacts(
   const [others, drains, records, balancerFacts, scaled, addresses, checked] = await Promise.all([
     isQuick
       ? { responses: [...sources.others.lastResponses()], silent: [] }
-      : askOthers(sources, members, localAgentFacts, sharedName),
-    isQuick ? localDrains(sources, localAgentFacts) : readDrains(sources),
+      : fetchOtherAgentsFacts(sources, members, localAgentFacts, sharedName),
+    isQuick ? listLocalDrains(sources, localAgentFacts) : readDrains(sources),
     isQuick ? [] : readRecords(sources, recordQuery),
     readBalancerFacts(sources, isQuick),
-    isQuick ? knownReplicas : sources.overview.ask(searchTerm),
+    isQuick ? knownReplicas : sources.overview.fetchReplicas(searchTerm),
     readAddresses(sources, searchTerm),
     isQuick || searchTerm !== undefined ? [] : sources.slowChecks(),
   ])
@@ -132,7 +132,7 @@ export async function collectFacts(
     ...findSites(sources, searchTerm),
     unusedPools: balancer?.unusedPools() ?? [],
     undeployed: sources.undeployed(),
-    titles: balancer?.titles() ?? new Map(),
+    titles: balancer?.poolTitles() ?? new Map(),
     balancer: balancerFacts,
     cluster: buildClusterFacts(sources),
     raised: [
@@ -143,7 +143,7 @@ export async function collectFacts(
     ],
     reported: [
       ...cachedResponses.flatMap(([host, { alerts }]) =>
-        limitToWarnings(alerts.map(alert => ({ ...fromShared(alert, clock.wallMs()), host }))),
+        limitToWarnings(alerts.map(alert => ({ ...fromSharedAlert(alert, clock.wallMs()), host }))),
       ),
       ...sources.reported(),
     ],
@@ -208,7 +208,7 @@ function getDefaultPool({ balancer }: Sources): string {
  * @param searchTerm the subject of the query. Without it, a load balancer requests all facts from the
  *   members, and any other node asks about itself.
  */
-async function askOthers(
+async function fetchOtherAgentsFacts(
   sources: Sources,
   members: readonly SerfMember[],
   localAgentFacts: AgentFacts,
@@ -247,7 +247,7 @@ function attributeFactsToAgent(node: string, { services, pools, servers }: HostF
  * Returns the drains that this load balancer has stored. `sessions` counts only the open requests on
  * this load balancer.
  */
-function localDrains({ balancer, addresses }: Sources, { servers }: AgentFacts): DrainFacts[] {
+function listLocalDrains({ balancer, addresses }: Sources, { servers }: AgentFacts): DrainFacts[] {
   const records = balancer?.drains.active() ?? []
   if (records.length === 0) return []
   const findDrainedServers = createDrainedServerFinder(
@@ -324,7 +324,7 @@ function buildMemberFacts(
     name,
     address: formatAddress(member),
     status,
-    tags: readableTags(tags),
+    tags: withoutInternalTags(tags),
     record: recordOf(member),
     statusAgeMs,
     failures: member.flaps ?? 0,

@@ -9,7 +9,7 @@ import type { ProbeFacts } from '../responses.ts'
 import { toOneLine } from '../../../base/tools/index.ts'
 import type { Detection } from '../../../balancer/pool/index.ts'
 import type { LabeledServerStatus } from '../../../balancer/routes/index.ts'
-import { addressBalancerText, addressRole } from '../../../balancer/vip/sentences.ts'
+import { describeBalancerState, chooseDisplayedRole } from '../../../balancer/vip/sentences.ts'
 import { findMatchingVirtualIps } from '../alerts/addresses.ts'
 import { makeAlert } from '../alerts/alert.ts'
 import type {
@@ -100,7 +100,7 @@ function addressEvidence(node: string, address: AddressReport): WhyEvidence {
   const { ip, active, movingTo } = address
   const balancers = address.balancers.map(
     balancer =>
-      `${balancer.name}: ${addressRole(address, balancer)}, ${addressBalancerText(address, balancer)}`,
+      `${balancer.name}: ${chooseDisplayedRole(address, balancer)}, ${describeBalancerState(address, balancer)}`,
   )
   return createEvidenceBlock('virtual IP', ip, node, { active, movingTo, balancers })
 }

@@ -8,7 +8,7 @@ import { computePoolConcurrencies } from '../../../cluster/tags/index.ts'
 import {
   formatAddress,
   groupBy,
-  listeningPorts,
+  findListeningPorts,
   messageOf,
   MusterError,
   probe,
@@ -114,7 +114,7 @@ function collectServiceFacts(
       stateAgeMs,
       // State `T`: stopped by a signal. State `t`: stopped by a debugger.
       isFrozen: pid !== undefined && /t/i.test(readProcess(pid)?.state ?? ''),
-      listens: pid === undefined || !needsPorts ? undefined : listeningPorts(pid),
+      listens: pid === undefined || !needsPorts ? undefined : findListeningPorts(pid),
       probe:
         pid === undefined
           ? undefined
@@ -178,7 +178,7 @@ function collectPoolFacts({ balancer, serf }: Sources): PoolFacts[] {
   if (balancer === undefined) return []
   const settings = balancer.settings().pools
   const concurrencies = computePoolConcurrencies(serf.members())
-  const backups = new Set(balancer.metrics.backups().map(({ pool, name }) => `${pool}/${name}`))
+  const backups = new Set(balancer.metrics.backupServers().map(({ pool, name }) => `${pool}/${name}`))
   const withoutBackups = <T extends { readonly name: string }>(pool: string, servers: readonly T[]) =>
     servers.filter(({ name }) => !backups.has(`${pool}/${name}`))
   return balancer
@@ -192,7 +192,7 @@ function collectPoolFacts({ balancer, serf }: Sources): PoolFacts[] {
       servers: servers.length + withoutBackups(name, staticServers).length,
       minServers: settings[name]?.min_servers ?? 1,
       holdMs: holdMs === 0 || isStarting === true ? undefined : holdMs,
-      backup: balancer.metrics.backups().find(({ pool, isUp }) => pool === name && isUp)?.name,
+      backup: balancer.metrics.backupServers().find(({ pool, isUp }) => pool === name && isUp)?.name,
       expects,
       hasLimit: concurrencies.has(name) || Boolean(settings[name]?.max_connections),
       isDisabled: (isDisabled && servers.length === 0) || undefined,

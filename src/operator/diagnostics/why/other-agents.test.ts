@@ -51,7 +51,7 @@ function clusterOf(
     let news = 0
     for (let i = 0; i < seconds; i++) {
       clock.advance(1_000)
-      news += Number(await others.askDue(new Set(), 10_000))
+      news += Number(await others.askMembersIfDue(new Set(), 10_000))
     }
     return news
   }

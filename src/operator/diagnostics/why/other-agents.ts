@@ -102,7 +102,7 @@ export class OtherAgents {
   }
 
   /**
-   * Queries `nodes` for their facts about the search term `what`, including probes. Never throws. If
+   * Queries `nodes` for their facts about `searchTerm`, including probes. Never throws. If
    * this agent has no cluster key, no node is queried.
    * @returns the `responses`, and in `silent` the names of the queried nodes that didn't respond
    */
@@ -132,7 +132,7 @@ export class OtherAgents {
   }
 
   /** Queries each member that has an unready service, to find out why the service isn't ready. */
-  async askUnready(): Promise<void> {
+  async askUnreadyMembers(): Promise<void> {
     await this.#ask(
       this.#members().filter(member => findUnreadyPool({ member }) !== undefined),
       false,
@@ -146,7 +146,7 @@ export class OtherAgents {
    * @param unhealthyRefreshMs how long to wait before querying an unhealthy member again
    * @returns true if the responses may have changed the alerts
    */
-  async askDue(down: ReadonlySet<string>, unhealthyRefreshMs: number): Promise<boolean> {
+  async askMembersIfDue(down: ReadonlySet<string>, unhealthyRefreshMs: number): Promise<boolean> {
     const nowMs = this.#deps.clock.nowMs()
     if (nowMs < this.#nextRoundMs) return false
     const members = this.#members()

@@ -2,8 +2,8 @@
 import type { Handlers } from '../../../cluster/api/index.ts'
 import type { SharedAlert } from '../responses.ts'
 import type { ServiceReason, ServiceStatus } from '../../../host/supervisor/index.ts'
-import { isSharedWithOtherHosts, toShared } from '../alerts/alert.ts'
-import { raisedAlerts } from '../alerts/alerts.ts'
+import { isSharedWithOtherHosts, toSharedAlert } from '../alerts/alert.ts'
+import { listRaisedAlerts } from '../alerts/alerts.ts'
 import { isServiceHealthy } from '../alerts/facts.ts'
 import { collectFacts } from './collect.ts'
 import { listHashedEnvironments, collectLocalFacts } from './local-facts.ts'
@@ -78,8 +78,8 @@ function withoutOutput(service: ServiceStatus): ServiceStatus {
 
 async function collectSharedAlerts(sources: Sources, isRestricted?: boolean): Promise<SharedAlert[]> {
   const facts = await collectFacts(sources, undefined, { isQuick: true })
-  const alerts = raisedAlerts(facts).filter(isSharedWithOtherHosts).slice(0, SHARED_ALERTS_MAX)
-  return alerts.map(alert => toShared(alert, facts.nowMs, isRestricted))
+  const alerts = listRaisedAlerts(facts).filter(isSharedWithOtherHosts).slice(0, SHARED_ALERTS_MAX)
+  return alerts.map(alert => toSharedAlert(alert, facts.nowMs, isRestricted))
 }
 
 function limitUnhealthyFirst<T>(

@@ -3,7 +3,7 @@ import type { ScaleList, ScaleReport } from '../../../cluster/api/index.ts'
 import { alertText } from '../../../base/tools/index.ts'
 import { type Replicas, replicasSentence } from '../../../replicas/autoscaler/index.ts'
 import { makeAlert } from '../alerts/alert.ts'
-import { replicaAlerts } from '../alerts/alerts.ts'
+import { findReplicaAlerts } from '../alerts/alerts.ts'
 import { isScaleUpBlocked, isScaledManually } from '../alerts/replicas.ts'
 import { describeUnschedulableHost } from '../alerts/rules/replicas.ts'
 import { collectFacts } from './collect.ts'
@@ -54,7 +54,7 @@ export async function buildScaleList(sources: Sources, shown: readonly Replicas[
     why: replicas.why,
     isBlocked: isScaleUpBlocked(replicas),
     alerts: [
-      ...replicaAlerts(facts, replicas),
+      ...findReplicaAlerts(facts, replicas),
       // Add the separate alerts that a pool's scale command raises.
       ...facts.raised
         .filter(raised =>

@@ -36,7 +36,7 @@ export interface BalancerSource {
   status(): BalancerStatus
   settings(): BalancerSettings
   /** Maps each pool that was created from container labels to its display name. */
-  titles(): ReadonlyMap<string, string>
+  poolTitles(): ReadonlyMap<string, string>
   /** The default pools that respond with 404 because they have never been used. */
   unusedPools(): readonly string[]
   /** @throws RuntimeSocketError */
@@ -49,7 +49,7 @@ export interface Sources {
   readonly log: Log
   readonly serf: Serf
   readonly others: OtherAgents
-  readonly overview: Pick<Overview, 'known' | 'ask'>
+  readonly overview: Pick<Overview, 'listKnownReplicas' | 'fetchReplicas'>
   readonly hasJoinList: boolean
   readonly eventLog: Pick<EventLog, 'read' | 'problem'>
   readonly services: () => readonly ServiceStatus[]

@@ -20,7 +20,7 @@ import {
   shell,
 } from '../../../base/tools/index.ts'
 import { isCertificateFault } from '../../../balancer/acme/sentences.ts'
-import { type ActiveAlert, makeAlert, toPublic } from '../alerts/alert.ts'
+import { type ActiveAlert, makeAlert, toPublicAlert } from '../alerts/alert.ts'
 import { findAlerts, findMissingServers } from '../alerts/alerts.ts'
 import {
   type Case,
@@ -70,7 +70,7 @@ export async function buildWhyReport(
     what: searchTerm,
     node: facts.node,
     alerts: listed(alerts),
-    states: isGone ? [goneText(facts)] : states.slice(0, ALERTS_MAX),
+    states: isGone ? [noLongerExistsText(facts)] : states.slice(0, ALERTS_MAX),
     related: listed(related),
     isGone: isGone || undefined,
     failures: metrics && (await import('./failing-requests.ts')).selectFailingRequests(metrics, facts),
@@ -88,8 +88,8 @@ export async function buildWhyReport(
  */
 export async function buildQuickReport(sources: Sources) {
   const [scaled] = await Promise.all([
-    sources.overview.ask(),
-    sources.balancer && sources.others.askUnready(),
+    sources.overview.fetchReplicas(),
+    sources.balancer && sources.others.askUnreadyMembers(),
   ])
   const facts = { ...(await collectFacts(sources, undefined, { isQuick: true })), scaled }
   const alerts = findAlerts(facts)
@@ -156,11 +156,11 @@ function toMissingServerReport({ name, member, service, labeled }: Case): Server
 function toAlertReport(alert: ActiveAlert, { sinceOf }: Sources): Alert {
   const sinceMs = sinceOf(alert.id)
   const isPending = sinceMs === undefined && alert.forMs !== undefined
-  return { ...toPublic(alert), sinceMs, isPending: isPending || undefined }
+  return { ...toPublicAlert(alert), sinceMs, isPending: isPending || undefined }
 }
 
 /** Returns the message for a search term that appears in the event log but no longer exists. */
-function goneText(facts: Facts): string {
+function noLongerExistsText(facts: Facts): string {
   const about = { facts, name: resolveEventLogName(facts.searchTerm ?? '', facts.servers) }
   return say`${about.name} is no longer ${findLastRemoval(about)?.why === 'unlisted' ? 'listed' : 'in the cluster'}; its last record is from ${formatTimeAgo(about, findLastProofOfExistence(facts)?.at)}; to see it: ${shell`muster history ${about.name}`}`
 }
@@ -193,13 +193,13 @@ function notFoundMessage(
     ...pools.flatMap(pool => pool.servers),
     ...pools,
     ...services(),
-    ...overview.known(),
+    ...overview.listKnownReplicas(),
     ...certificates(),
   ]
   const names = [
     ...all.map(({ name }) => name),
     ...containers().flatMap(listContainerNames),
-    ...(balancer?.titles().values() ?? []),
+    ...(balancer?.poolTitles().values() ?? []),
   ]
   const hint =
     formatSpellingHint(searchTerm, names) ||

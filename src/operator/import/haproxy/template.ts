@@ -38,7 +38,7 @@ export function importHaproxy({ path, text }: SourceFile): Imported {
   const remarks = [
     ...listEnvironmentRemarks(lines, path),
     ...lines.flatMap(line => checkObsoleteKeyword(line) ?? []),
-    ...sections.flatMap(keepIdleConnections),
+    ...sections.flatMap(addIdleCloseOption),
     ...pools.flatMap(({ loops }) => loops.flatMap(loop => loop.remarks)),
   ]
   const parts = buildTemplateParts(lines, remarks, pools)
@@ -118,7 +118,7 @@ export function escapeBraces(text: string): string {
  * already set or disabled. The option keeps idle connections open during a reload, so that their
  * clients don't lose a request.
  */
-function keepIdleConnections(section: CfgSection): Remark[] {
+function addIdleCloseOption(section: CfgSection): Remark[] {
   const { kind, head, lines } = section
   const option = ['option', 'idle-close-on-response'] as const
   const isSet = findSetting(section, ...option) ?? findSetting(section, 'no', ...option)

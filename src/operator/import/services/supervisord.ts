@@ -201,7 +201,7 @@ function findOmissionRules(section: string): readonly OmissionRule[] {
 
 function readIncludedFiles(context: ImportContext, line: FileLine): SourceFile[] {
   const { account, host } = context
-  const patterns = expand(line, host, resolveEnvPlaceholders(context, line, {}))
+  const patterns = expandLineValue(line, host, resolveEnvPlaceholders(context, line, {}))
     .split(/\s+/)
     .filter(Boolean)
   return patterns.flatMap(pattern => {
@@ -215,7 +215,7 @@ function readIncludedFiles(context: ImportContext, line: FileLine): SourceFile[]
   })
 }
 
-function expand(
+function expandLineValue(
   { path, value }: FileLine,
   host: ImportHost,
   values: Readonly<Record<string, string | number>>,
@@ -261,7 +261,7 @@ function readInheritedSettings(context: ImportContext): Inherited {
   const { account, host, last } = context
   const read = <T>(key: string, convert: (value: string, line: FileLine) => T) =>
     account.convert(last('supervisord', key), (_, line) =>
-      convert(expand(line, host, resolveEnvPlaceholders(context, line, {})), line),
+      convert(expandLineValue(line, host, resolveEnvPlaceholders(context, line, {})), line),
     )
   return {
     user: read('user', (value, line) => resolveUserName(account, line, value, host)),
@@ -303,7 +303,7 @@ function convertProgram(
   ) =>
     account.convert(line, (_, given) => {
       const values = { ...names, ...numbers, ...resolveEnvPlaceholders(context, given, env) }
-      return convert(expand(given, host, values), given)
+      return convert(expandLineValue(given, host, values), given)
     })
   const autostart = last('autostart')
   if (autostart !== undefined && read(autostart, parseBoolean) === false) {

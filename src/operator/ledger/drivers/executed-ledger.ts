@@ -64,7 +64,7 @@ const SAFE_METHODS: ReadonlySet<string> = new Set(['GET', 'HEAD', 'OPTIONS', 'TR
  */
 export function openLedger(options: LedgerOptions = {}): ExecutedLedger {
   const { idOf = readDefaultId, answers = true } = options
-  const store = options.file === undefined ? memoryStore() : fileStore(options.file)
+  const store = options.file === undefined ? createMemoryStore() : openFileStore(options.file)
   let size = store.initialSize
   const isFull = () => size > BYTES_MAX
   const record = (id: string) => {
@@ -101,7 +101,7 @@ interface Store {
   readonly close: () => void
 }
 
-function fileStore(path: string): Store {
+function openFileStore(path: string): Store {
   const file = openSync(path, 'a', 0o600)
   const { size, dev, ino, birthtimeNs } = fstatSync(file, { bigint: true })
   return {
@@ -113,7 +113,7 @@ function fileStore(path: string): Store {
   }
 }
 
-function memoryStore(): Store {
+function createMemoryStore(): Store {
   const lines: string[] = []
   return {
     identity: `memory ${randomUUID()}`,

@@ -28,7 +28,7 @@ import {
   readReleaseIfAny,
   readSavedOrEmpty,
 } from './application-files.ts'
-import { killLeftovers } from './leftovers.ts'
+import { killLeftoverProcesses } from './leftovers.ts'
 import {
   listDomainChanges,
   type ReleaseSet,
@@ -165,7 +165,7 @@ export class Applications {
    * Removes the marker that lets workers start immediately, so that they wait for contact with the
    * cluster the next time the agent starts.
    */
-  forgetWorkers(): void {
+  removeWorkersMarkers(): void {
     for (const name of this.#all.keys()) setWorkersMarker(this.#deps.runDir, name, false)
   }
 
@@ -247,8 +247,8 @@ export class Applications {
    * Records that root allows this host to run a deploy of the application.
    * @throws any error from `Application.offer`
    */
-  offer(name: string, deploy: Omit<Deploy, 'atMs'>): Promise<void> {
-    return this.#getOrOpen(name).offer({ ...deploy, atMs: this.#deps.clock.wallMs() })
+  recordOffer(name: string, deploy: Omit<Deploy, 'atMs'>): Promise<void> {
+    return this.#getOrOpen(name).recordOffer({ ...deploy, atMs: this.#deps.clock.wallMs() })
   }
 
   /**
@@ -268,7 +268,7 @@ export class Applications {
       try {
         return saved.complete
           .slice(0, 1)
-          .map(({ release }) => [name, this.#read(name, release)] as const)
+          .map(({ release }) => [name, this.#readRelease(name, release)] as const)
       } catch {
         return []
       }
@@ -336,7 +336,7 @@ export class Applications {
     }
     const { old, next } = resolveReleases(
       { ...saved, complete: saved.complete[0]?.release, tried },
-      id => this.#read(name, id),
+      id => this.#readRelease(name, id),
     )
     const replicasOf = (service: string) =>
       this.#deps.supervisor.replicasOf(service).filter(({ isSurplus }) => !isSurplus).length
@@ -364,14 +364,14 @@ export class Applications {
     this.#switched.delete(name)
     try {
       const layers = services.flatMap(({ spec }) => spec.writableLayer ?? [])
-      killLeftovers(applicationUserName(name), layers)
+      killLeftoverProcesses(applicationUserName(name), layers)
     } catch (failure) {
       const fields = { application: name, reason: messageOf(failure) }
       log.warn(fields, 'cannot stop the processes that a previous release left behind')
     }
   }
 
-  #read(name: string, id: string) {
+  #readRelease(name: string, id: string) {
     return readRelease(this.#deps.stateDir, name, id)
   }
 

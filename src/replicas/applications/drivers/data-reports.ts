@@ -48,7 +48,7 @@ export class DataReports {
    * entries come from the volume table that is saved on this host.
    * @throws NotFoundError if the application was never deployed on this host
    */
-  async volumes(application: string, isQuick = false): Promise<VolumeList> {
+  async fetchClusterVolumes(application: string, isQuick = false): Promise<VolumeList> {
     const { stateDir, serf, peers } = this.#requireDataPlace(application)
     const table = readVolumes(stateDir, application)
     const placed = readSavedOrEmpty(stateDir, application)

@@ -94,14 +94,14 @@ export class DiskWatch {
     if (share < (last ? LOW_SPACE.ends : LOW_SPACE.begins)) this.#lastMeasurement = undefined
     else if (!last || atMs > last.atMs + RECOUNT.ms || Math.abs(share - last.share) > RECOUNT.share)
       this.#lastMeasurement = {
-        users: selectLargestUsers(await this.#measureUsers(unit, signal), used),
+        users: selectLargestConsumers(await this.#measureDiskConsumers(unit, signal), used),
         unit,
         share,
         atMs,
       }
   }
 
-  async #measureUsers(unit: Unit, signal: AbortSignal): Promise<DiskUser[]> {
+  async #measureDiskConsumers(unit: Unit, signal: AbortSignal): Promise<DiskUser[]> {
     const deviceOf = (path: string) => statSync(path, { throwIfNoEntry: false })?.dev
     const isOnSameDisk = (path: string) => deviceOf(path) === deviceOf(this.#stateDir)
     const applications = listApplications(this.#stateDir)
@@ -181,7 +181,7 @@ function readDiskUsage(path: string): { unit: Unit; used: number; share: number;
   }
 }
 
-function selectLargestUsers(parts: readonly DiskUser[], used: number): DiskUser[] {
+function selectLargestConsumers(parts: readonly DiskUser[], used: number): DiskUser[] {
   return [...groupBy(parts, ({ name }) => name)]
     .map(([name, own]) => ({ name, amount: sumOf(own, 'amount') }))
     .concat({ name: 'other files', amount: used - sumOf(parts, 'amount') })

@@ -11,14 +11,14 @@ import {
 import { resolve } from 'node:path'
 import { messageOf } from '../../../base/tools/index.ts'
 import { toShortName } from '../../../cluster/tags/tags.ts'
-import { findContainerData, isAside } from '../../../host/supervisor/index.ts'
+import { findContainerData, isSetAside } from '../../../host/supervisor/index.ts'
 import {
   AppDirectory,
   classifyPath,
   compareImportance,
   type FileEntry,
   findSqliteFiles,
-  groupData,
+  groupDataFiles,
   listFiles,
   type NamedPaths,
   type WrittenGroup,
@@ -82,7 +82,7 @@ export async function findWrittenFiles(
     for (const [replica, [last]] of images.length > 0 || mayBePurged
       ? await listReplicaContainers(place)
       : [])
-      if (last && !isAside(last))
+      if (last && !isSetAside(last))
         searches.push(
           summarize(
             replica,
@@ -161,7 +161,7 @@ export async function findLayerData(
   for await (const entry of listFiles(directories)) {
     if (entry.type !== 'f') continue
     const { prefix, path, bytes } = entry
-    const [group] = groupData([path], new Set(), named, chooseDirectory)
+    const [group] = groupDataFiles([path], new Set(), named, chooseDirectory)
     const dataDirectory = group && dataDirectories.get(group.path)
     const file = { example: path, bytes }
     if (dataDirectory !== undefined) {
@@ -198,7 +198,7 @@ export async function findLayerData(
     ...[...dataDirectories.values()].map(({ best }) => best.example),
   ]
   const all = databases.size > 0 ? [...files, ...scratch.map(({ path }) => path)] : files
-  return groupData(all, databases, named, chooseDirectory).map(group => ({
+  return groupDataFiles(all, databases, named, chooseDirectory).map(group => ({
     ...group,
     bytes: dataDirectories.get(group.path)?.bytes ?? singleFiles.get(group.example),
   }))

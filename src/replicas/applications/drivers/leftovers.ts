@@ -3,7 +3,7 @@
  * works on hosts without systemd slices.
  */
 import { readFileSync, statSync } from 'node:fs'
-import { findAccount, processIds, tryProcAccess } from '../../../base/tools/index.ts'
+import { findAccount, listProcessIds, tryProcAccess } from '../../../base/tools/index.ts'
 import { LAYER_GIDS } from '../../../host/supervisor/index.ts'
 
 const DEPTH_MAX = 100
@@ -25,7 +25,7 @@ export function gidsInUse(): Set<number> {
  * @param userName the application's user
  * @param layers the writable layers whose processes must keep running
  */
-export function killLeftovers(userName: string, layers: readonly string[]): void {
+export function killLeftoverProcesses(userName: string, layers: readonly string[]): void {
   const user = findAccount(userName)?.uid
   if (user === undefined) return
   const kept = layers.map(layer => statSync(layer).gid)
@@ -44,7 +44,7 @@ export function killLeftovers(userName: string, layers: readonly string[]): void
  * missed.
  * @returns false if there were no processes to kill
  */
-export function killInLayers(uid: number): boolean {
+export function killProcessesInLayers(uid: number): boolean {
   const layerProcesses = [...readAllProcesses()].filter(([, found]) => isInLayer(found, uid))
   for (const [pid] of layerProcesses) kill(pid)
   return layerProcesses.length > 0
@@ -64,7 +64,7 @@ function kill(pid: number): void {
 
 function readAllProcesses(): Map<number, Credentials> {
   const all = new Map<number, Credentials>()
-  for (const pid of processIds()) {
+  for (const pid of listProcessIds()) {
     const status = tryProcAccess('', () => readFileSync(`/proc/${pid}/status`, 'utf8'))
     const field = (name: string) => Number(new RegExp(`^${name}:\\s+(\\d+)`, 'm').exec(status)?.[1])
     // A process whose main thread has exited looks like a zombie, even though its other threads are

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { until } from '../../../../test/harness/wait.ts'
 import { identifyProcess, isAlive, findLockHolders, systemClock } from '../../../base/tools/index.ts'
-import { commandOrchestrator } from './command.ts'
+import { createCommandOrchestrator } from './command.ts'
 
 let directory: string
 let timeIsUp: AbortController
@@ -22,7 +22,10 @@ const lock = () => join(directory, 'lock')
 const textOf = (name: string) =>
   existsSync(join(directory, name)) ? readFileSync(join(directory, name), 'utf8') : ''
 const call = (command: string, signal = timeIsUp.signal) =>
-  commandOrchestrator(`cd ${directory}; ${command}`, 'web', lock(), systemClock).scaleTo(3, signal)
+  createCommandOrchestrator(`cd ${directory}; ${command}`, 'web', lock(), systemClock).scaleTo(
+    3,
+    signal,
+  )
 
 /** Starts a scale command that hangs in a child process. */
 async function hang(signal?: AbortSignal) {

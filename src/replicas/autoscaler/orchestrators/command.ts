@@ -14,7 +14,7 @@ import type { Orchestrator } from './orchestrator.ts'
  * @param lockPath a file that is locked while the command runs, so that a new call waits for any
  *   command that a killed agent left running
  */
-export function commandOrchestrator(
+export function createCommandOrchestrator(
   command: string,
   pool: string,
   lockPath: string,

@@ -129,7 +129,7 @@ export class Orchestration {
     await Promise.all([...this.#running.values(), this.#written])
     for (const { orchestrator } of this.#pools.values()) orchestrator?.stop()
     this.#pools.clear()
-    this.#announce()
+    this.#announceCallerState()
   }
 
   #pass(): void {
@@ -139,10 +139,10 @@ export class Orchestration {
       this.#decide(nowMs)
       this.#timer.schedule(nowMs + PASS_MS)
     }
-    this.#announce()
+    this.#announceCallerState()
   }
 
-  #announce(): void {
+  #announceCallerState(): void {
     const nowMs = this.#deps.clock.nowMs()
     const readyPools = [...this.#pools.values()].filter(
       pool => canCall(pool) && pool.first.isKnown(nowMs),
@@ -189,7 +189,7 @@ export class Orchestration {
     }
     const { orchestrator, orchestratorReplicas: before } = pool
     orchestrator?.refreshIfDue()
-    if (!calls.isCaller) orchestrator?.yieldTurn()
+    if (!calls.isCaller) orchestrator?.forgetLastSetCount()
     if (orchestrator?.state === undefined) return
     const { replicas, autoscaler } = orchestrator.state
     pool.orchestratorReplicas = replicas
@@ -212,7 +212,9 @@ export class Orchestration {
       if (!canCall(pool) || (orchestrator !== undefined && !first.isKnown(nowMs))) continue
       const all = statuses.find(found => found.name === name)?.servers ?? []
       if (!first.isKnown(nowMs)) {
-        const living = all.filter(server => isPresent(server) || server.state === 'entering')
+        const living = all.filter(
+          server => isReadyOrDrainedAlive(server) || server.state === 'entering',
+        )
         // Also count the announced servers, because on a busy load balancer they reach HAProxy long
         // after they were announced.
         const announced = listAnnouncedServers(others).filter(server => server.pool === name)
@@ -234,14 +236,14 @@ export class Orchestration {
       numbers.set(name, desired)
       const view = {
         desired,
-        servers: all.filter(isPresent).length,
+        servers: all.filter(isReadyOrDrainedAlive).length,
         others: listOrchestratorCallers(others, name),
       }
       const orchestratorState = orchestrator?.state && {
         ...orchestrator.state,
         isHeld: orchestrator.isHeld,
       }
-      if (calls.decide({ ...view, orchestrator: orchestratorState }, nowMs))
+      if (calls.decideWhetherToCall({ ...view, orchestrator: orchestratorState }, nowMs))
         this.#startCall(pool, desired, view.servers)
     }
     this.#save(numbers)
@@ -249,11 +251,18 @@ export class Orchestration {
 
   #startCall(pool: Pool, replicas: number, servers: number): void {
     const abort = new AbortController()
-    const ended = this.#call(pool, replicas, servers, abort).finally(() => this.#running.delete(abort))
+    const ended = this.#callOrchestrator(pool, replicas, servers, abort).finally(() =>
+      this.#running.delete(abort),
+    )
     this.#running.set(abort, ended)
   }
 
-  async #call(pool: Pool, replicas: number, servers: number, abort: AbortController): Promise<void> {
+  async #callOrchestrator(
+    pool: Pool,
+    replicas: number,
+    servers: number,
+    abort: AbortController,
+  ): Promise<void> {
     const { clock, log, eventLog, orchestratorOf } = this.#deps
     const { name, scale, calls, orchestrator } = pool
     const target = orchestrator ?? orchestratorOf(name, scale.command ?? '')
@@ -312,6 +321,6 @@ function readWantedReplicas(member: SerfMember, pool: string): number {
  * Returns true if the server is ready, or alive but drained. A drained server counts because calling
  * the orchestrator wouldn't replace it.
  */
-function isPresent({ state, liveness }: ServerStatus): boolean {
+function isReadyOrDrainedAlive({ state, liveness }: ServerStatus): boolean {
   return state === 'ready' || (state === 'drain' && liveness === 'alive')
 }

@@ -25,7 +25,7 @@ function site(names: string[], callSeconds = 0) {
         const heard = [...balancers.values()].map(({ announcedState: own }) => own)
         for (const [name, balancer] of balancers) {
           const others = heard.filter(other => other.name !== name)
-          if (balancer.decide({ desired, servers, others }, second * 1_000)) {
+          if (balancer.decideWhetherToCall({ desired, servers, others }, second * 1_000)) {
             expect([...running.keys()], 'a second call at once').toEqual([])
             running.set(name, { desired, untilSecond: second + callSeconds })
             calls.push(`${name} ${second}s ${desired}`)

@@ -77,7 +77,7 @@ export class PoolCalls {
    * Decides whether to call the orchestrator with `view.desired` now.
    * @returns true if the caller must start the call, and then report its result with `recordCallResult`
    */
-  decide(view: PoolView, nowMs: number): boolean {
+  decideWhetherToCall(view: PoolView, nowMs: number): boolean {
     this.#view = view
     this.#schedule.observe(view.desired, view.servers, nowMs)
     const isMissing = view.servers < (view.orchestrator?.replicas ?? view.desired)

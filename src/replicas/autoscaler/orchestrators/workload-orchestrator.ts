@@ -89,7 +89,7 @@ export class WorkloadOrchestrator implements Orchestrator {
    * Records that another load balancer now makes the calls, so that its changes aren't counted as
    * reverts.
    */
-  yieldTurn(): void {
+  forgetLastSetCount(): void {
     this.#lastSet = undefined
   }
 

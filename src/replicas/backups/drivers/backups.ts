@@ -137,7 +137,7 @@ export class Backups {
    * snapshots instead.
    * @throws NotFoundError if the application was never deployed on this host
    */
-  request(application: string, isPull = false): void {
+  requestBackup(application: string, isPull = false): void {
     const { tasks, wanted, watch } = this.#requireEntry(application)
     if (!isPull) watch.requestInspection()
     for (const { kind, name } of tasks)
@@ -160,13 +160,13 @@ export class Backups {
     const warnings = [...watch.alerts(), ...this.#listTamperingAlerts(entry)].map(alert =>
       alertText(renderAlertTexts(findAlertType(alert), { ...alert, node })),
     )
-    const isWatching = this.#watching === application || this.#isWatchDue(entry)
+    const isWatching = this.#watching === application || this.#isInspectionDue(entry)
     const isBusy = wanted.size > 0 || this.#running.has(repository) || isWatching
     return {
       snapshots: repository.listAll(place.volumes, ip),
       problems,
       warnings: warnings.slice(0, 100),
-      dataOutside: watch.dataOutside(),
+      dataOutside: watch.getUndeclaredDataState(),
       isBusy,
     }
   }
@@ -308,7 +308,7 @@ export class Backups {
   #pass(): void {
     const { applications, clock, log } = this.#deps
     this.#refresh()
-    this.#watchNext()
+    this.#startNextInspection()
     // Don't take snapshots during a deploy, because the deploy may run a migration or stop the
     // database.
     const mayRun = (entry: Entry, { kind }: Task) =>
@@ -348,9 +348,9 @@ export class Backups {
     this.#running.set(next.entry.repository, { ...next, startMs: clock.nowMs(), abort, ended })
   }
 
-  #watchNext(): void {
+  #startNextInspection(): void {
     const { log } = this.#deps
-    const entry = [...this.#entries.values()].find(each => this.#isWatchDue(each))
+    const entry = [...this.#entries.values()].find(each => this.#isInspectionDue(each))
     if (entry === undefined || this.#watching !== undefined) return
     const { application } = entry.place
     this.#watching = application
@@ -362,7 +362,7 @@ export class Backups {
       .then(() => (this.#watching = undefined))
   }
 
-  #isWatchDue({ watch, place }: Entry): boolean {
+  #isInspectionDue({ watch, place }: Entry): boolean {
     const { clock, applications, supervisor } = this.#deps
     if (this.#isStopped || applications.reportOf(place.application).lease) return false
     const cannotStart = supervisor
@@ -413,10 +413,10 @@ export class Backups {
         { application, task: task.name, reason: problem.text },
         'a backup failed and will be retried',
       )
-    await this.#announce(entry)
+    await this.#announceBackupTimes(entry)
   }
 
-  async #announce({ repository, tasks }: Entry): Promise<void> {
+  async #announceBackupTimes({ repository, tasks }: Entry): Promise<void> {
     const copies = tasks.flatMap(({ kind, volume, untilMs }) =>
       volume
         ? { key: `${repository.application}/${volume.ip}/${kind}`, name: volume.name, atMs: untilMs() }

@@ -78,7 +78,7 @@ export class DataWatch {
    * Returns whether the application has data outside its volumes. The result is only `none` after a
    * complete search that began after the last call to `requestInspection`.
    */
-  dataOutside(): 'none' | 'found' | 'unknown' {
+  getUndeclaredDataState(): 'none' | 'found' | 'unknown' {
     if (this.#writtenFileAlerts.length > 0) return 'found'
     return this.#isSearchComplete ? 'none' : 'unknown'
   }

@@ -78,7 +78,7 @@ export async function pullSnapshot(
   const server = createServer((request, response) => {
     if (!request.url?.startsWith(secret)) return void response.destroy()
     unauthenticated.delete(request.socket)
-    respond(request.url.slice(secret.length), request, response, read).catch(failure =>
+    serveRepositoryFile(request.url.slice(secret.length), request, response, read).catch(failure =>
       failed.abort(failure),
     )
   })
@@ -104,7 +104,7 @@ export async function pullSnapshot(
   )
 }
 
-async function respond(
+async function serveRepositoryFile(
   path: string,
   { method, headers }: IncomingMessage,
   response: ServerResponse,

@@ -225,7 +225,7 @@ export class Repository {
     if (existsSync(this.paths.repository))
       await this.run([...LOW_PRIORITY, ...RESTIC, 'prune', limit], { signal })
     await this.measureSize()
-    await this.save()
+    await this.saveCatalog()
   }
 
   async measureSize(): Promise<void> {
@@ -233,7 +233,7 @@ export class Repository {
     if (Number.isFinite(bytes)) this.catalog.bytes = bytes
   }
 
-  async save(): Promise<void> {
+  async saveCatalog(): Promise<void> {
     if (this.#isListed) await writeFileAtomic(this.paths.catalog, JSON.stringify(this.catalog))
   }
 

@@ -102,7 +102,7 @@ export class TaskRun {
       }
     }
     await repository.cleanUp()
-    await repository.save()
+    await repository.saveCatalog()
   }
 
   /**

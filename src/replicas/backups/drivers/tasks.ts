@@ -100,7 +100,7 @@ export class Tasks {
       name: `${kind} of ${volume.name}${kind === 'pull' ? ` from ${volume.host}` : ''}`,
       volume,
       intervalMs: resolveBackupIntervalMs(this.#findDatabaseEngine(volume), settings),
-      untilMs: () => this.#latest(volume)?.untilMs,
+      untilMs: () => this.#findLatestBackup(volume)?.untilMs,
       run,
     })
     const upload = (volume: Volume, to: Location): Task => {
@@ -123,7 +123,7 @@ export class Tasks {
         return password ? copy('pull', volume, context => this.#pull(volume, password, context)) : []
       }),
       ...(offsite ? localVolumes.map(volume => upload(volume, offsite)) : []),
-      { ...daily, name: 'check', run: context => this.#check(context) },
+      { ...daily, name: 'check', run: context => this.#checkLocalRepository(context) },
       ...(offsite && localVolumes.length > 0
         ? [
             {
@@ -139,12 +139,12 @@ export class Tasks {
   async #snapshot(
     volume: Volume,
     settings: BackupSettings,
-    { last, signal, extendTimeout: expect, withDiskLimit: withRoom }: RunContext,
+    { last, signal, extendTimeout, withDiskLimit }: RunContext,
   ) {
     const { clock, place, ip } = this.#deps
     const { volumes } = place
     const method = this.#findDatabaseEngine(volume)
-    const latest = this.#latest(volume)
+    const latest = this.#findLatestBackup(volume)
     // `open` verifies the volume, because an empty or unrelated directory must never become the latest
     // snapshot.
     const { directory } = await volumes.open(volume.name)
@@ -163,7 +163,7 @@ export class Tasks {
       latest.untilMs = atMs
       return digest
     }
-    expect(bytes)
+    extendTimeout(bytes)
     const container = await findRunningServer(place, volume.name)
     if (method !== 'files' && container === undefined) throw new Error('its database is not running')
     // A dump normally aborts when it blocks a query. It stops doing so once it keeps failing and the
@@ -186,7 +186,7 @@ export class Tasks {
       storedMs: nowMs,
     }
     const take = (how: Engine) =>
-      withRoom(limited =>
+      withDiskLimit(limited =>
         takeSnapshot(
           this.#repository,
           { ...snapshot, method: how },
@@ -210,12 +210,12 @@ export class Tasks {
   async #pull(
     volume: Volume,
     password: string,
-    { signal, extendTimeout: expect, withDiskLimit: withRoom }: RunContext,
+    { signal, extendTimeout, withDiskLimit }: RunContext,
   ): Promise<undefined> {
     const { peers, nodeAt, clock } = this.#deps
     const { application } = this.#repository
     const node = nodeAt(volume.ip) ?? volume.host
-    const localSnapshot = this.#latest(volume)
+    const localSnapshot = this.#findLatestBackup(volume)
     const { snapshots } = await peers.ask(node, 'GET /internal/backups', { application }, { signal })
     const remoteSnapshot = findLatestBackup(snapshots, volume)
     const storedMs = Math.floor(clock.wallMs())
@@ -223,8 +223,8 @@ export class Tasks {
     const { id, untilMs } = remoteSnapshot
     if (localSnapshot?.original === id) return void (localSnapshot.untilMs = untilMs)
     const request = { application, token: derivePullToken(password) }
-    expect(remoteSnapshot.bytes)
-    await withRoom(limited =>
+    extendTimeout(remoteSnapshot.bytes)
+    await withDiskLimit(limited =>
       this.#repository.add({ ...remoteSnapshot, original: id, storedMs, isPinned: undefined }, () =>
         pullSnapshot(
           this.#repository,
@@ -243,21 +243,25 @@ export class Tasks {
     )
   }
 
-  async #upload(volume: Volume, location: Location, { signal, extendTimeout: expect }: RunContext) {
-    const latest = this.#latest(volume)
+  async #upload(volume: Volume, location: Location, { signal, extendTimeout }: RunContext) {
+    const latest = this.#findLatestBackup(volume)
     if (latest === undefined) return undefined
-    expect(latest.bytes)
+    extendTimeout(latest.bytes)
     const offsite = new Offsite(this.#repository, location, this.#deps)
     await offsite.upload(latest, signal)
     return latest.id
   }
 
-  async #check({ last, signal, extendTimeout: expect }: RunContext): Promise<string | undefined> {
+  async #checkLocalRepository({
+    last,
+    signal,
+    extendTimeout,
+  }: RunContext): Promise<string | undefined> {
     const { snapshots, bytes } = this.#repository.catalog
     if (last === undefined || snapshots.length === 0) return undefined
     // A failed run doesn't update the digest, so the next run checks the same subset again.
     const part = (Number(last.digest ?? 0) % CHECK_PARTS) + 1
-    expect(bytes)
+    extendTimeout(bytes)
     await this.#repository
       .run(
         [...LOW_PRIORITY, ...RESTIC, 'check', '--no-lock', `--read-data-subset=${part}/${CHECK_PARTS}`],
@@ -273,14 +277,14 @@ export class Tasks {
 
   async #checkOffsite(
     location: Location,
-    { last, signal, extendTimeout: expect }: RunContext,
+    { last, signal, extendTimeout }: RunContext,
   ): Promise<undefined> {
     if (last === undefined) return
-    expect(this.#repository.catalog.bytes)
+    extendTimeout(this.#repository.catalog.bytes)
     await new Offsite(this.#repository, location, this.#deps).pruneAndCheck(signal)
   }
 
-  #latest(volume: Volume) {
+  #findLatestBackup(volume: Volume) {
     return findLatestBackup(this.#repository.catalog.snapshots, volume)
   }
 

@@ -57,7 +57,10 @@ interface CronDeps {
   readonly serf: Pick<Serf, 'local' | 'members' | 'onChange'>
   readonly state: SharedState
   readonly tags: Pick<NodeTags, 'setEntries'>
-  readonly supervisor: Pick<Supervisor, 'wanted' | 'onConfigured' | 'runScheduled' | 'adoptedRuns'>
+  readonly supervisor: Pick<
+    Supervisor,
+    'configuredServices' | 'onConfigured' | 'runScheduled' | 'adoptedRuns'
+  >
   readonly applications: Pick<Applications, 'currentReleaseOf' | 'onChange'>
   readonly eventLog: Pick<EventLog, 'append'>
 }
@@ -135,7 +138,7 @@ export class Cron {
    */
   static async start(deps: CronDeps, scope: Scope): Promise<Cron> {
     const schedules = new Cron(deps)
-    await schedules.#restore()
+    await schedules.#restoreSavedState()
     const wake = () => schedules.#localServices.size > 0 && schedules.#schedulePass(PAUSE_MS.min)
     for (const source of [deps.serf, deps.applications, schedules.#table, schedules.#drains])
       scope.defer(source.onChange(wake))
@@ -218,7 +221,7 @@ export class Cron {
     )
   }
 
-  async #restore(): Promise<void> {
+  async #restoreSavedState(): Promise<void> {
     const { node, clock, log, supervisor } = this.#deps
     const read = await this.#file.read().catch((failure: unknown) => {
       log.warn(
@@ -249,7 +252,7 @@ export class Cron {
       !state.isBehind()
     this.#knowsCluster ||= isInCluster || ageMs >= JOIN_WAIT_MS
     for (const own of this.#localServices.values()) own.spec = undefined
-    for (const spec of supervisor.wanted('configuration'))
+    for (const spec of supervisor.configuredServices('configuration'))
       if (spec.schedule !== undefined) this.#getOrAddService(spec.name).spec = spec
     const hosts = this.#groupHostsByService()
     const wallMs = clock.wallMs()
@@ -264,7 +267,7 @@ export class Cron {
       const { memory, dueMs = 0, turnMs = 0, mustStart } = this.#decide(own, hosts)
       if (this.#knowsCluster && !own.starting) {
         own.saved = { ...own.saved, ended: undefined, ...memory }
-        this.#repairEntry(own)
+        this.#republishRunIfNeeded(own)
         const mustWait = !isInCluster && ageMs < MISSED_RUN_WAIT_MS && dueMs < wallMs - ageMs
         if (mustStart && !mustWait)
           void this.#start(own, 'schedule', () => this.#decide(own).mustStart, dueMs)
@@ -334,7 +337,7 @@ export class Cron {
       winner.host !== node &&
       (winner.state === 'running' || winner.startMs >= (dueMs ?? running.startMs))
     // Read the settings and the release only now, because a deploy may have completed during the syncs.
-    const spec = supervisor.wanted('configuration').find(({ name }) => name === service)
+    const spec = supervisor.configuredServices('configuration').find(({ name }) => name === service)
     if (hasLost || spec?.schedule === undefined) return undefined
     const release = applications.currentReleaseOf(spec.application ?? '')
     own.saved = {
@@ -421,7 +424,7 @@ export class Cron {
       ...(endMs !== undefined && { tookMs: endMs - running.startMs }),
     })
     void this.#save()
-    this.#repairEntry(own)
+    this.#republishRunIfNeeded(own)
     this.#schedulePass(0)
   }
 
@@ -429,7 +432,7 @@ export class Cron {
    * Publishes this host's run again if the service's entry in the shared state is missing or out of
    * date.
    */
-  #repairEntry({ saved }: LocalService): void {
+  #republishRunIfNeeded({ saved }: LocalService): void {
     const { node: self, clock } = this.#deps
     const run = findRunToPublish(
       { self, wallMs: clock.wallMs(), entry: this.#table.get(saved.service)?.value },

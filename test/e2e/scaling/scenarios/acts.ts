@@ -147,7 +147,7 @@ function overload(): Act {
     const { tier, load, clock, replicas, httpRate, entrance } = rig
     const workMsPerSecond = SURGE_LOAD * replicas * WORKERS * 1000
     const rate = Math.max(httpRate, workMsPerSecond / SURGE_WORK_MS_MAX)
-    load.moveTo(`${tier.siteOf(entrance)}?work=${Math.ceil(workMsPerSecond / rate)}`)
+    load.setTargetUrl(`${tier.siteOf(entrance)}?work=${Math.ceil(workMsPerSecond / rate)}`)
     load.rateFactor = rate / httpRate
     let hasQueued = false
     try {
@@ -157,7 +157,7 @@ function overload(): Act {
       }
     } finally {
       load.rateFactor = 1
-      load.moveTo(tier.siteOf(entrance))
+      load.setTargetUrl(tier.siteOf(entrance))
     }
     if (!hasQueued) throw new Error(`no request has waited in the queue of ${entrance.name}`)
     await until(rig, signal, async () => (await queuedOn(entrance)) === 0)
@@ -189,11 +189,11 @@ function comeback(host: Machine, words: string, perform: Act['perform']): Act {
 
 /** POSTs and WebSocket messages that are in flight meanwhile may end as unknown. */
 async function duringKill({ load }: Rig, host: Machine, kill: () => Promise<void>): Promise<void> {
-  load.killBegins(host.name)
+  load.recordKillStart(host.name)
   try {
     await kill()
   } finally {
-    load.killEnds(host.name)
+    load.recordKillEnd(host.name)
   }
 }
 

@@ -2,7 +2,7 @@
 import { expect } from 'vitest'
 import { systemClock, systemRandom } from '../../../../src/base/tools/index.ts'
 import {
-  findObjections,
+  listFailureReasons,
   type Kind,
   KINDS,
   type LoadStats,
@@ -72,9 +72,9 @@ export async function runScenario(scenario: Scenario): Promise<Outcome> {
     const acts = await performAll({ tier, load, clock, replicas, httpRate, entrance }, scenario)
     await load.stop()
     load.reconcile(tier.executed())
-    load.recordHeld(tier.held())
+    load.recordHeldRequests(tier.held())
     const stats = load.stats()
-    expect(findObjections(stats), JSON.stringify(stats.failures)).toEqual([])
+    expect(listFailureReasons(stats), JSON.stringify(stats.failures)).toEqual([])
     return { acts, stats }
   })
 }
@@ -147,6 +147,6 @@ async function moveClients(rig: Rig, states: HostStates): Promise<void> {
   const { tier, load, entrance: from } = rig
   const to = tier.balancers.find(other => other !== from && states.get(other) !== 'away') as Machine
   rig.entrance = to
-  load.moveTo(tier.siteOf(to))
+  load.setTargetUrl(tier.siteOf(to))
   await until(async () => (await clientsOf(from)) === 0, `all clients have left ${from.name}`)
 }

@@ -6,14 +6,14 @@ import { connect, type Socket } from 'node:net'
 import { type Clock, deferred, formatAge, messageOf, type Timer } from '../../../../base/tools/index.ts'
 import {
   type RemoteAddress,
-  findLocalPortProblem,
+  findUntrustedPeerReason,
   type Credentials,
   describeNetworkError,
   type SecretRecipients,
   type Tls,
   toTlsOptions,
 } from '../../../../base/outbound/index.ts'
-import { encodeFrame, type JuteField, FrameSplitter, type Reader, WireError } from '../codec.ts'
+import { encodeFrame, type JuteField, FrameSplitter, type FrameReader, WireError } from '../codec.ts'
 
 const HANDSHAKE_MS_MAX = 5_000
 /**
@@ -39,7 +39,7 @@ export interface SessionOptions {
 /** A reply to a request. `code` is 0 on success, and ZooKeeper's error code otherwise. */
 export interface ZooKeeperReply {
   readonly code: number
-  readonly body: Reader
+  readonly body: FrameReader
 }
 
 interface PendingRequest {
@@ -96,9 +96,9 @@ export class Session {
   async start(): Promise<void> {
     const hello = [0, 0n, this.#options.timeoutMs, 0n, Buffer.alloc(16), false]
     const timeoutMs = await this.#send(undefined, hello, HANDSHAKE_MS_MAX, ({ body }) => {
-      const version = body.int()
-      const timeoutMs = body.int()
-      const id = body.long()
+      const version = body.readInt()
+      const timeoutMs = body.readInt()
+      const id = body.readLong()
       if (version !== 0 || timeoutMs <= 0 || id === 0n) throw new WireError('no session')
       this.id = id
       return timeoutMs
@@ -112,7 +112,7 @@ export class Session {
    */
   async logIn({ user, password }: Credentials, secret: SecretRecipients): Promise<number> {
     const { usesTls } = this.#options.endpoint
-    const problem = usesTls ? undefined : await findLocalPortProblem(this.#socket, secret)
+    const problem = usesTls ? undefined : await findUntrustedPeerReason(this.#socket, secret)
     if (problem !== undefined) this.#end(problem)
     const fields = [XID.auth, OP.auth, 0, 'digest', `${user}:${password}`]
     return await this.#send(XID.auth, fields, RESPONSE_MS_MAX, ({ code }) => code)
@@ -122,7 +122,11 @@ export class Session {
    * Sends a request and waits for the reply.
    * @param read converts the reply into the result. It may only throw `WireError`.
    */
-  ask<T>(op: number, fields: readonly JuteField[], read: (reply: ZooKeeperReply) => T): Promise<T> {
+  sendRequest<T>(
+    op: number,
+    fields: readonly JuteField[],
+    read: (reply: ZooKeeperReply) => T,
+  ): Promise<T> {
     this.#xid = (this.#xid % 0x7fff_ffff) + 1
     return this.#send(this.#xid, [this.#xid, op, ...fields], RESPONSE_MS_MAX, read)
   }
@@ -135,11 +139,11 @@ export class Session {
   /** Tells the server to end the session, and closes the connection without waiting for a reply. */
   close(): void {
     if (this.isOpen && this.id !== 0n) this.#socket.write(encodeFrame([0, OP.close]))
-    this.abandon()
+    this.disconnect()
   }
 
   /** Closes the connection, but not the session. The ephemeral nodes stay until the session expires. */
-  abandon(): void {
+  disconnect(): void {
     this.#end('is no longer used')
   }
 
@@ -177,12 +181,13 @@ export class Session {
     }
   }
 
-  #handleFrame(body: Reader): void {
-    const [xid, , code] = this.id === 0n ? [undefined, 0n, 0] : [body.int(), body.long(), body.int()]
+  #handleFrame(body: FrameReader): void {
+    const [xid, , code] =
+      this.id === 0n ? [undefined, 0n, 0] : [body.readInt(), body.readLong(), body.readInt()]
     if (xid === XID.event) {
-      body.int() // the event type
-      body.int() // the connection state
-      const path = body.text() // the path follows the event's type and state
+      body.readInt() // the event type
+      body.readInt() // the connection state
+      const path = body.readString() // the path follows the event's type and state
       this.#options.onEvent?.(path)
       return
     }

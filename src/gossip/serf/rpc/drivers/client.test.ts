@@ -70,7 +70,7 @@ test('a stream delivers events until it is aborted, and the connection stays ope
   })
   const aborter = new AbortController()
   const names: string[] = []
-  const stream = await client.events('user', aborter.signal)
+  const stream = await client.subscribeToEvents('user', aborter.signal)
   for await (const { name } of stream) {
     if (names.push(name) === 2) aborter.abort()
   }
@@ -97,7 +97,7 @@ test('when the agent closes the connection, pending calls and open streams fail'
     if (command === 'stream') send(header(seq))
     else socket.destroy()
   })
-  const events = await client.events()
+  const events = await client.subscribeToEvents()
   await expect(client.members({ name: '(' })).rejects.toThrow('the connection is closed')
   await expect(events[Symbol.asyncIterator]().next()).rejects.toMatchObject({ code: 'RPC_CLOSED' })
   await expect(client.leave()).rejects.toThrow('the connection is closed')

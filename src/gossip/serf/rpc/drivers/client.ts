@@ -178,12 +178,15 @@ export class RpcClient implements Disposable {
     await this.#call('force-leave', { node, prune })
   }
 
-  async event(name: string, payload: Uint8Array, coalesce = true): Promise<void> {
+  async sendUserEvent(name: string, payload: Uint8Array, coalesce = true): Promise<void> {
     await this.#call('event', { name, payload, coalesce })
   }
 
   /** Sets and removes the given tags on the agent. Its other tags are unchanged. */
-  async tags(set: Readonly<Record<string, string>>, remove: readonly string[] = []): Promise<void> {
+  async updateTags(
+    set: Readonly<Record<string, string>>,
+    remove: readonly string[] = [],
+  ): Promise<void> {
     await this.#call('tags', { set, remove })
   }
 
@@ -227,7 +230,10 @@ export class RpcClient implements Disposable {
    * Subscribes to the agent's events.
    * @param filters for example `member-join,user:deploy`, or an empty string for all events
    */
-  async events(filters = '', signal?: AbortSignal): Promise<RpcSubscription<RpcEventRecord>> {
+  async subscribeToEvents(
+    filters = '',
+    signal?: AbortSignal,
+  ): Promise<RpcSubscription<RpcEventRecord>> {
     return this.#subscribe('stream', { filters }, eventFields.decode, signal)
   }
 

@@ -205,7 +205,7 @@ test("Muster's RPC client works with Muster's agent: members, tags, joins, strea
   const { agent, address } = await served()
   using client = await connectRpc(address, { timeoutMs: 5000 })
   expect((await client.members({ status: 'alive' })).map(({ name }) => name)).toEqual(['web-1'])
-  await client.tags({ a: '1' }, ['role'])
+  await client.updateTags({ a: '1' }, ['role'])
   expect(agent.own).toEqual({ a: '1' })
   expect(await client.join(['10.0.0.8'])).toBe(1)
   await expect(client.join(['192.0.2.1'])).rejects.toMatchObject({ code: 'RPC_REFUSED' })
@@ -215,10 +215,10 @@ test("Muster's RPC client works with Muster's agent: members, tags, joins, strea
     ['ack', 'web-1'],
     ['response', 'web-1'],
   ])
-  const stream = await client.events('user:deploy,query')
+  const stream = await client.subscribeToEvents('user:deploy,query')
   const events = stream[Symbol.asyncIterator]()
-  await client.event('other', new Uint8Array(0))
-  await client.event('deploy', Buffer.from('v2'))
+  await client.sendUserEvent('other', new Uint8Array(0))
+  await client.sendUserEvent('deploy', Buffer.from('v2'))
   expect((await events.next()).value).toMatchObject({ kind: 'user', name: 'deploy', ltime: 3 })
   let answered = ''
   const query: QueryEvent = {
@@ -296,10 +296,10 @@ realTest(
     expect(await client.members()).toMatchObject([
       { name: 'real', ip: '127.0.0.1', port: 23946, tags: { role: 'web' } },
     ])
-    await client.tags({ dc: 'x' })
+    await client.updateTags({ dc: 'x' })
     expect((await client.stats())['tags']).toEqual({ role: 'web', dc: 'x' })
-    const stream = await client.events('user')
-    await client.event('deploy', Buffer.from('v3'), false)
+    const stream = await client.subscribeToEvents('user')
+    await client.sendUserEvent('deploy', Buffer.from('v3'), false)
     const first = await stream[Symbol.asyncIterator]().next()
     expect(first.value).toMatchObject({ kind: 'user', name: 'deploy' })
     await stream.stop()

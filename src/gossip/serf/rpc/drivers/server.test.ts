@@ -48,7 +48,7 @@ function reader(socket: Socket) {
   const chunks = socket[Symbol.asyncIterator]() as AsyncIterator<Uint8Array>
   return async () => {
     for (;;) {
-      const bytes = scanner.take()
+      const bytes = scanner.takeNextValue()
       if (bytes !== undefined) return decodeRecord(bytes)
       const { value, done } = await chunks.next()
       if (done === true) throw new Error('the agent has closed the connection')

@@ -122,7 +122,8 @@ class ElasticsearchSink implements LogSink<LogRecord> {
       const errorText = quoteLine([item.error?.type, item.error?.reason].filter(Boolean).join(': '))
       const reason = `index ${index} returned ${item.status}: ${errorText ?? 'no reason'}`
       if (isMappingConflict(item)) conflicts.push({ record, reason })
-      else if (isClosed(item) && index !== formatIndexName(this.#index, nowMs)) late.push(record)
+      else if (isIndexClosedOrBlocked(item) && index !== formatIndexName(this.#index, nowMs))
+        late.push(record)
       else throw new Error(reason)
     }
     if (late.length === 0) return conflicts
@@ -139,7 +140,7 @@ class ElasticsearchSink implements LogSink<LogRecord> {
     const path = `/_index_template/${name}`
     try {
       if ((await this.#exists(path, signal)) || (await this.#hasLegacyTemplate(index, signal))) return
-      await this.#target.ask(
+      await this.#target.requestJson(
         { method: 'PUT', path, query: { create: 'true' }, body, signal },
         z.unknown(),
       )
@@ -147,7 +148,7 @@ class ElasticsearchSink implements LogSink<LogRecord> {
       if (!(failure instanceof StatusError) || [401, 429, 502, 503, 504].includes(failure.status))
         throw failure
       // Another host installed it first, or the operator has a template with the same priority.
-      if (failure.status === 400 && failure.find(/already exists|same priority/)) return
+      if (failure.status === 400 && failure.findInBody(/already exists|same priority/)) return
       this.#warnOnce(
         'the index template cannot be checked or installed; logs are sent anyway. If the template is missing, install it as described in docs/reference/log-sinks.md',
         failure.message,
@@ -157,7 +158,7 @@ class ElasticsearchSink implements LogSink<LogRecord> {
 
   async #exists(path: string, signal: AbortSignal): Promise<boolean> {
     try {
-      await this.#target.ask({ path, signal }, z.unknown())
+      await this.#target.requestJson({ path, signal }, z.unknown())
       return true
     } catch (failure) {
       if (hasStatus(failure, 404)) return false
@@ -171,7 +172,7 @@ class ElasticsearchSink implements LogSink<LogRecord> {
    */
   async #hasLegacyTemplate(index: string, signal: AbortSignal): Promise<boolean> {
     const request = { path: '/_template', query: { filter_path: '*.index_patterns' }, signal }
-    const response = await this.#target.ask(request, z.unknown()).catch((failure: unknown) => {
+    const response = await this.#target.requestJson(request, z.unknown()).catch((failure: unknown) => {
       if (!hasStatus(failure, 404, 410)) throw failure // Some servers don't support legacy templates.
     })
     const templates = Object.values(LegacyTemplates.safeParse(response?.value).data ?? {})
@@ -221,7 +222,7 @@ function isStored({ status }: Item): boolean {
  * Returns true if the index is closed or blocked until an operator intervenes. The block caused by a
  * full disk doesn't count: it has status 429 and is lifted automatically.
  */
-function isClosed({ status, error }: Item): boolean {
+function isIndexClosedOrBlocked({ status, error }: Item): boolean {
   return error?.type === (status === 403 ? 'cluster_block_exception' : 'index_closed_exception')
 }
 

@@ -119,7 +119,7 @@ async function endWithWholeLine(file: FileHandle, size: number, lines: Buffer): 
     await file.appendFile('\n')
     return size + 1
   }
-  await shorten(file, size - partialLine.length)
+  await truncateIfLonger(file, size - partialLine.length)
   return size - partialLine.length
 }
 
@@ -147,7 +147,7 @@ async function appendAll(file: FileHandle, lines: Buffer, sizeBefore: number): P
     await file.datasync()
   } catch (failure) {
     // If this fails, the next write removes the partial line.
-    await shorten(file, sizeBefore).catch(() => undefined)
+    await truncateIfLonger(file, sizeBefore).catch(() => undefined)
     throw failure
   }
 }
@@ -156,6 +156,6 @@ async function appendAll(file: FileHandle, lines: Buffer, sizeBefore: number): P
  * Truncates the file to `size`, unless it is already shorter. logrotate's `copytruncate` may have
  * emptied the file, and `truncate` would then make it longer.
  */
-async function shorten(file: FileHandle, size: number): Promise<void> {
+async function truncateIfLonger(file: FileHandle, size: number): Promise<void> {
   if ((await file.stat()).size > size) await file.truncate(size)
 }

@@ -101,14 +101,14 @@ export class HttpTarget {
   async post<T>(request: HttpRequest, contentType: string, text: string, schema: z.ZodType<T>) {
     const body = await compress(text, { level: 1 })
     const headers = { 'content-type': contentType, 'content-encoding': 'gzip' }
-    return await this.ask({ ...request, method: 'POST', body, headers }, schema)
+    return await this.requestJson({ ...request, method: 'POST', body, headers }, schema)
   }
 
   /**
    * Sends a request and validates the response against `schema`. While the target's `Retry-After` delay
    * is in effect, nothing is sent and the earlier error is thrown again.
    */
-  async ask<T>(request: HttpRequest, schema: z.ZodType<T>) {
+  async requestJson<T>(request: HttpRequest, schema: z.ZodType<T>) {
     if (this.#pause !== undefined && this.#clock.nowMs() < this.#pause.untilMs)
       throw this.#pause.failure
     try {
@@ -123,7 +123,7 @@ export class HttpTarget {
       )
     } catch (failure) {
       if (failure instanceof StatusError && [429, 503].includes(failure.status))
-        this.#pause = { untilMs: this.#clock.nowMs() + this.#retryAfterMs(failure), failure }
+        this.#pause = { untilMs: this.#clock.nowMs() + this.#parseRetryAfterMs(failure), failure }
       throw failure
     }
   }
@@ -157,7 +157,7 @@ export class HttpTarget {
    * header contains either seconds or a date. A date is compared with the target's own clock, taken
    * from the `Date` header.
    */
-  #retryAfterMs({ headers }: StatusError): number {
+  #parseRetryAfterMs({ headers }: StatusError): number {
     const { 'retry-after': after = '', date = '' } = headers
     const ms = /^\d+$/.test(after)
       ? Number(after) * 1_000

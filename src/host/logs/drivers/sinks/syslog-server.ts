@@ -57,7 +57,7 @@ export function syslogServerSink(
     async write(records, signal) {
       if (connection?.isUsable !== true) {
         connection?.close()
-        connection = new Connection(await prepareConnect(server, settings), server, clock)
+        connection = new Connection(await createSocketFactory(server, settings), server, clock)
       }
       const unconfirmed = records.filter(({ id }) => !confirmed.has(id))
       confirmed = new Set(records.filter(({ id }) => confirmed.has(id)).map(({ id }) => id))
@@ -76,7 +76,7 @@ export function syslogServerSink(
  * Reads the TLS files, and returns a function that opens the socket. It does not return the socket
  * itself, because the caller must add an error listener in the same tick as the socket is opened.
  */
-async function prepareConnect(
+async function createSocketFactory(
   { host, port, usesTls }: SyslogServer,
   settings: Settings,
 ): Promise<() => Socket> {

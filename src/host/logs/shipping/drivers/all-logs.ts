@@ -89,7 +89,7 @@ export class AllLogs implements LogSource<LogRecord> {
           readPagePart(reader, new RecordFactory(this.#host, log, reader.generation), query),
         )
       // The access log isn't throttled, because it serves all applications.
-      const part = log === ACCESS_LOG ? read() : share.spend(read)
+      const part = log === ACCESS_LOG ? read() : share.runAndChargeTime(read)
       if (file !== undefined && part?.next.offset === file.size)
         this.#fullyReadCtimeMs.set(log, file.ctimeMs)
       if (part !== undefined) parts.set(log, part)
@@ -204,7 +204,7 @@ export class AllLogs implements LogSource<LogRecord> {
     const isTried = tried.lastIndex === lastIndex
     if (isTried && (after?.offset === lastIndex || nowMs - tried.atMs < HISTORY_RETRY_MS))
       return undefined
-    const generation = this.#files.eventLogGeneration(this.#deps.random)
+    const generation = this.#files.ensureEventLogGeneration(this.#deps.random)
     if (generation === undefined) return undefined
     const index = resolveOffset(generation, after)
     const page = await eventLog.read({ after: index, limit: 1_000 })

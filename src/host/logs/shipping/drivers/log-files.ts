@@ -78,7 +78,7 @@ export class LogFiles {
    * again. The id is stored in the event log's directory, so that both are deleted together.
    * @returns undefined if the id cannot be saved now
    */
-  eventLogGeneration(random: Random): string | undefined {
+  ensureEventLogGeneration(random: Random): string | undefined {
     const path = join(this.#stateDir, 'event-log', 'generation')
     try {
       const saved = readFileSync(path, { encoding: 'latin1', flag: 'a+' })
@@ -119,7 +119,7 @@ export class OwnLogFile implements Disposable {
 
   /** Makes the newest lines visible to readers immediately. */
   flush(): void {
-    this.#tail.finish()
+    this.#tail.readRemainingLines()
   }
 
   [Symbol.dispose](): void {

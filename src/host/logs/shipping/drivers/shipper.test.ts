@@ -111,7 +111,7 @@ async function openHost() {
       tails.set(log, tail)
       appendFileSync(pathOf(log), output)
       if (atMs !== undefined) utimesSync(pathOf(log), atMs / 1_000, atMs / 1_000)
-      tail.finish()
+      tail.readRemainingLines()
     },
   }
 }

@@ -57,13 +57,13 @@ export class Shipper {
   /** Adds, updates and removes sinks to match `settings`. */
   configure(settings: ShippingSettings): Promise<void> {
     this.#settings = settings
-    return this.#changes.run(() => this.#update())
+    return this.#changes.run(() => this.#updateSinks())
   }
 
   /** Starts sending logs to the configured sinks. */
   start(host: HostLogs): Promise<void> {
     this.#host = host
-    return this.#changes.run(() => this.#update())
+    return this.#changes.run(() => this.#updateSinks())
   }
 
   status(): SinkStatus[] {
@@ -88,28 +88,28 @@ export class Shipper {
     })
   }
 
-  async #update(): Promise<void> {
+  async #updateSinks(): Promise<void> {
     if (this.#settings === undefined || this.#isStopped) return
     const sinks = listSinks(this.#settings)
     const needsOwnLog = sinks.some(sink => sinkReceivesLog(sink, AGENT_LOG))
     if (needsOwnLog) this.#openOwnLog()
     for (const name of SINK_NAMES) {
       const sink = sinks.find(sink => sink.name === name)
-      await (sink === undefined ? this.#remove(name) : this.#apply(sink))
+      await (sink === undefined ? this.#removeSink(name) : this.#configureSink(sink))
     }
     if (!needsOwnLog) this.#closeOwnLog()
   }
 
-  async #apply(sink: SinkSpec): Promise<void> {
+  async #configureSink(sink: SinkSpec): Promise<void> {
     let copy = this.#copies.get(sink.name)
     if (copy === undefined) {
       this.#copies.set(sink.name, (copy = new SinkCopy(sink, this.#files, this.#deps)))
-      await copy.load()
+      await copy.loadPositions()
     }
     if (this.#host !== undefined) await copy.start(sink, this.#host)
   }
 
-  async #remove(name: string): Promise<void> {
+  async #removeSink(name: string): Promise<void> {
     await this.#copies.get(name)?.stop()
     this.#copies.delete(name)
     // Keep the saved position, because the settings can still change while the agent starts.

@@ -63,10 +63,10 @@ export class SinkCopy {
    * Reads the saved positions. If the sink is new and has none, saves its starting position in each log
    * instead.
    */
-  async load(): Promise<void> {
+  async loadPositions(): Promise<void> {
     const saved = await readPosition(positionPath(this.#files, this.#sink.name))
     if (saved) return void (this.positions = parsePositions(saved))
-    await makeDirectory(this.#files.directory, 0o700).catch(() => undefined) // `#save` reports the error.
+    await makeDirectory(this.#files.directory, 0o700).catch(() => undefined) // `#savePositions` reports the error.
     const first = this.#files
       .names()
       .filter(log => this.receivesLog(log))
@@ -81,7 +81,7 @@ export class SinkCopy {
           return [] // `AllLogs` reports the error.
         }
       })
-    await this.#save(formatPositions(new Map(first)))
+    await this.#savePositions(formatPositions(new Map(first)))
   }
 
   /**
@@ -102,7 +102,7 @@ export class SinkCopy {
         source: (this.#source ??= new AllLogs(this.#files, host, this.#deps, this.#sink)),
         sink,
         after: formatPositions(this.positions),
-        savePosition: position => this.#save(position),
+        savePosition: position => this.#savePositions(position),
         onAttempt: attempt => health.record(attempt),
         random,
         writeMsMax: WRITE_MS_MAX,
@@ -150,7 +150,7 @@ export class SinkCopy {
   /**
    * Saves the position. Never rejects, so that a full disk does not cause repeated or delayed lines.
    */
-  async #save(position: string): Promise<void> {
+  async #savePositions(position: string): Promise<void> {
     try {
       await savePosition(positionPath(this.#files, this.#sink.name), position)
       this.#canSave = true

@@ -3,7 +3,7 @@ import { posix } from 'node:path'
 import * as z from 'zod'
 import {
   type DockerClient,
-  ignoreMissing,
+  ignoreDockerNotFound,
   type InspectedContainer,
   startedAtMs,
 } from '../../../../base/docker/index.ts'
@@ -13,7 +13,7 @@ import {
   listParentDirectories,
   type FileEntry,
   findSqliteFiles,
-  groupData,
+  groupDataFiles,
   isWithin,
   listFiles,
   type NamedPaths,
@@ -54,7 +54,7 @@ export async function findContainerData(
   container: InspectedContainer,
   named: NamedPaths,
 ) {
-  const { data } = await searchLayer(docker, container, named)
+  const { data } = await classifyLayerFiles(docker, container, named)
   return [...(await findDataInVolumes(container, named)), ...data]
 }
 
@@ -71,7 +71,12 @@ export async function findDataInVolumes(container: InspectedContainer, configure
     // Search each kept subdirectory separately, because the new settings may keep only part of the
     // volume.
     const parts = [...named.kept.filter(part => part !== path && isWithin(path, part)), path]
-    const examples = await findExamples(new AppDirectory(Source), parts, named, isWritten).catch(
+    const examples = await findExampleDataFiles(
+      new AppDirectory(Source),
+      parts,
+      named,
+      isWritten,
+    ).catch(
       () =>
         new Map(parts.filter(part => classifyPath(part, named) === 'data').map(part => [part, part])),
     )
@@ -93,7 +98,7 @@ export async function findDataInVolumes(container: InspectedContainer, configure
  *   `ephemeral`
  * @throws Docker's errors
  */
-export async function searchLayer(
+export async function classifyLayerFiles(
   docker: DockerClient,
   container: InspectedContainer,
   configuredPaths: NamedPaths,
@@ -117,7 +122,7 @@ export async function searchLayer(
     )
   const scratch = leaves.filter(path => classifyPath(path, named) === 'scratch')
   const databases = await findDatabases(docker, container, scratch)
-  const groups = groupData(leaves, new Set(databases), named, chooseDirectory)
+  const groups = groupDataFiles(leaves, new Set(databases), named, chooseDirectory)
   let lookups = 0
   const data: WrittenGroup[] = []
   for (const group of groups)
@@ -146,7 +151,7 @@ export async function findScratchLocations(
     directories[`${Destination}/`] = new AppDirectory(Source)
   const layer = findWritableLayer(container)
   if (layer !== undefined) return { directories: { '/': layer, ...directories }, files: [] }
-  const { scratch } = await searchLayer(docker, container, named)
+  const { scratch } = await classifyLayerFiles(docker, container, named)
   return { directories, files: await readFileSizes(docker, container.Id, scratch) }
 }
 
@@ -172,7 +177,7 @@ export function resolveContainerPaths(
  * Returns a map from each path in `parts` that holds data to an example file below that path.
  * @param parts directories within the volume, with the volume's mount point last
  */
-async function findExamples(
+async function findExampleDataFiles(
   directory: AppDirectory,
   parts: readonly string[],
   named: NamedPaths,
@@ -261,7 +266,7 @@ async function readFileSize(
 ): Promise<number | undefined> {
   const response = await docker
     .stream('HEAD', `/containers/${id}/archive`, { query: { path } })
-    .catch(ignoreMissing)
+    .catch(ignoreDockerNotFound)
   if (response === undefined) return undefined
   const stat = Buffer.from(String(response.resume().headers['x-docker-container-path-stat']), 'base64')
   const { mode, size } = z.object({ mode: z.int(), size: z.int() }).parse(JSON.parse(stat.toString()))

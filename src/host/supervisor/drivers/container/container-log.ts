@@ -45,7 +45,7 @@ export class ContainerLog {
    * Resets the saved timestamp before a container starts. If `isRestart` is true, copying starts at the
    * current time, because Docker still has the output of the container's earlier runs.
    */
-  begin(isRestart = false): void {
+  resetTimestamp(isRestart = false): void {
     const time = isRestart ? new Date(this.#clock.wallMs()).toISOString() : ''
     writeFileSync(this.#timePath, time, { mode: 0o600 })
   }
@@ -65,7 +65,9 @@ export class ContainerLog {
     let hasWarned = false
     for await (const chunk of response as AsyncIterable<Buffer>) {
       // Docker also resends lines that were already copied, so filter them out by timestamp.
-      this.#share.spend(() => this.#append(decoder.push(chunk).filter(({ at }) => at > last)))
+      this.#share.runAndChargeTime(() =>
+        this.#append(decoder.push(chunk).filter(({ at }) => at > last)),
+      )
       const { pauseMs } = this.#share
       if (pauseMs === 0) continue
       if (!hasWarned) this.#log.warn({ path: this.#path }, TOO_FAST)

@@ -18,7 +18,7 @@ import {
   DockerError,
   inspectContainer,
   type InspectedContainer,
-  isMissing,
+  isDockerNotFound,
   pullImage,
   runHealthCheck,
 } from '../../../../base/docker/index.ts'
@@ -54,7 +54,7 @@ import { toDockerHealthTest } from './create-options.ts'
 import { readProcessCgroups, watchCgroup } from './cgroup.ts'
 import { findContainerIp, parseRecordLabel } from './containers.ts'
 import { toNamedPaths, ReplicaContainers } from './replica-containers.ts'
-import { findDataInVolumes, searchLayer } from './container-data.ts'
+import { findDataInVolumes, classifyLayerFiles } from './container-data.ts'
 
 /**
  * The placeholder for a process that has not started yet, or that the agent cannot see. Its pid is 2,
@@ -132,7 +132,7 @@ export class ContainerRuntime implements Runtime {
     this.#tail = new LogTail(paths.log, spec.log_max_bytes, deps, line => events.output(line))
   }
 
-  async find(): Promise<FoundInstance | undefined> {
+  async adoptRunningInstance(): Promise<FoundInstance | undefined> {
     const record = await this.#findRunningRecord()
     const id = record?.containerId
     if (record === undefined || id === undefined) return undefined
@@ -168,7 +168,7 @@ export class ContainerRuntime implements Runtime {
   }
 
   async start(requestedSpec: ServiceSpec, signal: AbortSignal): Promise<Instance> {
-    this.#tail.finish()
+    this.#tail.readRemainingLines()
     const record = createProcessRecord(requestedSpec, NO_PROCESS)
     try {
       const taggedImageId = await readImageId(this.#docker, requestedSpec.image ?? '')
@@ -176,7 +176,7 @@ export class ContainerRuntime implements Runtime {
       if (this.#previousContainer?.Image !== id) this.#previousContainer = undefined
       // The tag may now point to a newer image. If so, refer to the chosen image by its ID.
       const spec = id === taggedImageId ? requestedSpec : { ...requestedSpec, image: id }
-      const instance = await this.#guard.start(this.#volumeUserOf(requestedSpec), () =>
+      const instance = await this.#guard.startServiceIfSafe(this.#volumeUserOf(requestedSpec), () =>
         this.#docker.starts.run(() => this.#start(spec, record, signal)),
       )
       void this.#recordVolumeUse(requestedSpec, instance.containerId)
@@ -190,9 +190,14 @@ export class ContainerRuntime implements Runtime {
     signal.throwIfAborted()
     const former = this.#previousContainer
     try {
-      const id = await this.#containers.prepare(spec, record, former, this.#hasRestartFailed)
+      const id = await this.#containers.reuseOrCreateContainer(
+        spec,
+        record,
+        former,
+        this.#hasRestartFailed,
+      )
       this.#hasRestartFailed = id === former?.Id
-      this.#output.begin(id === former?.Id)
+      this.#output.resetTimestamp(id === former?.Id)
       await this.#docker.execute('POST', `/containers/${id}/start`)
       const instance = this.#watch(id, withContainer(record, await inspectContainer(this.#docker, id)))
       this.#cleaning = this.#containers.removeStoppedContainers(spec, id, former?.Id)
@@ -210,12 +215,12 @@ export class ContainerRuntime implements Runtime {
     if ((await findDataInVolumes(container, named)).length > 0) return true
     return (
       parseRecordLabel(container)?.specHash === computeSpecHash(next) &&
-      (await searchLayer(this.#docker, container, named)).data.length > 0 &&
+      (await classifyLayerFiles(this.#docker, container, named)).data.length > 0 &&
       (!hasNewConfig || (await this.#pull(next, true, this.#released.signal)) === container.Image)
     )
   }
 
-  async readyProblem(): Promise<string | undefined> {
+  async findReadinessProblem(): Promise<string | undefined> {
     const { clock } = this.#deps
     const { healthcheck } = this.#spec
     if (this.#id === undefined || healthcheck === undefined) return 'the container is not running'
@@ -236,7 +241,7 @@ export class ContainerRuntime implements Runtime {
   }
 
   /** Does nothing, because containers don't support the `finish` command. */
-  finish(): Promise<undefined> {
+  runFinishCommand(): Promise<undefined> {
     return Promise.resolve(undefined)
   }
 
@@ -346,7 +351,7 @@ export class ContainerRuntime implements Runtime {
     this.#record = undefined
     this.#health = undefined
     this.#recordFile.save(undefined)
-    this.#tail.finish()
+    this.#tail.readRemainingLines()
     this.#events.ended(reason)
   }
 
@@ -368,7 +373,7 @@ export class ContainerRuntime implements Runtime {
         if (!State.Running) return toExitReason(State)
         if (State.Pid !== mainProcess.pid) return { code: 'exited', status: undefined }
       } catch (failure) {
-        if (isMissing(failure)) return { code: 'exited', status: undefined } // Someone removed the container.
+        if (isDockerNotFound(failure)) return { code: 'exited', status: undefined } // Someone removed the container.
       }
       // Docker is restarting, or hasn't registered the exit yet.
       await sleep(this.#deps.clock, pauseMs, signal).catch(() => undefined)

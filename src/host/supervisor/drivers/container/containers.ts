@@ -1,7 +1,7 @@
 /** The labels and names by which an agent recognizes its containers. */
 import {
   type DockerClient,
-  ignoreMissing,
+  ignoreDockerNotFound,
   type InspectedContainer,
   startedAtMs,
 } from '../../../../base/docker/index.ts'
@@ -43,7 +43,7 @@ export function hasRun(container: InspectedContainer): boolean {
   return startedAtMs(container) > 0
 }
 
-export function isAside({ Name }: InspectedContainer): boolean {
+export function isSetAside({ Name }: InspectedContainer): boolean {
   return Name.replace('/', '').startsWith(ASIDE_PREFIX)
 }
 
@@ -67,7 +67,7 @@ export async function removeContainer(
   container: InspectedContainer,
   kept: readonly string[] = [],
 ): Promise<void> {
-  await docker.execute('DELETE', `/containers/${container.Id}`).catch(ignoreMissing)
+  await docker.execute('DELETE', `/containers/${container.Id}`).catch(ignoreDockerNotFound)
   for (const { Name } of listAnonymousVolumes(container))
     if (!kept.includes(Name))
       await renameOrDelete({ deleteDockerVolume: Name, docker }).catch(() => undefined)

@@ -14,7 +14,7 @@ import { readCgroupParent } from './cgroup-parent.ts'
 import {
   listAnonymousVolumes,
   hasRun,
-  isAside,
+  isSetAside,
   parseInstanceKey,
   LABELS,
   parseRecordLabel,
@@ -22,7 +22,7 @@ import {
 } from './containers.ts'
 import { listNetworkAliases, buildCreateOptions } from './create-options.ts'
 import { ensureNetwork } from './networks.ts'
-import { findDataInVolumes, searchLayer } from './container-data.ts'
+import { findDataInVolumes, classifyLayerFiles } from './container-data.ts'
 
 /**
  * Creates and removes the containers of one replica, preserving the data that Docker and Compose would
@@ -51,7 +51,7 @@ export class ReplicaContainers {
     const filters = [name, name + SECOND_SUFFIX].map(key => ({
       label: [`${LABELS.agent}=${this.#agent}`, `${LABELS.service}=${key}`],
     }))
-    return (await listContainers(this.#docker, ...filters)).filter(container => !isAside(container))
+    return (await listContainers(this.#docker, ...filters)).filter(container => !isSetAside(container))
   }
 
   isOwn(container: InspectedContainer): boolean {
@@ -77,7 +77,7 @@ export class ReplicaContainers {
    * @param former the stopped container whose files must be preserved
    * @param mustRenew if true, always creates a new container, and copies the data of `former` into it
    */
-  async prepare(
+  async reuseOrCreateContainer(
     spec: ServiceSpec,
     record: ProcessRecord,
     former: InspectedContainer | undefined,
@@ -158,7 +158,7 @@ export class ReplicaContainers {
     if (volumes.some(volume => !next?.Mounts.some(({ Name }) => Name === volume))) return
     const isReplaced = isCopied || (next !== undefined && spec.application === undefined)
     if (!isReplaced) {
-      const { data, scratch } = await searchLayer(this.#docker, container, named)
+      const { data, scratch } = await classifyLayerFiles(this.#docker, container, named)
       // After a deploy, even caches and logs are kept for a week. After a plain restart they aren't,
       // because the old containers would pile up.
       const isRestart =
@@ -170,7 +170,7 @@ export class ReplicaContainers {
   }
 
   async #copyData(spec: ServiceSpec, from: InspectedContainer, to: string): Promise<void> {
-    const { data: written } = await searchLayer(this.#docker, from, toNamedPaths(spec))
+    const { data: written } = await classifyLayerFiles(this.#docker, from, toNamedPaths(spec))
     for (const path of written.flatMap(each => (each.kind === 'file' ? each.files : each.path))) {
       const body = await this.#docker.stream('GET', `/containers/${from.Id}/archive`, {
         query: { path },

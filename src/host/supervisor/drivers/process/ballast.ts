@@ -19,13 +19,13 @@ export function makeRoomForLog(logPath: string): void {
     const bytes = statSync(path, { throwIfNoEntry: false })?.size ?? 0
     const isNew = !statSync(logPath, { throwIfNoEntry: false })?.blocks
     if (isNew && bavail * bsize < SHARE_BYTES) truncateSync(path, Math.max(0, bytes - SHARE_BYTES))
-    else if (bytes < BALLAST_BYTES && bavail * bsize > 2 * BALLAST_BYTES) fill(path)
+    else if (bytes < BALLAST_BYTES && bavail * bsize > 2 * BALLAST_BYTES) allocateBallast(path)
   } catch {
     // Start the service anyway. If the disk isn't writable, that is reported when its log is used.
   }
 }
 
-function fill(path: string): void {
+function allocateBallast(path: string): void {
   appendFileSync(path, '', { mode: 0o600 })
   truncateSync(path, BALLAST_BYTES)
   execFile('fallocate', ['--keep-size', '--length', String(BALLAST_BYTES), path], () => undefined)

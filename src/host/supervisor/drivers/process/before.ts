@@ -2,7 +2,7 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { closeSync, openSync } from 'node:fs'
 import {
-  canChange,
+  canModifyEntry,
   type Clock,
   type FileLock,
   findAccount,
@@ -29,7 +29,7 @@ const KILL_MS = 5_000
  * @param signal stops the running step
  * @throws LaunchError if a step fails or is aborted. No step is left running in that case
  */
-export async function runBefore(
+export async function runBeforeSteps(
   spec: ServiceSpec,
   paths: ServicePaths,
   clock: Clock,
@@ -104,7 +104,7 @@ function findPrivilegeEscalation(
   if (account === undefined || account.uid === 0) return undefined
   const entry = listRootStepPaths(command)
     .flatMap(listNonRootWritableEntries)
-    .find(foreign => canChange(account, foreign))
+    .find(foreign => canModifyEntry(account, foreign))
   return (
     entry &&
     `was not run: user ${user} can change ${entry.path}, and so could become root. Remove \`as_root\` from this step`

@@ -13,7 +13,7 @@ import { buildSpawnCommand } from './command.ts'
  * @returns the command's exit status, or null if it was killed by a signal
  * @throws a system error if the command can't be started
  */
-export async function runFinish(
+export async function spawnFinishCommand(
   spec: ServiceSpec,
   { command, timeout }: NonNullable<ServiceSpec['finish']>,
   reason: ServiceReason,

@@ -30,7 +30,7 @@ import { needsExitStatus } from '../../exit-policy.ts'
 import { LaunchError } from '../../errors.ts'
 import { buildArgv, type ServiceSpec } from '../../spec.ts'
 import { buildSpawnCommand } from './command.ts'
-import { computeScopeLabel, withMark } from './leftovers.ts'
+import { computeScopeLabel, buildMarkPrefix } from './leftovers.ts'
 import { shimCommand, startUnderShim } from './shim.ts'
 import { runsInScope } from './slices.ts'
 
@@ -118,7 +118,7 @@ export async function launch(spec: ServiceSpec, paths: ServicePaths, clock: Cloc
     if (fd !== undefined) stdio.splice(fd, 0, open(paths.ready, 'w'))
     const [program = file, ...programArgs] = [
       ...(hasShim ? shimCommand(paths.status) : []),
-      ...(spec.keepWhenChanged === true || runsInScope(spec) ? [] : withMark(paths.lock)),
+      ...(spec.keepWhenChanged === true || runsInScope(spec) ? [] : buildMarkPrefix(paths.lock)),
       file,
       ...args,
     ]

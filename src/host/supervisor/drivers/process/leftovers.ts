@@ -11,9 +11,9 @@ import { closeSync, constants, existsSync, openSync, readFileSync, readSync, sta
 import { basename } from 'node:path'
 import {
   identifyProcess,
-  isWorkingPrefix,
+  isWorkingCommandPrefix,
   findLockHolders,
-  processIds,
+  listProcessIds,
   tryProcAccess,
   signalProcess,
   findSystemProgram,
@@ -46,9 +46,9 @@ export function computeProcessMark(lockPath: string): number | undefined {
  * Returns a command prefix that runs a command with the service's RLIMIT_LOCKS mark. The prefix is
  * empty if `prlimit` doesn't work on this host.
  */
-export function withMark(lockPath: string): string[] {
+export function buildMarkPrefix(lockPath: string): string[] {
   const prefix = [findSystemProgram('prlimit'), `--locks=${computeProcessMark(lockPath)}:`, '--']
-  return isWorkingPrefix(prefix) ? prefix : []
+  return isWorkingCommandPrefix(prefix) ? prefix : []
 }
 
 /**
@@ -67,7 +67,7 @@ export function killLeftovers(
   paths: { readonly lock: string; readonly fifo: string },
 ): void {
   killScopes(findScopes({ application, label: computeScopeLabel(paths.lock) }))
-  if (application === undefined || !hasSlices()) killMarked(computeProcessMark(paths.lock))
+  if (application === undefined || !hasSlices()) killMarkedProcesses(computeProcessMark(paths.lock))
   // `su` and `sudo` can reset the limit that serves as the mark.
   if (existsSync(paths.lock)) killLockHolders(paths)
 }
@@ -76,11 +76,11 @@ export function killLeftovers(
  * Kills every process that has the given mark. This is slow, because it reads a /proc file for each
  * process on the host.
  */
-function killMarked(mark: number | undefined): void {
+function killMarkedProcesses(mark: number | undefined): void {
   if (mark === undefined) return
   const killed = new Set<number>()
   for (let search = 0; search < SEARCHES_MAX; search++) {
-    const found = processIds().filter(pid => !killed.has(pid) && readProcessMark(pid) === mark)
+    const found = listProcessIds().filter(pid => !killed.has(pid) && readProcessMark(pid) === mark)
     if (found.length === 0) break
     for (const pid of found) killed.add(pid)
     kill(found)

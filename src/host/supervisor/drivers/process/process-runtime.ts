@@ -28,11 +28,11 @@ import type {
   RuntimeEvents,
 } from '../../runtime.ts'
 import type { Owner, ServiceSpec } from '../../spec.ts'
-import { runBefore } from './before.ts'
+import { runBeforeSteps } from './before.ts'
 import { DeathWatch } from './death-watch.ts'
-import { runFinish } from './finish.ts'
+import { spawnFinishCommand } from './finish.ts'
 import { killLeftovers, killLockHolders, computeProcessMark } from './leftovers.ts'
-import { reasonFromShim, consumeExitStatus } from './shim.ts'
+import { interpretShimStatus, consumeExitStatus } from './shim.ts'
 import { launch, type ServicePaths, stdoutPath } from './launch.ts'
 import { LogTail } from '../../../logs/index.ts'
 import { makeRoomForLog } from './ballast.ts'
@@ -117,7 +117,7 @@ export class ProcessRuntime implements Runtime {
     this.#stdoutTail = new LogTail(stdoutPath(spec, paths), maxBytes, deps)
   }
 
-  async find(): Promise<FoundInstance | undefined> {
+  async adoptRunningInstance(): Promise<FoundInstance | undefined> {
     const record = this.#recordFile.read()
     if (record !== undefined && (isAlive(record) || isAlive(record.shim ?? record)))
       return this.#adopt(record)
@@ -140,11 +140,13 @@ export class ProcessRuntime implements Runtime {
   }
 
   async start(spec: ServiceSpec, signal: AbortSignal): Promise<Instance> {
-    this.#tail.finish() // An instance that exited while no agent ran may have left a partial line.
+    this.#tail.readRemainingLines() // An instance that exited while no agent ran may have left a partial line.
     this.#killLeftovers()
     if (spec.mounts?.length) await this.#openVolumes(spec)
     if (spec.before !== undefined)
-      await runBefore(spec, this.#paths, this.#deps.clock, signal).finally(() => this.#tail.finish())
+      await runBeforeSteps(spec, this.#paths, this.#deps.clock, signal).finally(() =>
+        this.#tail.readRemainingLines(),
+      )
     const start = () => launch(spec, this.#paths, this.#deps.clock)
     const { child, identity, shim } = await (spec.keepWhenChanged ? start() : launches.run(start))
     this.#child = child
@@ -158,7 +160,7 @@ export class ProcessRuntime implements Runtime {
     return this.#toInstance(identity)
   }
 
-  async readyProblem(): Promise<string | undefined> {
+  async findReadinessProblem(): Promise<string | undefined> {
     let text = ''
     try {
       text = await readRegularFile(this.#paths.ready, READY_BYTES_MAX)
@@ -178,7 +180,7 @@ export class ProcessRuntime implements Runtime {
     return this.#stopSignal.send()
   }
 
-  async finish(
+  async runFinishCommand(
     spec: ServiceSpec,
     reason: ServiceReason,
     signal: AbortSignal,
@@ -187,7 +189,7 @@ export class ProcessRuntime implements Runtime {
     if (finish === undefined || signal.aborted) return undefined
     const { clock, log } = this.#deps
     try {
-      const status = await runFinish(spec, finish, reason, this.#paths.log, clock, signal)
+      const status = await spawnFinishCommand(spec, finish, reason, this.#paths.log, clock, signal)
       if (status === null) log.warn({ timeoutMs: finish.timeout }, 'the finish command was killed')
       return status ?? undefined
     } catch (failure) {
@@ -208,7 +210,7 @@ export class ProcessRuntime implements Runtime {
     this.#child?.removeAllListeners('exit').unref()
     await this.#recordFile.close()
     this.#tail.close() // The log file is kept for `muster logs`.
-    this.#stdoutTail?.finish() // This log isn't watched, so its last lines have no timestamp yet.
+    this.#stdoutTail?.readRemainingLines() // This log isn't watched, so its last lines have no timestamp yet.
     this.#stdoutTail?.close()
     this.#killLeftovers()
     if (!remove) return
@@ -246,7 +248,7 @@ export class ProcessRuntime implements Runtime {
     const isCurrent = record.shim?.bootId === bootId() && record.mustRestart !== true
     const isOutdated = this.#spec.isRun !== true && findOutdatedSpec(this.#spec, record) !== undefined
     if (status === undefined || !isCurrent || isOutdated) return undefined
-    return reasonFromShim(status, this.#spec)
+    return interpretShimStatus(status, this.#spec)
   }
 
   #adopt(record: ProcessRecord): FoundInstance {
@@ -279,7 +281,7 @@ export class ProcessRuntime implements Runtime {
   #onShimExit(identity: ProcessIdentity, shimStatus: number | undefined): void {
     const status = consumeExitStatus(this.#paths.status) ?? shimStatus
     if (isAlive(identity)) this.#watchWithoutStatus(identity)
-    else this.#onExit(reasonFromShim(status, this.#spec, this.#stopSignal !== undefined))
+    else this.#onExit(interpretShimStatus(status, this.#spec, this.#stopSignal !== undefined))
   }
 
   /**
@@ -320,7 +322,7 @@ export class ProcessRuntime implements Runtime {
     }
     this.#childrenTimer = this.#deps.clock.after(LEFTOVERS_WAIT_MS, () => this.#killLeftovers())
     this.#recordFile.save(undefined)
-    this.#tail.finish()
+    this.#tail.readRemainingLines()
     this.#events.ended(cause)
   }
 

@@ -211,7 +211,7 @@ export function parseRecord(text: string): ProcessRecord | undefined {
     serves: isEndpoint(serves) ? serves : null,
     port: typeof port === 'number' ? port : undefined,
     registeredPort: typeof registeredPort === 'number' ? registeredPort : undefined,
-    published: Array.isArray(record.published) ? record.published.filter(isPublished) : undefined,
+    published: Array.isArray(record.published) ? record.published.filter(isPublishedPort) : undefined,
     volumes: Array.isArray(record.volumes) ? record.volumes.map(String) : undefined,
     ephemeral: Array.isArray(record.ephemeral) ? record.ephemeral.map(String) : undefined,
     mustRestart: mustRestart === true,
@@ -232,7 +232,7 @@ function isEndpoint(value: unknown): value is ServiceEndpoint {
   return typeof pool === 'string' && typeof port === 'number' && typeof weight === 'number'
 }
 
-function isPublished(value: unknown): value is PublishedPort {
+function isPublishedPort(value: unknown): value is PublishedPort {
   return Number.isSafeInteger((value as Partial<PublishedPort> | null)?.outside)
 }
 

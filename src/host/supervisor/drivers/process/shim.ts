@@ -94,7 +94,7 @@ export function consumeExitStatus(path: string): number | undefined {
  * as a failure.
  * @param wasSignalled true if the agent told the process to stop
  */
-export function reasonFromShim(
+export function interpretShimStatus(
   status: number | undefined,
   { restart }: ServiceSpec,
   wasSignalled = false,

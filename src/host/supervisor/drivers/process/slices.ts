@@ -65,7 +65,7 @@ export function buildScopePrefix(spec: ServiceSpec, label: string, cpuWeight?: n
     findSystemProgram('systemd-run'),
     '--scope',
     '--quiet',
-    ...withoutExpansion(),
+    ...detectNoExpansionOption(),
     `--slice=${toSliceName(application)}`,
     `--unit=muster-${label}-${randomBytes(4).toString('hex')}.scope`,
     `--description=${name}`, // The default would expose the command line to every user.
@@ -225,7 +225,7 @@ let expansionOptions: string[] | undefined
  * Returns the option that stops `systemd-run` from expanding `$NAME` in arguments. Returns an empty
  * list before systemd 254, which doesn't expand them and doesn't know the option.
  */
-function withoutExpansion(): string[] {
+function detectNoExpansionOption(): string[] {
   if (expansionOptions !== undefined) return expansionOptions
   const option = '--expand-environment=no'
   const { status, error } = spawnSync(findSystemProgram('systemd-run'), [option, '--version'])

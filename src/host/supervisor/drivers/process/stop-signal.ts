@@ -47,8 +47,9 @@ export class StopSignal {
    * has exited.
    * @returns true if some processes remain and should get more time to exit
    */
-  signalOrphans(end: ServiceReason): boolean {
-    const hasHandledIt = end.code === 'exited' && end.status !== undefined && end.status < 128
+  signalOrphans(exitReason: ServiceReason): boolean {
+    const hasHandledIt =
+      exitReason.code === 'exited' && exitReason.status !== undefined && exitReason.status < 128
     if (this.#signal === 'SIGKILL' || (hasHandledIt && !this.#isBehindShell && !this.#isForAll))
       return false
     const members = listProcessGroup(this.#main.pid)

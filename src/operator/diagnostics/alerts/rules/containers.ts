@@ -70,7 +70,7 @@ export const CONTAINER_ALERTS: AlertTypes<ContainerAlert> = {
   },
 }
 
-export function containerRule(about: ContainerCase): ContainerAlert | undefined {
+export function evaluateContainerRule(about: ContainerCase): ContainerAlert | undefined {
   const { labeled, facts } = about
   const { reason, pool } = labeled
   if (reason?.code === 'container-off') return undefined

@@ -161,7 +161,7 @@ export const MEMBER_ALERTS: AlertTypes<MemberAlert> = {
  * Returns an alert if the member has failed. Such a failure explains every other problem with the
  * member's servers.
  */
-export function failureRule(about: MemberCase): MemberAlert | undefined {
+export function evaluateMemberFailureRule(about: MemberCase): MemberAlert | undefined {
   if (about.member.status !== 'failed') return undefined
   return { ...about, code: isServing(about) ? 'agent-silent' : 'host-failed' }
 }
@@ -170,7 +170,7 @@ export function failureRule(about: MemberCase): MemberAlert | undefined {
  * Returns an alert that explains why a member's server is not in a pool, or undefined if no reason is
  * found.
  */
-export function tagsRule(about: MemberCase): MemberAlert | undefined {
+export function evaluateTagsRule(about: MemberCase): MemberAlert | undefined {
   const { member, server } = about
   if (member.isUnstable) return { ...about, code: 'member-flaps' }
   if (server !== undefined) return undefined
@@ -183,7 +183,7 @@ export function tagsRule(about: MemberCase): MemberAlert | undefined {
  * Returns an alert if the member's agent is flapping or not responding. Its server may still be in
  * rotation.
  */
-export function agentRule(about: MemberCase): MemberAlert | undefined {
+export function evaluateAgentRule(about: MemberCase): MemberAlert | undefined {
   if (countRecentFailures(about) >= FLAPS_MIN) return { ...about, code: 'member-flaps' }
   return about.facts.silent.includes(about.member.name) ? { ...about, code: 'agent-silent' } : undefined
 }
@@ -192,7 +192,7 @@ export function agentRule(about: MemberCase): MemberAlert | undefined {
  * Returns an alert for each pool that a live member announces but no load balancer has. An
  * application's pools are skipped while it is being deployed, because a deploy adds and removes pools.
  */
-export function routeRule(about: MemberCase): MemberAlert[] {
+export function evaluateRouteRule(about: MemberCase): MemberAlert[] {
   const { facts, member, service } = about
   if (member.status !== 'alive' || (facts.balancer === undefined && facts.pools.length === 0)) return []
   return member.endpoints

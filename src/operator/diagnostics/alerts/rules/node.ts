@@ -128,7 +128,10 @@ export const NODE_ALERTS: AlertTypes<NodeAlert> = {
  * Yields an alert for each host that is overloaded, or that shut down and didn't come back. A host that
  * is drained or has no applications is allowed to stay off.
  */
-function* conditionAlerts({ cluster: { conditions = [] }, drains }: Facts): Generator<NodeAlert> {
+function* findHostConditionAlerts({
+  cluster: { conditions = [] },
+  drains,
+}: Facts): Generator<NodeAlert> {
   for (const host of conditions) {
     const { name, condition, status, applications } = host
     if (condition === 'overloaded' && isConditionCurrent(host))
@@ -139,7 +142,7 @@ function* conditionAlerts({ cluster: { conditions = [] }, drains }: Facts): Gene
   }
 }
 
-export function nodeRule(facts: Facts): NodeAlert[] {
+export function evaluateNodeRule(facts: Facts): NodeAlert[] {
   const { balancer, cluster, eventLogProblem: problem, node } = facts
   const hasOtherKey = facts.raised.some(({ code }) => code === 'key-mismatch')
   const drift = balancer?.drifts.at(-1)
@@ -147,7 +150,7 @@ export function nodeRule(facts: Facts): NodeAlert[] {
   const addressesWithoutStandby = facts.addresses.filter(({ balancers }) =>
     balancers.every(({ name }) => name === node),
   )
-  const alerts: NodeAlert[] = [...conditionAlerts(facts)]
+  const alerts: NodeAlert[] = [...findHostConditionAlerts(facts)]
   if (balancer !== undefined && isHaproxyDown(facts)) {
     const state = say`${balancer.haproxy}${ifKnown`: ${balancer.problem?.message}`}`
     alerts.push({ code: 'haproxy-down', isHalted: false, state })

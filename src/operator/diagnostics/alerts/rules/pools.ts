@@ -36,7 +36,7 @@ export const POOL_ALERTS: AlertTypes<PoolAlert> = {
         ifKnown`, so requests go to the backup server ${backup}` ||
         ifKnown`, so requests wait for up to ${age(holdMs)}`
       const cause = !about.hasMembers && servers === 0 ? ': no member announces it' : ''
-      return say`${poolText(about.facts, about.name)} has no server in rotation${onOtherBalancer(about)}${requests}${cause}`
+      return say`${poolText(about.facts, about.name)} has no server in rotation${otherBalancerSuffix(about)}${requests}${cause}`
     },
     next: about => withWhyCommand(about.hasFault ? 'Fix its servers' : 'Start a server', about),
   },
@@ -52,7 +52,7 @@ export const POOL_ALERTS: AlertTypes<PoolAlert> = {
   },
 }
 
-export function poolRule(about: PoolCase): PoolAlert | undefined {
+export function evaluatePoolRule(about: PoolCase): PoolAlert | undefined {
   const { ready, minServers, isDisabled } = about.counts
   if (ready >= Math.max(1, minServers) || isInFirstDeploy(about)) return undefined
   if (ready > 0) return { ...about, code: 'too-few-servers' }
@@ -69,9 +69,9 @@ function isInFirstDeploy({ facts, name }: AlertSubject): boolean {
 /** Summarizes a pool, as in `pool web has 1 of 2 servers in rotation`. */
 export function poolSummary(about: AlertSubject & Pick<PoolCase, 'counts'>): string {
   const { name, counts } = about
-  return say`${poolText(about.facts, name)} has ${counts.ready} of ${count(counts.servers, 'server')} in rotation${onOtherBalancer(about)}`
+  return say`${poolText(about.facts, name)} has ${counts.ready} of ${count(counts.servers, 'server')} in rotation${otherBalancerSuffix(about)}`
 }
 
-function onOtherBalancer({ counts, facts }: AlertSubject & Pick<PoolCase, 'counts'>): string {
+function otherBalancerSuffix({ counts, facts }: AlertSubject & Pick<PoolCase, 'counts'>): string {
   return counts.balancer === facts.node ? '' : ifKnown` on ${counts.balancer}`
 }

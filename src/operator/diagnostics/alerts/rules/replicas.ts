@@ -18,7 +18,7 @@ import { subjectName } from './message-fragments.ts'
 const CONDITIONS = {
   'starts-fail': c => findUnschedulableHosts(c, 'starts-fail').length > 0,
   'no-image': c => findUnschedulableHosts(c, 'no-image').length > 0,
-  'missed-deploy': c => outdatedHosts(c).length > 0,
+  'missed-deploy': c => listOutdatedHosts(c).length > 0,
   'too-few-replicas': c => isScaleUpBlocked(c.replicas),
   'no-other-place': c => findStuckDrainedHosts(c.replicas).length > 0,
   'at-max': c => hasDemandAlert(c, 'at-max'),
@@ -44,9 +44,9 @@ export const REPLICA_ALERTS: AlertTypes<ReplicaAlert> = {
   'starts-fail': {
     ...REPLICAS,
     code: 'crashed',
-    summary: about => say`Replicas of ${about.name} keep failing on ${failingHosts(about)}`,
+    summary: about => say`Replicas of ${about.name} keep failing on ${describeFailingHosts(about)}`,
     description: about =>
-      say`replicas of ${about.name} keep failing on ${failingHosts(about)}${formatFirstDetail(findUnschedulableHosts(about, 'starts-fail'))}; Muster keeps retrying`,
+      say`replicas of ${about.name} keep failing on ${describeFailingHosts(about)}${formatFirstDetail(findUnschedulableHosts(about, 'starts-fail'))}; Muster keeps retrying`,
     next: ({ name }) => ['To see the output', shell`muster logs ${name} --all-hosts`],
   },
   'no-image': {
@@ -63,9 +63,9 @@ export const REPLICA_ALERTS: AlertTypes<ReplicaAlert> = {
   'missed-deploy': {
     ...REPLICAS,
     code: 'release-outdated',
-    summary: about => say`${outdatedHosts(about)} missed a deploy of ${about.name}`,
+    summary: about => say`${listOutdatedHosts(about)} missed a deploy of ${about.name}`,
     description: about =>
-      say`${outdatedHosts(about)} missed a deploy of ${about.name}, so no replica will start there as long as another host is serving the application`,
+      say`${listOutdatedHosts(about)} missed a deploy of ${about.name}, so no replica will start there as long as another host is serving the application`,
     next: ({ name }) => deployAgainText(getApplicationPrefix(name)),
   },
   'too-few-replicas': {
@@ -136,7 +136,7 @@ export const REPLICA_ALERTS: AlertTypes<ReplicaAlert> = {
   },
 }
 
-export function replicaRule(about: ReplicasCase): ReplicaAlert[] {
+export function evaluateReplicaRule(about: ReplicasCase): ReplicaAlert[] {
   const codes = Object.keys(CONDITIONS) as ReplicaAlert['code'][]
   return codes.filter(code => CONDITIONS[code](about)).map(code => ({ ...about, code }))
 }
@@ -194,7 +194,7 @@ function failsEverywhere(about: ReplicasCase): boolean {
   return findUnschedulableHosts(about, 'starts-fail').length === about.replicas.hosts.length
 }
 
-function failingHosts(about: ReplicasCase): string | string[] {
+function describeFailingHosts(about: ReplicasCase): string | string[] {
   const hosts = findUnschedulableHosts(about, 'starts-fail')
   return failsEverywhere(about) && hosts.length > 1 ? 'every host' : namesOf(hosts)
 }
@@ -203,7 +203,7 @@ function formatFirstDetail(hosts: readonly ReplicaHost[]): string {
   return ifKnown`: ${hosts.find(({ detail }) => detail !== undefined)?.detail}`
 }
 
-function outdatedHosts({ replicas }: ReplicasCase): string[] {
+function listOutdatedHosts({ replicas }: ReplicasCase): string[] {
   return namesOf(replicas.hosts.filter(({ isOutdated }) => isOutdated))
 }
 

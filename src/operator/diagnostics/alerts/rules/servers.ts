@@ -17,7 +17,7 @@ import {
 } from '../../../../base/tools/index.ts'
 import { RECENT_REQUESTS_MIN } from '../../../../balancer/metrics/index.ts'
 import { type Detection, failsMoreOften } from '../../../../balancer/pool/index.ts'
-import { addressUseText } from '../../../../balancer/vip/sentences.ts'
+import { describeRemainingVipUse } from '../../../../balancer/vip/sentences.ts'
 import {
   type Case,
   type CaseWith,
@@ -76,7 +76,7 @@ export const SERVER_ALERTS: AlertTypes<ServerAlert> = {
       if (isMemberGone(about)) return say`${describeDrain(about)} and is off`
       const left =
         addresses && about.server === undefined
-          ? addressUseText(addresses)
+          ? describeRemainingVipUse(addresses)
           : count(sessions, 'open session')
       return say`${describeDrain(about)}: ${left}${ifKnown`, no response from ${silent}`}`
     },
@@ -107,7 +107,7 @@ export const SERVER_ALERTS: AlertTypes<ServerAlert> = {
     code: 'not-ready',
     forMs: NORMAL_START_MS,
     summary: about => say`${serverText(about)} is not ready`,
-    description: enteringText,
+    description: enteringRotationText,
     next: about => withWhyCommand('If this persists, check the application', about),
   },
   unclaimed: {
@@ -169,17 +169,17 @@ export const SERVER_ALERTS: AlertTypes<ServerAlert> = {
     subject: ({ server }) => server.pool,
     summary: ({ facts, server }) => say`No server of ${getPoolTitle(facts, server.pool)} is responding`,
     description: ({ facts, silence }) => detectionSentence(silence, facts),
-    next: silenceAdvice,
+    next: silentPoolAdvice,
   },
 }
 
-export function drainRule(about: CaseWith<'drain'>): ServerAlert {
+export function evaluateDrainRule(about: CaseWith<'drain'>): ServerAlert {
   // A drained server still gets traffic if its pool has no other live server.
   const isHeldBack = about.drain.heldBack !== undefined && (!isMemberGone(about) || isServing(about))
   return { ...about, code: isHeldBack ? 'drain-held-back' : 'drained' }
 }
 
-export function serverRule(about: ServerCase): ServerAlert | undefined {
+export function evaluateServerRule(about: ServerCase): ServerAlert | undefined {
   const { facts, server } = about
   const silence = facts.balancer?.detections
     .filter(found => found.detector === 'silent pool')
@@ -201,7 +201,7 @@ function chooseServerAlertCode(about: ServerCase) {
   if (why.startsWith('unclaimed') && why !== 'unclaimed-unread') return 'unclaimed'
   if (isDownAndMissingFromList(about) || (state === 'down' && classifyCheckFailure(about)))
     return 'check-fails'
-  if (isEntering(about)) return 'entering'
+  if (isEnteringRotation(about)) return 'entering'
   if (detection?.detector === 'slow server') return 'outlier'
   if (downs >= FLAPS_MIN && statusAgeMs < RECENT_MS) return 'flapping'
   if (hasErrors(about)) return 'errors'
@@ -229,7 +229,7 @@ function isEnabledInHaproxy({ server }: ServerCase): boolean {
  * Returns true if the server is about to enter rotation. A replica that is still starting doesn't
  * count, because its own host monitors the start.
  */
-function isEntering(about: ServerCase): boolean {
+function isEnteringRotation(about: ServerCase): boolean {
   const { server, member } = about
   if (server.state !== 'entering' && server.state !== 'down') return false
   if (server.state === 'down' && isEnabledInHaproxy(about)) return toHaproxyState(server) !== 'up'
@@ -242,7 +242,7 @@ function isEntering(about: ServerCase): boolean {
   )
 }
 
-function enteringText(about: ServerCase): string {
+function enteringRotationText(about: ServerCase): string {
   const { name, server, facts } = about
   if (server.state === 'entering')
     return (
@@ -338,7 +338,7 @@ function outlierText(about: ServerCase): string {
   return say`${fault}${ifKnown`; ${service?.name} ${service?.replacement}`}`
 }
 
-function silenceAdvice({ facts, server }: ServerCase): NextStep {
+function silentPoolAdvice({ facts, server }: ServerCase): NextStep {
   const hasLimit = facts.pools.some(({ name, hasLimit }) => name === server.pool && hasLimit)
   const remedy = hasLimit
     ? ''

@@ -94,7 +94,7 @@ export const SERVICE_ALERTS: AlertTypes<ServiceAlert> = {
       // Quote the body only if the probe failed. A successful response arrived after the service's
       // reason was recorded, so it doesn't explain that reason.
       const body = probe?.problem ? ifKnown`, body ${quoteLine(probe.body)}` : ''
-      return say`${serverAndServiceText(about)} has been running for ${age(stateAgeMs)}, but is not ready${ifKnown`: ${whyNotReady(about)}`}${body}${lastOutput(about)}`
+      return say`${serverAndServiceText(about)} has been running for ${age(stateAgeMs)}, but is not ready${ifKnown`: ${explainNotReady(about)}`}${body}${lastOutputSuffix(about)}`
     },
     next: about => {
       const { probe, listens, port = 0 } = about.service
@@ -141,7 +141,7 @@ export const SERVICE_ALERTS: AlertTypes<ServiceAlert> = {
   },
 }
 
-export function serviceRule(about: ServiceCase): ServiceAlert | undefined {
+export function evaluateServiceRule(about: ServiceCase): ServiceAlert | undefined {
   const code = chooseServiceAlertCode(about)
   return code && { ...about, code }
 }
@@ -232,7 +232,7 @@ function serviceName({ name, service }: ServiceCase): string {
   return service.name === name ? 'the service' : say`its service ${service.name}`
 }
 
-function lastOutput({ service }: ServiceCase): string {
+function lastOutputSuffix({ service }: ServiceCase): string {
   return ifKnown`; its last output: ${quoteLine(service.lastLine)}`
 }
 
@@ -243,7 +243,7 @@ function lastOutput({ service }: ServiceCase): string {
 export function notRunningText(about: ServiceCase): string {
   const { name, state, pool, reason, restarts, stateAgeMs } = about.service
   if (state === 'quarantined')
-    return say`${serverAndServiceText(about)} was quarantined after ${count(restarts, 'restart')}${ifKnown`: ${reason}`}${lastOutput(about)}`
+    return say`${serverAndServiceText(about)} was quarantined after ${count(restarts, 'restart')}${ifKnown`: ${reason}`}${lastOutputSuffix(about)}`
   if (state === 'stopped')
     return say`${serverAndServiceText(about)} has been stopped for ${age(stateAgeMs)}${ifKnown`: ${reason}`}`
   return say`${pool === undefined ? name : serverAndServiceText(about)} exited ${age(stateAgeMs)} ago${ifKnown`: ${reason}`}; it will not be restarted automatically`
@@ -253,13 +253,13 @@ function restartText(about: ServiceCase): string {
   const { state, failure, reason, stateAgeMs, restarts } = about.service
   const soFar = ifKnown`, ${count(restarts || undefined, 'restart')} so far`
   if (state === 'backoff')
-    return say`exited ${age(stateAgeMs)} ago and will be restarted${ifKnown`: ${reason}`}${soFar}${lastOutput(about)}`
+    return say`exited ${age(stateAgeMs)} ago and will be restarted${ifKnown`: ${reason}`}${soFar}${lastOutputSuffix(about)}`
   const pause = about.server?.why === 'ejected-flapping' ? ifKnown` (${about.server.reason})` : ''
   const notReady = state === 'ready' ? '' : '; it is not ready yet'
   return say`exited and was restarted ${age(stateAgeMs)} ago${ifKnown`: ${failure}`}${soFar}${pause}${notReady}`
 }
 
-function whyNotReady({ service }: ServiceCase): string | undefined {
+function explainNotReady({ service }: ServiceCase): string | undefined {
   const { request, problem, failure, code = 0 } = service.probe ?? {}
   if (problem === undefined) return service.reason
   // For a 4xx response the probe's request is probably wrong, so prefer the service's reason, which

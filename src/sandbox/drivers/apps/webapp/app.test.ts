@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { WebSocket } from 'ws'
 import { createApp } from './app.ts'
-import { addEcho } from './echo.ts'
+import { addWebSocketEcho } from './echo.ts'
 
 let directory: string
 let server: Server
@@ -18,7 +18,7 @@ beforeAll(async () => {
   server = createServer(
     createApp({ ip: '10.0.0.7', host: 'web-1', tag: 'blue', ledgerPath: join(directory, 'ids') }),
   )
-  addEcho(server, { ip: '10.0.0.7', host: 'web-1' })
+  addWebSocketEcho(server, { ip: '10.0.0.7', host: 'web-1' })
   await once(server.listen(0, '127.0.0.1'), 'listening')
   url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
 })

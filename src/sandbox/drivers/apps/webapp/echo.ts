@@ -8,7 +8,7 @@ const MESSAGE_BYTES_MAX = 16 * 1024
  * Adds a WebSocket endpoint at `/ws` that echoes every message. The handshake's response headers
  * identify the server.
  */
-export function addEcho(
+export function addWebSocketEcho(
   server: Server,
   identity: { readonly ip: string; readonly host: string },
 ): void {

@@ -12,7 +12,7 @@
 import { createServer } from 'node:http'
 import { hostname, networkInterfaces } from 'node:os'
 import { createApp } from './app.ts'
-import { addEcho } from './echo.ts'
+import { addWebSocketEcho } from './echo.ts'
 
 const env = process.env
 const port = Number(env['PORT'] ?? 3000)
@@ -29,7 +29,7 @@ const app = createApp({
 // Use a long keep-alive timeout so that the load balancer closes idle connections first. Closing one
 // here could race with a new request.
 const server = createServer({ keepAliveTimeout: 75_000 }, app)
-addEcho(server, identity)
+addWebSocketEcho(server, identity)
 server.on('error', failure => {
   console.error(`cannot listen on port ${port}: ${failure.message}`)
   process.exit(1)
