@@ -51,8 +51,8 @@ export class Agent {
   }
 
   /**
-   * The reason why the main service failed permanently, or undefined unless that failure made the agent
-   * stop.
+   * If the agent stopped because its main service failed permanently, this is the reason for that
+   * failure. Otherwise it is undefined.
    */
   get failure(): ServiceReason | undefined {
     return this.#failure

@@ -41,9 +41,9 @@ interface DashboardDeps {
 }
 
 /**
- * The dashboard's default ports. An agent that runs as root uses a port below 1024, because any local
- * user could bind a higher port while the agent is down. Open browser tabs would then send their keys
- * to that user.
+ * The dashboard's default ports. An agent that runs as root uses a port below 1024, because a malicious
+ * local user could listen on a higher port while the agent is down. Open browser tabs would then send
+ * their dashboard keys to that user.
  */
 const PORTS = { root: 737, others: 7375 }
 const HAPROXY_FILE_BYTES_MAX = 64 * 2 ** 20
@@ -151,8 +151,8 @@ export class Dashboard {
 
   /**
    * Returns the addresses at which a key with this role can be used. An address on which the agent
-   * can't listen is left out, because a link to it could reach another program and reveal the link's
-   * secret code.
+   * can't listen is left out, because another program may be listening there, and would receive the
+   * secret code in the login link.
    * @throws RefusedError if there is no usable address.
    */
   async #findAddresses(

@@ -38,7 +38,8 @@ function toProblems(issue: Issue, parent: Path, source: SourceWithSchema): Confi
       i < PROBLEMS_SHOWN ? describeUnknownKey(key, path, source) : HIDDEN_PROBLEM,
     )
   if (issue.code === 'invalid_union') {
-    // Several types are allowed. Report only the errors inside the type that the user chose.
+    // The setting accepts several types, and each type reports its own errors. Only show the errors for
+    // the type that matches what the user wrote.
     const chosen = issue.errors.find(issues => issues.length > 0 && !issues.some(isWrongType))
     if (chosen !== undefined) return chosen.flatMap(inner => toProblems(inner, path, source))
   }
@@ -78,8 +79,9 @@ function isWrongType(issue: Issue): boolean {
 }
 
 /**
- * Maps keys that users are likely to try to Muster's names for them, where the spelling is too
- * different for a suggestion. For example, `release` comes from Procfiles and `replicas` from Compose.
+ * Maps keys that users may know from other tools to Muster's names for the same settings. These keys
+ * are spelled too differently for the "did you mean" search to find them. For example, `release` comes
+ * from Procfiles and `replicas` from Compose.
  */
 const SYNONYMS = new Map([
   ['release', 'pre_deploy'],

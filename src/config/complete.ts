@@ -58,8 +58,9 @@ export function completeSettings(
   checkPoolScales(settings, report)
   checkDashboardHost(settings, report)
   const { ip } = cluster.bind
-  // A container's ports are published on this address. For a process, the address is only used for
-  // checks.
+  // Choose the IP address of a service. A container's ports are published on that address, so it may be
+  // a wildcard. For a process, the address is only used to check the service, so a wildcard is replaced
+  // with 127.0.0.1.
   const ipFor = ({ image }: { readonly image?: unknown }) =>
     isWildcard(ip) && image === undefined ? '127.0.0.1' : ip
   for (const handler of settings.event_handlers) checkEventHandler(handler, report)

@@ -15,8 +15,8 @@ interface Claim {
    */
   readonly isRoute?: boolean
   /**
-   * True if the claim only covers a path. Such a claim takes precedence over the default pool for
-   * unlisted domains.
+   * True if the claim covers only one path of the domain. A claim for a path on `*` takes precedence
+   * over the default pool, which otherwise gets the requests for domains that no pool lists.
    */
   readonly hasPath?: boolean
   /** The frontend to which the claim is limited, if any. */

@@ -32,8 +32,8 @@ export function loadLastGoodConfig(
     const readStateDirLine = (path: string) => /^state_dir:.*/m.exec(host.readText(path))?.[0] ?? '{}'
     const { state_dir } = loadConfig({ ...input, textOf: readStateDirLine }, host)
     const copies = JSON.parse(host.readText(join(state_dir, FILE))) as Record<string, string>
-    // Fall back to the saved copy, so that an application that makes its `env_file` unreadable can't
-    // prevent the agent from starting.
+    // If an `env_file` can't be read, use its saved copy. Otherwise an application could prevent the
+    // agent from starting by making that file unreadable.
     const readEnvFile: HostAccess['readEnvFile'] = (path, user) => {
       try {
         return host.readEnvFile(path, user)

@@ -100,7 +100,9 @@ export function loadConfig(input: ConfigInput, host: HostAccess = systemHostAcce
   const defaults = {
     ...buildCommandServiceDefaults(command, env),
     ...(input.dirs && { state_dir: input.dirs.state, run_dir: input.dirs.run }),
-    // An agent that is started with flags alone behaves like a Serf agent, which has no peer port.
+    // An agent that is started without a configuration file or a command acts as a replacement for
+    // HashiCorp's Serf. Serf has no port for API requests from other agents, so that port is off by
+    // default.
     ...(isLikeSerf && { api: { peer_port: false } }),
   }
   const fileSources = files.map(path => {
@@ -271,7 +273,8 @@ function withAbsolutePaths(source: SettingsSource, directory: string): SettingsS
 const HOST_NAME = /^(?!localhost\b)([A-Za-z][\w.-]*)(:\d+)?$/
 
 /**
- * Resolves host names in `cluster.bind`, `advertise` and `rpc`, because Serf accepts names there, too.
+ * Resolves host names in `cluster.bind`, `advertise` and `rpc` to IP addresses. HashiCorp's Serf
+ * accepts host names in these settings, so Muster does too.
  */
 function withIpAddresses(source: SettingsSource, hostAccess: HostAccess): SettingsSource {
   const { cluster } = source.value as { readonly cluster?: unknown }

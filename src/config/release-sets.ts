@@ -146,8 +146,8 @@ function readReleaseSet(
 }
 
 /**
- * Replaces the release's `failover.public_ips` with `ips`, because a later deploy of another
- * application may have confirmed newer addresses.
+ * Replaces the release's `failover.public_ips` with `ips`, the public addresses that are saved on this
+ * host. They can be newer than the release, because a deploy of any application may update them.
  */
 function withPublicIps(
   balancer: Readonly<Record<string, unknown>>,

@@ -17,8 +17,8 @@ const HAPROXY_FILE =
   /(?:(?:file(?: \d+)?|lua-load\S*|crt(?:-list)?|-f) +|\bmap\w*\()["']?(\/[^\s"',)]+)/g
 
 /**
- * The settings whose paths the agent creates when it starts. From then on root owns those paths, even
- * if they are in /tmp.
+ * The settings whose paths the agent creates when it starts. Root then owns those paths, so they are
+ * accepted even in a directory such as /tmp, where other users can create files.
  */
 const MADE_BY_AGENT = ['state_dir', 'run_dir', 'balancer.config']
 
@@ -151,9 +151,9 @@ function listAgentPaths(
 }
 
 /**
- * Returns the token, certificate and kubeconfig files of registries or log sinks. The agent reads them
- * as root and sends the tokens to those servers, so a user who swapped in a symlink or another
- * kubeconfig could make it leak any file.
+ * Returns the token, certificate and kubeconfig files of registries or log sinks. The agent reads these
+ * files as root and sends the tokens in them to the registry or log sink. An attacker who replaced one
+ * with a symlink or a different kubeconfig could therefore make the agent leak any file.
  */
 function listCredentialFiles(
   section: string,
@@ -201,8 +201,9 @@ function listHaproxyPaths(balancer: NonNullable<CompleteSettings['balancer']>): 
 }
 
 /**
- * Returns `services_dir` and the paths of the scripts in it, even if they do not exist. A user who can
- * create a `run` or `log/run` script would get a new service that runs as root.
+ * Returns `services_dir` and the paths of the scripts in it, even if they do not exist. Missing scripts
+ * matter too, because an attacker who could create a `run` or `log/run` script would have it started as
+ * root.
  */
 function listServiceScriptPaths(directory: string | undefined, host: HostAccess): string[] {
   if (directory === undefined) return []

@@ -186,11 +186,11 @@ export const SETTINGS: readonly Setting[] = ROWS.map(
 )
 
 /**
- * The keys in Serf's configuration file that Muster ignores, each mapped to the reason to give in the
- * warning. Keys that map to undefined are ignored without a warning.
+ * The keys in the configuration file of HashiCorp's Serf that Muster ignores, each mapped to the reason
+ * to give in the warning. Keys that map to undefined are ignored without a warning.
  */
 export const SERF_KEYS_WITHOUT_EFFECT: Readonly<Record<string, string | undefined>> = {
-  leave_on_terminate: undefined, // this agent always leaves on SIGTERM
+  leave_on_terminate: undefined, // Muster always leaves the cluster on SIGTERM
   enable_compression: undefined, // has no effect in Serf either
   disable_coordinates: undefined,
   validate_node_names: undefined,

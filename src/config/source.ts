@@ -55,9 +55,9 @@ export function parseSerfSource(name: string, text: string): SettingsSource {
 }
 
 /**
- * Matches the settings whose lists are concatenated from all sources. Serf does this for the join lists
- * and event handlers. Muster also does it for routes, TLS hosts and certificates, so that each site can
- * have its own file. For any other list, the last source wins.
+ * Matches the settings whose lists are concatenated from all sources. HashiCorp's Serf does this for
+ * the join lists and event handlers. Muster also does it for routes, TLS hosts and certificates, so
+ * that each site can have its own file. For any other list, the last source wins.
  */
 const JOINED_LIST =
   /^(cluster\.(retry_)?join|event_handlers|balancer\.frontends\.[^.]+\.(routes|tls\.(hosts|certificates)))$/

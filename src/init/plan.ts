@@ -55,8 +55,8 @@ export function planInit(options: InitOptions, host: InitHostFacts, newKey: () =
 }
 
 /**
- * Adds the default gossip port to an address without a port. Otherwise the agent would assume the port
- * of its own `bind`.
+ * Adds the default gossip port to a peer's address if it has no port. Otherwise, the agent would assume
+ * that the peer uses the same port as the agent itself, which isn't always the default.
  */
 function withDefaultGossipPort(peer: string): string {
   const parsed = parseHostPort(peer, GOSSIP_PORT)

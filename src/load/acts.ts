@@ -18,8 +18,9 @@ export interface KindStats {
    */
   readonly doubled: number
   /**
-   * The number of requests that may have been on a server when it was killed, which is the upper limit
-   * for `unknown`. Requests to which another server responded aren't counted.
+   * The number of requests that may have been in flight on a server at the moment it was killed. Only
+   * these requests can be counted as `unknown`. A request isn't included if a different server
+   * responded to it.
    */
   readonly atKills: number
   readonly latencies: { readonly p50Ms: number; readonly p99Ms: number; readonly maxMs: number }

@@ -59,8 +59,8 @@ export interface LoadStats extends ActStats {
   readonly byServer: Readonly<Record<string, number>>
   readonly acts: readonly ActStats[]
   /**
-   * The first `LOST_LISTED_MAX` lost requests that are not `held`, and the first `FAILURES_MAX`
-   * unknown ones.
+   * Details of the first `LOST_LISTED_MAX` lost requests, and of the first `FAILURES_MAX` requests that
+   * count as `unknown`. Lost requests that were stuck on a hung server (`held`) are left out.
    */
   readonly failures: readonly Failure[]
   /** The number of responses that took longer than `SLOW_MS`. */
@@ -113,12 +113,13 @@ interface InFlight {
 
 /**
  * Records the requests of one run. It does no I/O, and takes the time as an argument. Every request
- * that is sent ends up as good, lost or unknown, and belongs to the act in which it was sent.
+ * that is sent ends up as good, lost or unknown, and belongs to the phase of the run (the act) in which
+ * it was sent.
  *
- * If a request fails during a kill, it counts as unknown rather than lost only if a proxy isn't allowed
- * to retry it. That applies to all POSTs, because their server isn't known, and to WebSocket messages
- * whose connection goes to the killed server or is still being opened. A failed GET always counts as
- * lost, because the proxy could have retried it.
+ * A request that fails while a server is being killed counts as unknown if it may have reached that
+ * server and a proxy isn't allowed to retry it. That covers all POSTs, because their server isn't
+ * known. It also covers WebSocket messages whose connection goes to the killed server or is still being
+ * opened. A failed GET always counts as lost, because the proxy could have retried it.
  */
 export class RequestLog {
   readonly #run: string
@@ -127,9 +128,9 @@ export class RequestLog {
   readonly #byServer = new Map<string, { good: number; lastAtMs: number }>()
   readonly #failures: Record<Failure['countedAs'], Failure[]> = { lost: [], unknown: [] }
   /**
-   * Marks the POSTs that got a good response, indexed by sequence number. The value is the index of the
-   * request's kind in `KINDS` plus 1, or 0 for any other request. A typed array is used because a Map
-   * can't hold enough entries for a long run.
+   * Records which requests were POSTs that got a good response. The index is the request's sequence
+   * number. For such a POST, the value is 1 plus the position of its kind in `KINDS`, and for any other
+   * request it is 0. This is a typed array because a Map can't hold enough entries for a long run.
    */
   #goodPosts = new Uint8Array(4096)
   /**

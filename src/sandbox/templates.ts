@@ -1,10 +1,10 @@
 /** HAProxy templates of the demo and of the proof scenarios. */
 
 /**
- * Returns a template like those that people write by hand for Serf and an event handler. It has no
- * retry settings, so killing a server loses requests, and `status` shows a warning. Every server that
- * joins causes a reload. `idle-close-on-response` keeps those reloads from closing idle keep-alive
- * connections.
+ * Returns a template like those that people write by hand when they configure HAProxy from an event
+ * handler of HashiCorp's Serf. It has no retry settings, so killing a server loses requests, and
+ * `status` shows a warning. Every server that joins causes a reload. `idle-close-on-response` keeps
+ * those reloads from closing idle keep-alive connections.
  */
 export function handWrittenTemplate(o: { site: string; stats: string; webPort: number }): string {
   return `global

@@ -152,7 +152,8 @@ export class Configuring {
   setReleaseSet(application: string, releaseSet: ReleaseSet | undefined, actor: string): Promise<void> {
     const { services } = this.#deps
     return this.#queue.run(async () => {
-      // If the pending `muster apply` were rolled back, it would also restore the previous release.
+      // Refuse while an earlier `muster apply` can still be rolled back, because that rollback would
+      // also undo this change and restore the previous release.
       if (services.mayRollBack)
         throw new RefusedError('another "muster apply" is still in progress on this host')
       const withRelease = this.withReleaseSet(application, releaseSet)
@@ -202,7 +203,8 @@ export class Configuring {
     return this.#runChange(query, async actor => {
       const next = readConfig() // if this throws, `#runChange` records the error in the event log
       services.assertApplicable(next.services, this.#computeTags(next)) // fail before HAProxy is changed
-      // Don't use a configuration as the rollback target until its instances are ready.
+      // If the previous change can still be rolled back, its instances aren't ready yet, so it isn't a
+      // safe configuration to return to. In that case, keep the older rollback target.
       const fallback = (services.mayRollBack ? this.#fallback : undefined) ?? {
         config: { ...this.#active, services: services.wanted },
         balancer: balancing?.applied,
@@ -328,7 +330,7 @@ export class Configuring {
 
   /**
    * Applies all settings except those of the load balancer.
-   * @param undo Rolls back the change if a new instance fails. See `HostServices.change`.
+   * @param undo Rolls back the change if a new instance fails. See `HostServices.applySpecs`.
    */
   async #applyHostSettings(next: AgentConfig, undo?: (reason: string) => Promise<void>): Promise<void> {
     const { services, handlers, tags, saveFiles } = this.#deps
@@ -364,7 +366,8 @@ export class Configuring {
     try {
       const report = await this.#queue.run(async () => {
         const made = await makeChange(actor)
-        // Clear this inside the queued job, because the next job may be a rollback that sets it.
+        // Clear the last problem here instead of after the queued job has returned. By then, the next
+        // job may have been a rollback that recorded a new problem.
         this.#lastProblem = undefined
         return made
       })

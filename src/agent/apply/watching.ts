@@ -44,8 +44,8 @@ async function pollConfigFiles(
     const isChanged =
       applied !== undefined && hasChangedFile(current, applied) && !hasChangedFile(current, previous)
     if (isChanged) await applyChangedConfig(configuring, log) // if this fails, it is retried when the files next change
-    // After a change, record all current versions as applied. Otherwise, only add the files that
-    // weren't watched before.
+    // If a change was just applied, record the current version of every file as applied. Otherwise,
+    // keep the recorded versions, and only add the files that weren't watched before.
     const before = isChanged ? undefined : applied
     applied = new Map([...current].map(([path, version]) => [path, before?.get(path) ?? version]))
     previous = current

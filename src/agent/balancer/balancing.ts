@@ -100,8 +100,8 @@ export class Balancing implements BalancerForDrains {
   #applied: SettingsWithTemplate
   #invalidTagCount = 0
   /**
-   * The names of members whose servers were expelled. Each is treated as having left, unless it is in
-   * the cluster again.
+   * The names of the members that were absent when `expelAbsentMembers` removed their servers. Such a
+   * member is treated as having left, unless it has rejoined the cluster since then.
    */
   #expelled: readonly string[] = []
 
@@ -143,9 +143,10 @@ export class Balancing implements BalancerForDrains {
   updateServers(causes: readonly PassCause[] = []): void {
     const { servers, cluster, lists } = this.#deps.providers.list()
     const members = new Map(cluster?.members)
-    // The server of an unknown member may normally stay in its pool indefinitely, because the member
-    // could be behind a network partition. If an operator has force-drained or expelled the server,
-    // treat its member as having left.
+    // If a server's member isn't in the member list, the server may normally stay in its pool
+    // indefinitely, because the member could be behind a network partition. However, if an operator has
+    // force-drained the server, or `expelAbsentMembers` has removed it, treat the member as having
+    // left.
     const forced = this.drains.active().filter(({ pool, forced }) => forced && pool === undefined)
     for (const name of [...forced.map(({ server }) => server), ...this.#expelled])
       if (!members.has(name)) members.set(name, 'left')
@@ -200,9 +201,9 @@ export class Balancing implements BalancerForDrains {
   }
 
   /**
-   * Returns an alert for each host that could run a service with `scale`, but whose address the
-   * service's pool doesn't allow. Such a host may never start a replica, so the usual alert about a
-   * refused server would never mention it.
+   * Returns an alert for each host that could run a service with `scale`, but whose address isn't
+   * allowed in the service's pool. The usual alert about a refused server doesn't cover this case,
+   * because such a host may never start a replica, and so never announces a server.
    */
   #disallowedHostAlerts(): RaisedAlert[] {
     const { serf } = this.#deps
@@ -245,7 +246,10 @@ export class Balancing implements BalancerForDrains {
     return this.#routes.listServerStatuses(this.balancer)
   }
 
-  /** Returns the default pools that respond with 404 because they have never been used. */
+  /**
+   * Returns the frontends' default pools that have never been used, for example because all sites come
+   * from container labels. Requests to these pools get a 404 response.
+   */
   unusedPools(): readonly string[] {
     return this.#routes.active.unusedPools
   }
@@ -303,7 +307,8 @@ export class Balancing implements BalancerForDrains {
     this.#applied = next
     this.#settingsChanges.notify()
     const configured = providers.configure(this.settings(), providerSettings)
-    // Don't wait for the providers, or a member could join a new pool that excludes cluster members.
+    // Update the servers immediately, without waiting until the providers are configured. Otherwise, a
+    // member's server could be added in the meantime to a new pool that excludes cluster members.
     this.updateServers()
     await configured
     this.updateServers()

@@ -8,8 +8,8 @@ import type { Topology } from '../../replicas/applications/index.ts'
 import type { Balancing } from './balancing.ts'
 
 /**
- * Lists the cluster's hosts. Hosts that are named in a release come first, because a member can't forge
- * those entries.
+ * Lists the cluster's hosts. Hosts that are named in a release come first, because the failover logic
+ * only probes a limited number of hosts, and a malicious member can't forge the list in a release.
  */
 export function listClusterHosts(serf: Serf, topologies: readonly Topology[]): ClusterHost[] {
   const members = serf.members().filter(({ status }) => status !== 'left')

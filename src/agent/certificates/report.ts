@@ -104,8 +104,9 @@ function mergeSimilarFaults(faults: readonly CertificateFault[]): CertificateFau
 }
 
 /**
- * Returns an alert for each other load balancer whose clock differs from this one's, or whose agent
- * doesn't respond and which has an expired certificate.
+ * Returns an alert for each other load balancer that has one of two problems: its clock differs from
+ * this host's clock, or its agent doesn't respond and a certificate that it was last known to serve has
+ * expired.
  */
 function otherBalancerAlerts(deps: ReportDeps): CertificateAlert[] {
   const node = deps.serf.local().name
@@ -129,8 +130,8 @@ function otherBalancerAlerts(deps: ReportDeps): CertificateAlert[] {
 }
 
 /**
- * Returns how far this host's clock is ahead of all other responding load balancers, which is the
- * smallest of the differences. Returns 0 if that is less than `CLOCK_DIFFERENCE_MS_MIN`.
+ * Returns how far this host's clock is ahead of the other load balancers that respond. The result is
+ * the smallest of the differences, or 0 if that difference is less than `CLOCK_DIFFERENCE_MS_MIN`.
  */
 function computeClockAheadMs(deps: Pick<ReportDeps, 'certificates' | 'serf'>): number {
   const answering = listOtherBalancerStates(deps).filter(([, { isSilent }]) => !isSilent)

@@ -160,8 +160,9 @@ function collectHealthFacts(
     .services()
     .some(({ owner, state }) => owner === 'balancer' && state === 'ready')
   const others = serf.members().filter(({ name, status }) => name !== node && status !== 'left')
-  // Pools that can scale to zero only count as live if there is a failover hook, because only then do
-  // probes show immediately whether their hosts are reachable.
+  // A pool that can scale to zero may have no server and still be able to serve. Count such a pool as
+  // live only if a failover hook is configured, because only then do probes show immediately whether
+  // the pool's hosts are reachable.
   const scaleToZeroPools =
     balancing.settings().failover.hook === null
       ? []
@@ -179,8 +180,8 @@ function collectHealthFacts(
         pool.staticServers.some(isReady) ||
         scaleToZeroPools.includes(pool.name),
     ).length,
-    // In a cluster of two, this node never counts as isolated after joining, because the other member
-    // would be just as isolated.
+    // If there is only one other member, its failure doesn't make this node count as isolated, because
+    // in a network partition both members would be equally isolated.
     isAlone: isJoining || (others.length > 1 && others.every(({ status }) => status === 'failed')),
   }
 }

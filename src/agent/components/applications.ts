@@ -40,8 +40,8 @@ export function openApplications(node: NewNode): Applications {
 }
 
 /**
- * Starts activating releases, and adds the API with which root offers a release and a deploy job tries
- * it out.
+ * Starts activating releases. Also adds the API through which the host's root user approves (offers) a
+ * release, and through which a deploy job then tests that release.
  */
 export function startReleaseActivation(
   node: NewNode,
@@ -224,8 +224,9 @@ function createCanaryHandlers({ serf, supervisor }: NewNode, balancing: Balancin
 }
 
 /**
- * Drops the requests that were handled by earlier servers at the same address. Otherwise, errors left
- * over from a failed deploy would make the next release's errors look normal.
+ * Drops the requests that were handled by an earlier server that had the same address as a current one.
+ * Otherwise, the errors of a failed deploy would count as the normal error rate, against which the next
+ * release is compared.
  */
 function keepRequestsOfCurrentServers(
   requests: readonly AccessRecord[],

@@ -58,8 +58,8 @@ export interface NodeContext extends HostContext {
   readonly records: MemberRecords
   readonly state: SharedState
   /**
-   * The cluster's members, filtered for the purposes of replicas and deploys. Components that count
-   * replicas use this instead of `serf`.
+   * The cluster's members, without their entries for any pool whose `allow_servers` excludes them.
+   * Components that count replicas use this instead of `serf`.
    */
   readonly allowed: AllowedMembers
   /** The current cluster keys, or undefined if gossip isn't encrypted. */

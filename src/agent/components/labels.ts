@@ -59,8 +59,9 @@ export function announceContainers(node: NewNode, containers: ContainerWatcher |
   records.attach(LABELS_ATTACHMENT, () => containers.describeForOtherHosts())
   const announce = () => {
     const attachment = containers.describeForOtherHosts()
-    // Without a cluster key, other load balancers can't fetch the attachment. Its version is then only
-    // announced if there are routes, so that the load balancers know that they are missing some.
+    // Without a cluster key, load balancers on other hosts can't fetch the attachment that describes
+    // the containers. In that case, announce the attachment's version only if it contains routes, so
+    // that the load balancers know that they are missing some routes.
     const shouldAnnounce =
       (keyring === undefined ? attachment?.document.routes : attachment?.document.containers)
         ?.length !== 0

@@ -55,9 +55,10 @@ export function expelAbsentMembers(
   const pending = keyChangeMarker(config)
   scope.run(async signal => {
     if ((await pending.read().catch(() => true)) === undefined) return
-    // Wait until this host has rejoined a cluster that includes a load balancer. A host that stays
-    // alone may be the only one with the wrong key, and the site must keep working in that case. Load
-    // balancers get the new key last, and must be able to reach the servers until then.
+    // Don't expel anyone until this host has rejoined a cluster that includes a load balancer. If this
+    // host stays alone, it may be the only one with the wrong key, and expelling the others would break
+    // the site. Load balancers get the new key last, so they must be able to reach the servers until
+    // then.
     const isClusterBack = async () =>
       serf.members().length > 1 && (balancing !== undefined || firewall.hasBalancerInCluster())
     await poll(isClusterBack, { pauseMs: 1_000, clock, signal })

@@ -8,15 +8,15 @@ import type { Balancing } from '../balancer/balancing.ts'
 import type { NodeContext } from './context.ts'
 
 /**
- * The maximum number of load balancers that are queried. A limit is needed because any member can claim
- * to be a load balancer.
+ * The maximum number of load balancers that are queried. A limit is needed because a malicious member
+ * can claim to be a load balancer.
  */
 const BALANCERS_MAX = 16
 const REQUEST_TIMEOUT_MS = 3_000
 
 /**
- * Starts probing the applications' sites, and adds the API with which this load balancer confirms that
- * it received another one's probes.
+ * Starts probing the applications' sites. Also adds the API through which another load balancer can ask
+ * whether its probes arrived at this one.
  */
 export async function watchSites(
   node: NodeContext,

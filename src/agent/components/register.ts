@@ -53,8 +53,8 @@ async function createRegistrations(node: NewNode, configuring: Configuring) {
   const drains = new Drains(node)
   const isDrained = (service: ServiceStatus) => {
     const hostDrain = drains.findForHost(node.node, service.spec.pool)
-    // Unless the drain is forced, a replica on a drained host stays registered, because the scheduler
-    // stops it once another host has replaced it.
+    // When a host is drained, its replicas stay registered, because the scheduler stops each of them
+    // once another host has replaced it. A forced drain deregisters them immediately.
     const isHostOut = hostDrain !== undefined && (hostDrain.forced || service.spec.scale === undefined)
     return isHostOut || drains.isInstanceDrained(service) || tags.isDraining(service)
   }

@@ -133,8 +133,8 @@ export function computeFlushTimeoutMs(
   stopMsMax: number | undefined,
   isContainer: boolean,
 ): number {
-  // If the container is still running after Docker's default stop timeout, its timeout must be longer,
-  // so the default doesn't apply.
+  // Docker kills a container after 10 seconds by default. If the stop has already lasted longer than
+  // that, the container must have a longer stop timeout, so ignore Docker's default.
   const dockerMs = elapsedMs < DOCKER_STOP_MS ? DOCKER_STOP_MS : undefined
   const limitMs = stopMsMax ?? (isContainer ? dockerMs : undefined)
   if (limitMs === undefined) return FLUSH_MS_MAX.host

@@ -28,8 +28,8 @@ export async function startTraefikProvider(
   const findDrainState = (server: WantedServer) => {
     const serverDrains = drains.listForServer(server)
     if (serverDrains.some(({ forced }) => forced)) return 'forced'
-    // Ignore a host's drain for its replicas, because the host stops each replica itself once another
-    // host has replaced it.
+    // A drain of a whole host doesn't mark the host's replicas as drained, because the host stops each
+    // replica itself once another host has replaced it.
     return serverDrains.some(drain => drain.server !== server.host || !isReplica(server))
       ? 'drained'
       : undefined

@@ -33,7 +33,8 @@ export async function lockRunDir(runDir: string, clock: Clock, signal: AbortSign
   let lock: FileLock | undefined
   ensureTrustedDirectory('run_dir', runDir)
   try {
-    // Repeated because `ensureTrustedDirectory` ignores file system errors.
+    // Create the directory again so that a failure is reported, because `ensureTrustedDirectory`
+    // ignores file system errors.
     mkdirSync(runDir, { recursive: true, mode: MODES.run_dir })
     lock = await waitForLock(path, LOCK_WAIT_MS, clock, signal)
   } catch (cause) {

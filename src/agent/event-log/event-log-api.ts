@@ -48,8 +48,8 @@ async function readPoolsAt(
 ): Promise<HistoryPools> {
   const past = await eventLog.poolsAt(at)
   const times = { at: toIsoTime(at), begins: formatLogStart(eventLog) }
-  // Report `whole: true` when nothing is known, because `whole: false` means that a known list of
-  // servers may be incomplete.
+  // Report `whole: true` even though nothing is known about that time. `whole: false` is reserved for a
+  // list of servers that is known, but may be incomplete.
   if (past === undefined) return { ...times, known: false, servers: [], whole: true }
   const { servers, agent, isComplete } = past
   const isRequested = ({ pool, server, address }: PoolServer) =>

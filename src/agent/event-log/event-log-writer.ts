@@ -102,8 +102,8 @@ export class EventLogWriter {
 
   recordDetection(change: DetectionChange): void {
     const { isActing, detector, pool, server } = change
-    // Don't claim that the server recovered, because a detection also ends when the server goes down or
-    // disappears.
+    // When outlier detection stops acting on a server, don't record that the server recovered, because
+    // it may instead have gone down or disappeared.
     const what = isActing ? toSentence(change) : `no longer in effect: ${toSentence(change)}`
     this.eventLog.append({ kind: 'outlier', detector, what, pool, server, why: { ...change } })
   }
@@ -243,8 +243,8 @@ function diffServers(recorded: readonly PoolServer[], current: readonly CurrentS
 }
 
 /**
- * Converts a server's status for the event log. The state `down` becomes `ready`, because failed checks
- * have their own records.
+ * Converts a server's status for the event log. The state `down` is recorded as `ready`, because failed
+ * health checks are logged in separate records.
  */
 function toCurrentServer(
   pool: string,

@@ -209,8 +209,9 @@ async function measureService(
 
 /**
  * Scans all of /proc, and returns a function that lists a service's processes. These are the processes
- * in the service's cgroup or container. If it has neither, they are the processes with the service's
- * session or mark, and all of their descendants.
+ * in the service's cgroup or container. If it has neither, they are the processes that are in the
+ * service's session or carry its mark (an inherited value that identifies the service, see
+ * `readProcessMark`), and all of their descendants.
  */
 async function createProcessLookup(
   subjects: readonly MeasuredService[],
@@ -226,8 +227,9 @@ async function createProcessLookup(
     if (scope !== undefined) return readScopePids(scope).flatMap(each => byPid.get(each) ?? [])
     if (containerId !== undefined) return processes.filter(({ cgroup }) => cgroup.includes(containerId))
     if (pid === undefined) return []
-    // Only trust the mark if the service runs as root or as the same user as the process. Any process
-    // can copy a mark, and could otherwise inflate another service's usage.
+    // A process that carries the service's mark only counts if the service runs as root or as the same
+    // user as that process. Otherwise, a malicious process could copy another service's mark to inflate
+    // that service's reported usage.
     const isOwn = (daemon: ProcessUsage) =>
       [0, readProcessUid(daemon.pid)].includes(readProcessUid(pid) ?? -1)
     const found = new Set([

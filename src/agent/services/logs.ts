@@ -85,7 +85,8 @@ function readLogPage(
     .filter(line => line.service !== ACCESS_LOG || isShownInAccessLog(line.text))
     .flatMap(line => {
       const report = reportOf(line.service, line.atMs, line.text)
-      // A gap is always shown, so that a search reveals that it missed lines.
+      // A line of zero length is a notice that some lines were deleted before they were read. Show it
+      // even if it doesn't match `grep`, so that the user knows that the search missed those lines.
       const isGap = line.begin === line.end
       return grep === undefined || isGap || report.line.includes(grep) ? [report] : []
     })

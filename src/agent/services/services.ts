@@ -71,8 +71,8 @@ export interface StartupAbort {
 const ADOPTED_WAIT_MS = 1_000
 /**
  * How much of each service's output is copied to the agent's log, where it shows up in `docker logs`, a
- * terminal or syslog. The output of deployed applications isn't copied, because the journal has a
- * single rate limit for the whole systemd unit.
+ * terminal or syslog. The output of deployed applications isn't copied, because it would count against
+ * the journal's rate limit for the agent's whole systemd unit.
  */
 const COPIED_OUTPUT = { bytes: 2 ** 20, perMs: 60_000 }
 const LINE_OVERHEAD_BYTES = 64
@@ -298,7 +298,8 @@ export class HostServices {
     this.#deps.tags.configure(next)
     this.#forgetDrains()
     const changes = this.#deps.supervisor.previewChanges('configuration', next)
-    for (const { name } of changes) this.#deps.supervisor.endGracePeriods(name) // end the old version's grace periods
+    // Limit how long the old instances may take to stop.
+    for (const { name } of changes) this.#deps.supervisor.endGracePeriods(name)
     this.#restarts.configure(
       next,
       changes.map(({ name }) => name),
@@ -312,8 +313,8 @@ export class HostServices {
   }
 
   /**
-   * The services' current settings. They can differ from those passed to the last `change`, because a
-   * restart reads `env_file` again.
+   * The services' current settings. They can differ from those passed to the last call of `applySpecs`,
+   * because a restart reads `env_file` again.
    */
   get wanted(): readonly ServiceSpec[] {
     return this.#deps.supervisor.configuredServices('configuration')
@@ -362,7 +363,7 @@ export class HostServices {
   }
 
   /**
-   * Throws if `change` couldn't apply `next`.
+   * Throws if `applySpecs` couldn't apply `next`.
    * @throws StateDirError, TagsTooLargeError
    */
   assertApplicable(next: readonly ServiceSpec[], ownTags: Readonly<Record<string, string>>): void {
@@ -490,8 +491,9 @@ export class HostServices {
         isTried: this.#deps.applications.isTesting(service),
       })
     }
-    // Look at failed replicas first, because the others are waiting for them. Stopping at the first
-    // replica that isn't ready also avoids querying the load balancers.
+    // Report on failed replicas first, because the rollout of the other replicas is waiting for them.
+    // The loop below stops at the first replica that hasn't started, which avoids querying the load
+    // balancers about the rest.
     const rankOf = (name: string) =>
       Math.max(...all.filter(status => status.name === name).map(rankByUrgency))
     const [first = service, ...others] = [...new Set(all.map(({ name }) => name))].sort(
@@ -642,8 +644,9 @@ const JOIN_WAIT_MS = 20_000
  */
 const NO_JOIN_WAIT_MS = 3_000
 /**
- * The extra wait after a load balancer is found, which lets the rest of the cluster join. All members
- * must know the load balancer that decides which service may stop first.
+ * The extra wait after a load balancer is found, which gives the rest of the cluster time to join. One
+ * load balancer decides which service may stop first, so all members need to know about that load
+ * balancer.
  */
 const SETTLE_MS = 3_000
 

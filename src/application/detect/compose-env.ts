@@ -61,8 +61,8 @@ export async function buildComposeEnvFile(
       ? declared[name]
       : { value: sign === '-' ? word : '', isRequired: sign === '?' }
     const { value, isPrivate, isRequired } = variable
-    // Only generate a database password here if it is empty. `buildServiceEnvs` later replaces a committed
-    // password everywhere that it is used.
+    // Only generate a database password here if the declared one is empty. If a password is committed
+    // to the repository, `buildServiceEnvs` later replaces it everywhere that it is used.
     if (DATABASE_PASSWORD.test(name) && !isPrivate) {
       if (value === '') decided[name] = draft.generateSecret(name)
     } else if (value !== '') {
@@ -193,8 +193,9 @@ function findDatabasePassword(name: string, value: string): string | undefined {
 }
 
 /**
- * Maps each database password to the secret reference that replaces it. Asks before generating a new
- * password, because a client may also store the old one somewhere that Muster can't change.
+ * Maps each database password to the secret reference that replaces it. Asks the user before generating
+ * a new password, because a service that connects to the database may also store the old password
+ * somewhere that Muster can't change.
  */
 async function choosePasswords(
   services: Record<string, ComposeService>,

@@ -60,7 +60,8 @@ interface ServiceConversion {
 
 /**
  * Returns each combination of Compose files that defines an application.
- * @param isNeeded True if the repository has nothing else that could be deployed.
+ * @param isNeeded True if the repository has nothing else that could be deployed. Files that only
+ *   define databases or development tools are then returned too.
  */
 export async function findComposeSources(project: Project, isNeeded: boolean, draft: Draft) {
   const all = project
@@ -95,8 +96,8 @@ export async function findComposeSources(project: Project, isNeeded: boolean, dr
       if (isNeeded && name === (base ?? all[0])) throw cause
       draft.notes.add(`${name} is not used, because ${messageOf(cause)}`)
     }
-  // Compose always merges the override file, so don't offer the base file alone unless the override is
-  // only for development.
+  // Compose always merges the override file into the base file. The base file alone is therefore only
+  // offered if the override file is meant for development.
   const isMerged = sources.some(
     ({ files, isForDevelopment }) => files[1]?.includes('override') && !isForDevelopment,
   )
@@ -170,8 +171,9 @@ export async function addComposeServices(
     required,
     draft,
   )
-  // Remove `env_file` from the copies. Compose would fail if only an example of the file exists, and it
-  // would read the file from anywhere on the user's machine.
+  // Remove `env_file` from the copies that Compose gets. Otherwise, Compose would fail if the
+  // repository only has an example of that file, and a malicious repository could make it read any file
+  // on the user's machine.
   const copies = files.map(file => copyComposeFile(project, file, 'env_file'))
   const model = (await (draft.client.docker as Docker).compose(copies, envFile)) as ComposeModel
   const services = only(model)

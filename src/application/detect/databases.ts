@@ -112,7 +112,8 @@ export async function chooseDatabase(
   const drivers = Object.entries(DRIVERS).flatMap(([kind, pattern]) =>
     libraries.some(name => pattern.test(name)) ? kind : [],
   )
-  // Ignore a database server that an example file mentions if the application has no driver for it.
+  // If an example file mentions PostgreSQL or MySQL, but the application only has drivers for other
+  // databases, ignore the mention.
   for (const kind of ['postgres', 'mysql'] as const)
     if (plan.database === undefined && drivers.length > 0 && !drivers.includes(kind))
       declared.delete(kind)
@@ -216,8 +217,8 @@ export async function addDatabase(
 
 /**
  * Returns the environment variables that configure the chosen database. An application may have
- * settings for several databases, so variables that name another kind are left out and keep their
- * values.
+ * settings for several databases, so a variable whose name refers to another kind of database isn't
+ * returned, and keeps its declared value.
  */
 function selectDatabaseVariables(kind: DatabaseKind, variables: Variables) {
   const isOther = (name: string) => kind in SERVERS && (detectDatabaseKind(name) ?? kind) !== kind

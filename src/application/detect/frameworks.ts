@@ -189,8 +189,8 @@ const FRAMEWORKS: readonly Framework[] = [
         libraries: ['gunicorn'],
         variables: { SECRET_KEY: { value: '' } },
         finish: async (_service, _needs, { notes }) => void notes.add(FLASK_KEY_NOTE),
-        // Use a single process, as `flask run` does, so that all requests share any key or table that
-        // the application creates at startup.
+        // Use a single process, as `flask run` does. If the application creates a secret key or an
+        // in-memory table at startup, each process would otherwise have its own.
         web: {
           command: `${GUNICORN.replace('2 --threads 16', '1 --threads 64')} '${target}'`,
           ...TCP_READINESS,
@@ -218,8 +218,8 @@ const FRAMEWORKS: readonly Framework[] = [
         libraries.some(name => /^(cobra|cli|kong|pflag|pocketbase)$/.test(name)) ||
         project.in(main).searchSourceFiles(/\bflag\.Parse\(|\bos\.Args\b/).length > 0
       return {
-        // A Procfile refers to programs by the names that Go gives them, so build them all under those
-        // names.
+        // A Procfile refers to each program by Go's default name for it, so if there is a Procfile,
+        // build all programs under their default names.
         build: [
           hasProcfile
             ? 'go build -o bin/ ./...'
@@ -504,9 +504,9 @@ function guessMainFile(project: Project, extension: string): string {
 }
 
 /**
- * Returns the data directories of a WordPress site. Plugins and themes that are in the repository are
- * code, which every deploy replaces. If the repository has none, their directories hold data, because
- * WordPress installs them at runtime.
+ * Returns the data directories of a WordPress site. If the repository contains plugins or themes, they
+ * are treated as code, which every deploy replaces. If it contains none, the `plugins` or `themes`
+ * directory is treated as data, because WordPress installs into it at runtime.
  */
 function planWordPressData(project: Project, root: string): Partial<Plan> {
   if (!project.has(posix.join(root, 'wp-load.php'))) return {}
@@ -566,8 +566,8 @@ function planNodeServer(project: Project): Plan {
   )
   const line = scripts[script ?? ''] ?? ''
   // These commands start a development server or run in the background, so they can't be used in
-  // production. A file watcher such as nodemon is different, because its script can simply be run
-  // without it.
+  // production. File watchers such as nodemon aren't listed, because the watched file can simply be run
+  // without the watcher.
   const isForDevelopment =
     /^(vite|react-scripts|vue-cli-service|ng |parcel|webpack|concurrently|live-server|http-server|serve\b|npx |expo |pm2 )/.test(
       line,

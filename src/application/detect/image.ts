@@ -123,8 +123,9 @@ export async function addDockerfileService(
   web['env'] = env
   const workerOf = (line: string) => ({
     build: { dockerfile },
-    // If the image has no CMD, its entrypoint is the web server and would receive the worker's command
-    // as arguments, so replace the entrypoint instead.
+    // If the image has an ENTRYPOINT but no CMD, the entrypoint starts the web server, and would
+    // receive the worker's command as its arguments. In that case, replace the entrypoint instead of
+    // the command.
     [hasOnlyEntrypoint ? 'entrypoint' : 'command']: wrapInShellIfNeeded(line),
     volumes: volumes && [...volumes],
     data: volumes && true,

@@ -51,8 +51,8 @@ export const node: Language = {
     }[name]
   },
   packages: () => [],
-  // These libraries need build tools because they have no prebuilt binaries for Node versions that were
-  // released after them. Prisma needs OpenSSL.
+  // These libraries need build tools, because they must be compiled if the Node version is newer than
+  // their prebuilt binaries. Prisma needs OpenSSL.
   native: { 'better-sqlite3': GYP, sqlite3: GYP, bcrypt: GYP, argon2: GYP, prisma: ['openssl'] },
   env: { NODE_ENV: 'production' },
 }

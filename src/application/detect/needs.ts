@@ -227,9 +227,9 @@ function containsSourceCode(project: Project, directory: string): boolean {
 }
 
 /**
- * Limits a service without volumes to one host or one replica if it may keep state locally instead of
- * in a database server. Replicas on several hosts would each write their own files, which can't be
- * merged afterwards.
+ * Limits a service without volumes if it may keep state locally. A service that may write files is
+ * limited to one host, because each host would write its own files, which can't be merged afterwards. A
+ * service that keeps other state, such as sessions in memory, is limited to one replica.
  */
 export function limitReplicas(name: string, part: Part, database: DatabaseKind, draft: Draft): void {
   const service = draft.services[name] ?? {}

@@ -28,8 +28,8 @@ export interface Plan {
   /** Libraries that are needed to run the application but that it may not declare, such as gunicorn. */
   readonly libraries?: readonly string[]
   /**
-   * `generate` and then `build` run after the libraries are installed. In a workspace, the workspace's
-   * build scripts replace `build`, but `generate` still runs.
+   * The commands that run after the libraries are installed: first `generate`, then `build`. In a
+   * workspace, the workspace's build scripts replace `build`, but `generate` still runs.
    */
   readonly generate?: string | false
   readonly build?: readonly (string | false | undefined)[]
@@ -88,8 +88,8 @@ export interface Plan {
   /** The commands of the application's workers, keyed by worker name. */
   readonly workers?: Readonly<Record<string, string | false | undefined>>
   /**
-   * A directory that Muster serves because the application can't, given as its `static` and `assets`
-   * settings and the URL `path` under the domain.
+   * A directory of files that Muster serves because the application can't serve them itself. It is
+   * described by the `static` and `assets` settings, plus the URL `path` at which it appears.
    */
   readonly files?: (Service & { readonly path: string }) | undefined
   /**

@@ -27,8 +27,9 @@ export interface Manifest {
 }
 
 /**
- * Size limits for reading files. A source file above `source` is assumed to be data or generated code.
- * The `any` limit is much higher, because lock files can be that large.
+ * Size limits for reading files. A source file that is larger than `source` is assumed to be data or
+ * generated code. `any` is the limit for all files, and is much higher because lock files can be very
+ * large.
  */
 const BYTES_MAX = { source: 256 * 1024, any: 32 * 2 ** 20 }
 const PATHS_MAX = 20_000

@@ -179,7 +179,8 @@ function findDockerfileProblem(project: Project, dockerfile: string): string | u
     .flatMap(copy =>
       (copy.getOpeningBracket() ? copy.getJSONStrings() : copy.getArguments()).slice(0, -1),
     )
-    // Only the directories before a wildcard or a variable can be checked.
+    // If a source path contains a wildcard or a variable, only check that the directories before it
+    // exist.
     .map(source => source.getValue().replace(/"|[^/"]*[*?[$<].*/g, ''))
     .find(path => !project.has(path))
   return missing && `copies ${missing}, which a deploy doesn't send`

@@ -141,9 +141,9 @@ export async function addParts(parts: readonly Part[], draft: Draft): Promise<vo
   // installing a workspace, then runs only once.
   const done = new Set<string>()
   const helpers = used.filter(part => roles.get(part) === 'build')
-  // Sort a workspace's static sites last. The first part builds the workspace and gets every part's
-  // environment variables, so a static site in that position would copy the server's secrets to every
-  // host.
+  // Sort a workspace's static sites last. The first service builds the whole workspace, and therefore
+  // gets the environment variables of all the others. If that service were a static site, the server's
+  // secrets would be copied to every host.
   const isLate = ({ project, plan }: Part) =>
     Number('static' in plan.web && !!findWorkspaceRoot(project))
   const running = used.filter(part => !helpers.includes(part)).sort((a, b) => isLate(a) - isLate(b))
@@ -216,8 +216,8 @@ async function askRoles(parts: readonly Part[], draft: Draft): Promise<Map<Part,
 }
 
 /**
- * Proposes a role for each part. Only one part is made public, unless it is a frontend, in which case a
- * backend is made public as its API.
+ * Proposes a role for each part. One part becomes the public site. If that part is a frontend, a
+ * backend is also made public, as its API.
  */
 function proposeRoles(parts: readonly Part[]): Map<Part, Role> {
   const root = parts.find(({ project }) => project.path === '.')

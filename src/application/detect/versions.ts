@@ -41,7 +41,10 @@ const FIRST_WORD = /^\s*([^#\s]+)/m
 const POM = /<(?:java\.version|(?:maven\.compiler\.)?(?:release|target|source))>\s*(?:1\.)?(\d+)\s*</
 const REQUIRES_PYTHON = /^(?:requires-)?python\s*=\s*["']([^"']+)/m
 
-/** The readers for strict version requirements, which a tool refuses to run without. */
+/**
+ * The readers for strict version requirements, where the language's tools refuse to run with any other
+ * version.
+ */
 const REQUIREMENT_READERS: Readonly<Record<LanguageName, readonly Reader[]>> = {
   node: [['package.json', (_, { manifest }) => [manifest.engines?.['node']]]],
   bun: [['package.json', (_, { manifest }) => [manifest.engines?.['bun']]]],
@@ -246,8 +249,8 @@ function toNpmRange(text: string): string {
 function readDependencyNodeRanges(directory: Project): (string | undefined)[] {
   const { packages = {} } = directory.json<{ packages: Record<string, Manifest> }>('package-lock.json')
   const { dependencies, devDependencies } = directory.manifest
-  // Keep only the major versions. The newest release of a major version satisfies the range, so a minor
-  // version isn't worth a note to the user.
+  // Keep only the major versions in each range. The newest release of a major version satisfies any
+  // minimum minor version, so a minor version isn't worth a note to the user.
   return Object.keys({ ...dependencies, ...devDependencies }).map(name =>
     packages[`node_modules/${name}`]?.engines?.['node']?.replace(/(\d+)\.[\d.x]+/g, '$1'),
   )

@@ -68,8 +68,9 @@ export function chooseHostPorts(
 
 /**
  * Returns the application with its containers' ports published, and with the services' addresses added
- * to each service's environment variables. A service that runs a pulled image only gets the addresses
- * that its `env` refers to, so that adding a service doesn't restart a database.
+ * to each service's environment variables. A service that runs a pulled image, such as a database, only
+ * gets the addresses that its `env` refers to. Otherwise, adding a service would change the database's
+ * environment and restart it.
  * @param ipOf Returns a host's IP address within the cluster.
  */
 export function withAddresses(

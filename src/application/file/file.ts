@@ -267,8 +267,8 @@ export interface ApplicationSpec extends Omit<z.output<typeof head>, 'hosts'> {
    */
   readonly fileSalt?: string | undefined
   /**
-   * True for a release that was built without a separate `site` part, so that its static sites are
-   * served from the `app` part.
+   * True for a release that was built without `site`, the part of a release that contains only its
+   * static sites. Those sites are then served from the full `app` part.
    */
   readonly lacksSitePart?: boolean
   /**

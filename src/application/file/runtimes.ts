@@ -60,9 +60,9 @@ export function intersectRanges(ranges: readonly string[]): string | undefined {
 }
 
 /**
- * Returns the release line, such as Node `22` or Python `3.12`, that is nearest to the version `near`
- * and whose newest version satisfies `range`. If there is no such line, returns a more specific
- * version.
+ * Returns the release line, such as Node `22` or Python `3.12`, that is nearest to the version `near`.
+ * Only lines whose newest version satisfies `range` are considered. If there is no such line, returns a
+ * more specific version.
  */
 export function chooseNearestReleaseLine(name: RuntimeName, range: string, near: string): string {
   const { major = 0, minor = 0, patch = 0 } = minVersion(range) ?? {}

@@ -57,8 +57,9 @@ function buildVolumeMounts({ name, settings }: DeclaredService, volumes: readonl
     sources.delete(mount.target)
     return currentVolume === mount.volume ? line : formatMount({ ...mount, volume: currentVolume })
   })
-  // Don't mount a volume into a pulled image at a second path, because that would stop the planner from
-  // noticing that a database still reads from its former path.
+  // If a service runs a pulled image and already mounts a volume, don't mount that volume at a second
+  // path. The extra mount would keep the deploy planner from noticing that a database still reads its
+  // data from the path that the earlier release used.
   const added = [...sources].filter(
     ([, source]) =>
       settings.image === undefined || !written.some(line => parseMount(line).volume === source),
@@ -67,9 +68,9 @@ function buildVolumeMounts({ name, settings }: DeclaredService, volumes: readonl
 }
 
 /**
- * Returns the `data` settings with which a process uses the current volumes. All processes on a host
- * see the same symlinks, so the service also takes on the data paths of services that the earlier
- * release doesn't have.
+ * Returns the `data` settings with which a process of an earlier release uses the current volumes. All
+ * processes on a host see the same symlinks to the data, so the result also includes the data paths of
+ * services that were added after that release.
  */
 function buildDataSettings(service: DeclaredService, volumes: readonly Volume[]) {
   const users = volumes.flatMap(volume => volume.users)

@@ -1,5 +1,6 @@
 /**
- * Builds each host's share of a release from the application's `muster.yaml`. This file does no I/O.
+ * Builds the files and settings that each host gets for a release, from the application's
+ * `muster.yaml`. This file does no I/O.
  */
 import { createHash, createHmac } from 'node:crypto'
 import { posix } from 'node:path'
@@ -87,7 +88,8 @@ export interface AssetsPlan {
 }
 
 /**
- * Returns the name of the tree that contains a part of a release. A part is one of:
+ * Returns the name of the tree (a stored directory of files) that contains a part of a release. A part
+ * is one of:
  * - `app` or `site`, in which the processes run
  * - `code`, the repository's files as used by root and by containers
  * - `image-SERVICE`, a Docker image
@@ -107,9 +109,10 @@ export function chooseSecretsPart(section: PropertyKey | undefined): string {
 }
 
 /**
- * Returns true if the file that a setting refers to is deployed in a secrets part (see `chooseSecretsPart`)
- * instead of with the code. This also applies to the load balancer's files that aren't secret, because
- * paths in the code change with every commit, which would make every deploy reload HAProxy.
+ * Returns true if the file that a setting refers to is deployed with the secret files (see
+ * `chooseSecretsPart`) instead of with the code. All of the load balancer's files are deployed that
+ * way, even if they aren't secret. The path of the code changes with every commit, so every deploy
+ * would otherwise reload HAProxy.
  */
 export function isStoredInSecretsPart({
   setting,
@@ -128,8 +131,8 @@ export function chooseSettingsPart({ name, hasSettingsPart }: ApplicationService
 
 type Settings = Record<string, unknown>
 /**
- * Builds one host's share of a release: the agent's settings, and the trees and secret files that they
- * need.
+ * Builds what one host gets for a release: the agent's settings, and the file trees and secret files
+ * that those settings need.
  * @param hosts All the application's hosts.
  */
 export function buildHostRelease(
@@ -221,8 +224,8 @@ export function buildHostRelease(
 
 /**
  * Returns the volumes that must be present before a service starts: those that it writes to, and those
- * that it reads while another service on the host writes to them. This includes `DATA_DIR` even for a
- * process without `data`, because all processes see the symlinks into it.
+ * that it reads while another service on the host writes to them. A process without `data` still counts
+ * as reading `DATA_DIR`, because all processes see the symlinks into that directory.
  */
 function listRequiredMounts(
   service: ApplicationService,
@@ -439,8 +442,8 @@ function prefixUnlessPath(application: string, name: string): string {
 
 /**
  * Returns the networks of a container that has no `networks` setting. As in Compose, containers find
- * each other by name on the `default` network. Docker can only have a few networks, so an application
- * only gets this network if one of its containers is not behind a load balancer.
+ * each other by name on the `default` network. Docker can only create a limited number of networks, so
+ * an application only gets this network if it has a container without a pool, such as a database.
  */
 function chooseDefaultNetworks({ name, services }: ApplicationSpec): string[] | undefined {
   const hasInner = services.some(service => isContainer(service) && findPoolName(service) === undefined)

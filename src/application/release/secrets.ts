@@ -93,8 +93,8 @@ export function withSecrets(
   const unset: UnsetVariable[] = []
   const reportSecret = (path: Path, message: string, variable?: string) =>
     variable === undefined ? report(path, message) : unset.push({ variable, setting: path.map(String) })
-  // Leave references to these environment variables in place. `withAddresses` and `settingsOf` replace
-  // them later, once the hosts are known.
+  // Leave references to these environment variables in place. `withAddresses` and
+  // `buildServiceSettings` replace them later, once the hosts are known.
   const deferredNames = [
     'DATA_DIR',
     ...application.services.filter(hasAddress).flatMap(toAddressVariableNames),
@@ -357,7 +357,8 @@ function checkVolumes(services: readonly ApplicationService[], report: Report): 
 }
 
 /**
- * Validates one host's share of a release against the schema of the agent's configuration.
+ * Validates the settings that one host gets for a release against the schema of the agent's
+ * configuration.
  * @throws ConfigError with problems that point to the lines that the user wrote in `muster.yaml`.
  */
 function assertValidRelease(application: ApplicationSpec, release: Release): void {

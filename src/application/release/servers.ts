@@ -91,9 +91,9 @@ function buildPathArguments(service: DeclaredService, services: readonly Declare
 }
 
 /**
- * Lists the data paths that the web server must not serve, relative to the service's `cwd`. This
- * includes the data paths of other services, even though on a host without those services they aren't
- * symlinks and only contain the repository's files.
+ * Lists the data paths that the web server must not serve, relative to the service's `cwd`. The data
+ * paths of other services are always included, even on a host that doesn't run those services, where
+ * the paths only contain files from the repository.
  */
 function listUnservedDataPaths(
   service: DeclaredService,

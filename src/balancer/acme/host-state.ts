@@ -13,8 +13,8 @@ const DAY = 86_400_000
  */
 const PAUSES_MS = [5 * SECOND, 2 * MINUTE, 15 * MINUTE, HOUR, 4 * HOUR, 12 * HOUR, DAY] as const
 /**
- * The longest delay between two order attempts if DNS has been fixed or the certificate authority is
- * unreachable.
+ * The longest delay between two order attempts in cases where a retry may soon succeed: the domain's
+ * DNS records have been fixed, or the certificate authority was only unreachable.
  */
 const SHORT_PAUSE_MS = 15 * MINUTE
 /**
@@ -29,8 +29,8 @@ const FIRST_WAIT_MS = MINUTE
  */
 const PAUSE_SHARE_MAX = 1 / 20
 /**
- * The factor that lengthens the delay on the load balancer whose attempt failed, so that another load
- * balancer tries first. The cause of the failure may be specific to the first load balancer's host.
+ * After a failed attempt, the load balancer that made it waits this many times as long as the others,
+ * so that another load balancer tries next. The cause of the failure may be specific to one host.
  */
 const OWN_PAUSE_FACTOR = 1.1
 /** The time until a self-check is repeated, after it failed and after it passed. */
@@ -79,8 +79,8 @@ export class HostState {
   }
 
   /**
-   * The last order attempt, or undefined if that attempt was to replace a different certificate or used
-   * a different certificate authority.
+   * The last order attempt. Undefined if that attempt no longer applies, because the certificate or the
+   * certificate authority has changed since then.
    */
   get attempt(): OrderAttempt | undefined {
     return this.#isCurrent(this.#attempt) ? this.#attempt : undefined
@@ -133,9 +133,9 @@ export class HostState {
   isDue(nowMs: number): boolean {
     const { certificate } = this
     if (certificate?.authority !== this.authority) return true
-    // A certificate that starts more than a day in the future is also due, because a clock that is far
-    // behind would otherwise miss the renewal. The order first checks the time with the certificate
-    // authority.
+    // If the certificate only becomes valid more than a day from now, this host's clock is far behind
+    // and would miss the renewal, so treat the certificate as due. Before ordering, Muster checks the
+    // time against the certificate authority's clock.
     return nowMs >= certificate.renewAtMs || nowMs < certificate.startsAtMs - DAY
   }
 

@@ -32,8 +32,8 @@ const LETS_ENCRYPT = /^https:\/\/acme-v02\.api\.letsencrypt\.org[:/]/
  */
 const ORDERS_RESERVED = 250
 /**
- * Two load balancers' times are treated as equal if they differ by less than this, because such a
- * difference comes from the delay of the response.
+ * When merging another load balancer's rate limit state, two times are treated as equal if they differ
+ * by less than this, because a small difference only reflects how long the response took to arrive.
  */
 const SAME_TIME_MS = 10_000
 
@@ -73,7 +73,7 @@ export class Limits {
   readonly directory: string
   /**
    * The time at which each bucket is full again, or at which each pause ends. These times only move
-   * forward, so the later of two values is the more recent.
+   * forward, so if two load balancers disagree, the later time is the more up-to-date one.
    */
   readonly #times = new Map<string, number>()
 
@@ -112,7 +112,8 @@ export class Limits {
     for (const applicant of queue) {
       const wait = future.findLongestWait(applicant, nowMs)
       if (wait !== undefined) waits.set(applicant.host, wait)
-      // An order that waits for the domain limit is days away.
+      // An order that has to wait for the `domain` limit won't be placed for days, so it doesn't use a
+      // token from the `orders` bucket now.
       if (wait?.limit !== 'domain') future.takeToken('orders', applicant, nowMs)
       future.takeToken('domain', applicant, nowMs)
     }

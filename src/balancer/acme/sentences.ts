@@ -158,8 +158,8 @@ function certificateAlert(code: 'certificate-missing' | 'certificate-expires', w
     code,
     topic: 'host',
     severity: 'warning',
-    // An alert for a group of domains isn't identified by its first domain, because that changes with
-    // each new certificate while the alert stays the same.
+    // An alert for a group of domains gets a generic subject. The group's first domain changes each
+    // time a certificate is issued, so using its name would make the same alert look new each time.
     subject: ({ code: state, name, others, also }: CertificateMessage) =>
       others === undefined ? name : say`many domains (${state}, ${also?.code ?? 'pending'})`,
     summary: ({ name, others }: CertificateMessage) =>

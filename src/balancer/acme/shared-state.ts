@@ -41,7 +41,7 @@ export type OrderAttempt = z.output<typeof attemptSchema>
 
 const sharedHostSchema = z.object({
   host: z.string(),
-  /** The short fingerprint (see `shortIdOf`) of the sender's newest certificate. */
+  /** The short fingerprint (see `toShortFingerprint`) of the sender's newest certificate. */
   id: z.string().max(100).optional(),
   /**
    * The PEM contents of the sender's newest certificate. Omitted if the receiver already knows the
@@ -59,8 +59,9 @@ export type SharedHost = z.output<typeof sharedHostSchema>
 
 export const sharedStateSchema = z.object({
   /**
-   * The name of the load balancer that responded. The receiver verifies it, because a member without
-   * the balancer key can forward a request, even back to the load balancer that sent it.
+   * The name of the load balancer that responded. The receiver checks that this is the load balancer
+   * that it asked. Otherwise, a malicious member without the balancer key could pose as a load balancer
+   * by forwarding the request to a real one, or even back to its sender.
    */
   node: z.string(),
   /**

@@ -14,8 +14,8 @@ const WAIT_MS_MAX = 60_000
 const MARGIN_MS = 10_000
 
 /**
- * Tracks the pools whose requests are held for longer than `hold.time`, because a host announced that a
- * server with data is starting.
+ * Tracks the pools whose requests are held for longer than `hold.time`, because a host announced that
+ * it is starting the pool's server and that this server stores data.
  */
 export class AwaitedPools {
   #sinceMs = new Map<string, number>()

@@ -51,8 +51,9 @@ interface BalancerDrainsDeps {
 }
 
 /**
- * A pool's drains are suspended once all its live servers have been drained for this long. The delay
- * gives a new server time to pass its health checks, and HTTP requests can be held in the meantime.
+ * Once all of a pool's live servers have been drained for this long, their drains are suspended, which
+ * puts the servers back in rotation. The delay gives a new server time to pass its health checks, and
+ * HTTP requests can be held in the meantime.
  */
 const ALL_DRAINED_MS = 5_000
 /**
@@ -261,8 +262,8 @@ export class BalancerDrains {
   }
 
   /**
-   * Finds a pool that a drain would leave below `min_servers`. Replicas that other hosts will replace
-   * first do not count as lost.
+   * Finds a pool that a drain would leave below `min_servers`. A replica doesn't count as lost if
+   * another host will replace it before it stops.
    */
   #findPoolBelowMinimumWithout(target: DrainTarget): ServerCounts | undefined {
     return this.#findPoolBelowMinimum(

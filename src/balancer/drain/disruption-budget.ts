@@ -6,7 +6,7 @@ export interface PoolNeighbor {
 
 /**
  * After a server gets permission to stop, it counts as out of rotation for this long. This covers the
- * time until its drain becomes visible.
+ * time until the load balancer sees that the server is draining.
  */
 const GRANT_MS = 5_000
 /** How long a server that stopped is expected to return, even if its member has left the cluster. */

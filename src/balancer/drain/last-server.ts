@@ -71,8 +71,9 @@ async function waitForLongRequests(
   { clock, ask }: LastServerDeps,
   signal: AbortSignal,
 ): Promise<number> {
-  // Keep all the counts so that the minimum can be used. A short request looks long if its connection
-  // was idle before, but it doesn't appear in every response.
+  // Keep all the counts so that the lowest recent one can be used. A single count can be too high,
+  // because a short request looks long if its connection was idle before it. Unlike a long request, it
+  // won't appear in every response.
   const counts = [first.long]
   let long = first.long
   while (long > 0 && clock.nowMs() < untilMs && !signal.aborted) {

@@ -90,7 +90,8 @@ interface LeavingDeps {
   readonly drainsEndAtMs: () => number | undefined
   /**
    * Returns true if the service is being rolled back. A pool's last server normally keeps accepting new
-   * requests while it waits for uploads and downloads, but a faulty release must not.
+   * requests while it waits for uploads and downloads to finish, but it must not do so if it runs the
+   * faulty release.
    */
   readonly isRollingBack: (service: string) => boolean
 }
@@ -206,8 +207,8 @@ export class LeavingServices implements Drainer {
         ? 0
         : Math.min(untilMs - clock.nowMs(), last?.gracePeriodMs ?? Number.POSITIVE_INFINITY)
       const request = { ...address, phase: 'drain' } as const
-      // Don't use the grace period for a pool's last server. New requests are held while that server
-      // drains, so its drain is always urgent.
+      // A stop that isn't urgent has a grace period, during which the drain may take longer. Don't use
+      // it for a pool's last server, because new requests are held for as long as that server drains.
       if (service.gracePeriod !== undefined && last === undefined)
         await this.#waitThroughGracePeriod(service, request, drainMs, service.gracePeriod, signal)
       else {
@@ -357,8 +358,9 @@ export class LeavingServices implements Drainer {
     const deps = { clock, ask, setDraining }
     const use = await drainLastServer(await ask(), untilMs, deps, signal)
     if (use === undefined || use.open === 0 || this.#deps.isRollingBack(name)) return use
-    // Stop waiting for transfers one grace period early, so that the second drain of the last server
-    // also fits within the supervisor's time limit.
+    // After the wait for transfers, the last server has to be drained again, which takes up to
+    // `gracePeriodMs`. End the wait that much earlier, so that this drain also fits within the
+    // supervisor's time limit.
     const endMs = drainEndMs - use.gracePeriodMs
     await this.#waitForTransfers(service, place, endMs, progress, signal, () => setDraining(false))
     if (isDraining) return use
@@ -498,7 +500,7 @@ export class LeavingServices implements Drainer {
       return { responses, balancers }
     }
     const untilMs = clock.nowMs() + waitMs
-    // The `out` phase follows the `drain` phase.
+    // After the `drain` phase, the `out` phase can delay the stop by up to `OUT_MS` more.
     const latestStopMs = phase === 'drain' ? untilMs + OUT_MS : untilMs
     let nextLogMs = clock.nowMs() + LOG_AFTER_MS
     const keepsSessions = () =>

@@ -114,7 +114,8 @@ export class Maintenance {
     const before = [...(await ask()).responses.values()]
     if (before.length === 0) throw new RefusedError('no load balancer answered; nothing was changed')
     const known = before.flatMap(({ pools }) => pools.map(({ pool }) => pool))
-    // Include the stored entries, because a pool that no longer exists can still have one.
+    // When turning maintenance mode off, also include the pools that are listed in the shared state,
+    // because a pool that no longer exists can still be listed there.
     const stored = isOn ? [] : [...this.pages().keys()].filter(pool => isPoolSelected(pool, name))
     const pools = [...new Set([...known, ...stored])].sort()
     if (pools.length === 0)

@@ -106,9 +106,9 @@ export class OperatorDrains {
   }
 
   /**
-   * Undoes all of a server's drains, or only its drain in one pool. This also applies to a failed
-   * member: load balancers keep its servers out of rotation if they were down, and undoing lets those
-   * servers back in.
+   * Undoes all of a server's drains, or only its drain in one pool. The target can also be a failed
+   * member that has no drain. Load balancers keep a failed member's servers out of rotation once they
+   * are down, and this method lets those servers back in.
    * @throws NotFoundError if there is nothing to undo.
    */
   async undo(request: Pick<DrainRequest, 'server' | 'pool' | 'user'>): Promise<UndoneDrains> {
@@ -188,8 +188,8 @@ export class OperatorDrains {
   }
 
   /**
-   * Lists the services that must move before this node leaves. Other hosts will start replacements for
-   * their replicas.
+   * Lists the services whose replicas on this node will be replaced by replicas on other hosts before
+   * this node leaves.
    */
   servicesToReplace(): string[] {
     const { serf } = this.#deps
@@ -307,8 +307,8 @@ export class OperatorDrains {
     const isInPool = (member: SerfMember) =>
       listAnnouncedPools(member).some(name => pool === undefined || name === pool)
     const members = this.#deps.serf.members()
-    // Also accept a host that runs services with `scale`, which may currently have no replicas or only
-    // workers.
+    // Also accept a host that is configured to run a service with `scale`. Such a host may have no
+    // server in any pool, because it currently has no replicas or only runs workers.
     const locals = [
       ...getLocalReplicas(members.find(({ name }) => name === server) ?? { tags: {} }).values(),
     ]

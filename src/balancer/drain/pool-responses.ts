@@ -90,15 +90,15 @@ export class PoolResponses {
     const servers = (found?.servers ?? []).map(server => ({ ...server, pool }))
     const server = servers.find(server => server.ip === ip && server.port === port)
     const others = servers.filter(other => other !== server)
-    // The `in` query is only sent right after the service was replaced, so any ejection was caused by
-    // the old instance and can be lifted.
+    // A host only sends the `in` query right after it has replaced the service's instance. If the
+    // server is ejected, the old instance caused that, so the ejection can be lifted.
     if (phase === 'in' && server !== undefined) this.#balancer.endEjection(pool, formatAddress(server))
     if (phase === 'close') await this.#balancer.countRequests([formatAddress({ ip, port })], 'close')
     const isDrained = server?.reason.code === 'drained' || server?.reason.code === 'disabled'
     const isLast =
       phase === 'last' && server !== undefined && !isDrained && !others.some(this.#isAvailable)
-    // Count failed requests only when necessary, because counting queries HAProxy, and 100 new replicas
-    // may be polling until they are in rotation.
+    // Count failed requests only when necessary. Each count needs a request to HAProxy, and 100 new
+    // replicas may be repeating the `in` query until they are in rotation.
     const needsCount = phase === 'last' || (phase === 'in' && server?.state === 'ready')
     return {
       failed: needsCount ? await this.#balancer.countFailed(pool) : undefined,
@@ -126,8 +126,9 @@ export class PoolResponses {
     others: readonly NamedServerStatus[],
   ): string | undefined {
     const { pool } = server
-    // Don't wait for an outdated server, because it only gets traffic after the asking server has
-    // stopped.
+    // Don't make the asking server wait for a server whose host missed a deploy (`outdated`). Such a
+    // server is kept out of rotation while an up-to-date one is available, so it only gets traffic
+    // after the asking server has stopped.
     const isExpected = ({ liveness, reason }: ServerStatus) =>
       liveness === 'alive' && reason.code !== 'outdated'
     const present = others.filter(other => isExpected(other) || this.#isAvailable(other))

@@ -61,7 +61,7 @@ export type QueryBalancers = () => Promise<{
 /**
  * Wraps `query` so that a server in a pool with sticky sessions counts as in use until it has had no
  * request for `STICKY_SESSION_MS`. HAProxy forgets the time of the last request at every reload, so the
- * wrapper tracks that time itself, and starts counting no earlier than this call.
+ * wrapper tracks that time itself. It initially assumes that the last request arrived just now.
  * @param isWanted While this returns false, the responses are passed through unchanged.
  */
 export function withStickySessions(

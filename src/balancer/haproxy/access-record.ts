@@ -35,8 +35,8 @@ export interface AccessRecord extends Omit<AccessLine, 'backend' | 'address' | '
 const WATCH_TERMINATION_STATES: Readonly<Record<number, string>> = { 502: 'SH', 504: 'sH' }
 
 /**
- * A response whose body took at least this long is considered a stream, rather than an early response
- * to an upload.
+ * If a successful response's body took at least this long to arrive, the response is treated as a
+ * stream, and not as one that the server sent before it had read the whole upload.
  */
 const STREAM_MS_MIN = 1_000
 

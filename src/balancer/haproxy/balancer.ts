@@ -57,8 +57,8 @@ interface ServerListOptions {
    */
   readonly concurrencies?: ReadonlyMap<string, number>
   /**
-   * The pools that are being deployed, and so may have servers from two releases. In these pools, the
-   * requests that a page makes go to the server that served the page.
+   * The pools that are being deployed, and so may have servers from two releases. In these pools, a web
+   * page's requests for scripts and data go to the server that served the page.
    */
   readonly deployingPools?: ReadonlySet<string>
   /** The events that may have changed the list of servers. They are listed in the next receipt. */
@@ -427,9 +427,9 @@ export class Balancer implements AsyncDisposable {
   }
 
   /**
-   * Returns the `ip:port` endpoints that members announce for a `backend/server`, in case the template
-   * changed or omitted the port so that HAProxy's address for the server is different. Otherwise,
-   * returns undefined.
+   * Returns the `ip:port` endpoints that a member announces for one of HAProxy's servers, given as
+   * `backend/server`. The result is undefined unless the template changed or omitted the port, which
+   * makes HAProxy's address for the server differ from the announced one.
    */
   findAnnouncedEndpoints(server: string): readonly string[] | undefined {
     return this.#parts.reconciler.decisions.findAnnouncedEndpoints(server)

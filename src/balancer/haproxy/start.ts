@@ -234,7 +234,8 @@ export async function assertStartable(
   const lastFile = await readIfExists(running?.configPath ?? config.configPath)
   try {
     const render = await loadTemplate(config)
-    // A running HAProxy keeps its old configuration if it rejects the new one.
+    // No further checks are needed if HAProxy is running, because it keeps its old configuration if it
+    // rejects the new one.
     if (running !== undefined) return
     const text = await renderFileWithoutServers(config, render)
     await assertBindable(listBindAddresses(parseStructure(text)))

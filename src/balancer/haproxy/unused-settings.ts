@@ -2,8 +2,8 @@
  * Finds the settings that the user has set but that their custom HAProxy template ignores.
  *
  * The template is rendered with different values for each setting, and the setting is unused if the
- * output never changes. Comparing only with the default value wouldn't be enough, because that would
- * miss `balance: leastconn` combined with a template that says `balance roundrobin`.
+ * output never changes. Trying only the default value wouldn't be enough, because the user may have set
+ * the default explicitly, such as `balance: leastconn`, while the template says `balance roundrobin`.
  *
  * A setting is reported only if the same values do change the output of the built-in template. This
  * excludes settings that aren't meant for HAProxy, such as `min_servers`.
@@ -143,9 +143,10 @@ function takesEffectThroughAgent(path: Path, config: BalancerConfig, file: strin
 }
 
 /**
- * Returns the string that HAProxy's configuration contains if the template hard-codes the equivalent of
- * a probe setting. Such a setting is still useful, because it makes the agent's own probes match
- * HAProxy's health checks. For example, `muster import` writes `check.http` for this purpose.
+ * Returns the text to look for in HAProxy's configuration, in order to tell whether the template
+ * hard-codes the same health check that a setting describes. In that case the setting is useful even
+ * though the template ignores it, because it makes the agent's own probes match HAProxy's health
+ * checks. For example, `muster import` writes `check.http` for this purpose.
  * @returns undefined if the setting doesn't affect the agent's probes.
  */
 function findEquivalentCheckText(setting: string, { check }: PoolSettings): string | undefined {

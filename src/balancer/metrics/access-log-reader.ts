@@ -22,8 +22,8 @@ export interface LoggedRequests {
 }
 
 /**
- * The number of further samples that read every log line after a sample with failures. They are needed
- * because a line reaches the log slightly later than HAProxy counts its request.
+ * After HAProxy's counters show failures, every log line is read for this many more seconds. This is
+ * needed because a line reaches the log slightly later than HAProxy counts its request.
  */
 const LATE_SAMPLES = 2
 /**
@@ -87,8 +87,8 @@ export class AccessLogReader {
     this.#samplesLeft = hasFailures ? LATE_SAMPLES + 1 : Math.max(0, this.#samplesLeft - 1)
     const needsAll = this.#samplesLeft > 0
     const { lines, weight } = this.#readLines(needsAll)
-    // These failures may not appear in any counter. Once one is seen in the log, make the next samples
-    // read every line.
+    // Failed gRPC calls and requests without a server may not appear in any of HAProxy's counters. Once
+    // such a failure is seen in the log, make the next calls read every line.
     if (lines.some(text => FAILED_CALL.test(text) || NO_SERVER.test(text)))
       this.#samplesLeft = LATE_SAMPLES + 1
     return this.#parseRequests(lines, weight, needsAll ? weight : 1)

@@ -56,8 +56,8 @@ interface PeerQueryState {
 }
 
 /**
- * The maximum number of load balancers to query. The limit is needed because any member can claim to be
- * a load balancer.
+ * The maximum number of load balancers to query. The limit is needed because any member, including a
+ * malicious one, can announce that it is a load balancer.
  */
 const BALANCERS_MAX = 16
 /** The timeout for a response. It is short because a person is waiting for the result. */
@@ -234,8 +234,8 @@ export class CountsExchange {
     for (const { name: pool, servers } of this.pools)
       for (const { id, address = '', isSlow } of servers) {
         const series = metrics.serverSeries(pool, address)
-        // A slow server gets few requests, so use its longer-term mean. Its response time is what the
-        // operator wants to see.
+        // A slow server gets too few requests for a recent response time, so use its longer-term mean.
+        // The operator wants to see how slow the server is.
         rollup.pools.set(
           id,
           buildRateTally(series, clock.nowMs(), { meanMs: isSlow ? series?.meanMs : undefined }),
@@ -267,8 +267,8 @@ function listOtherBalancers({ serf }: AskDeps) {
     absence: ({ left: 'left', failed: 'silent' } as Record<string, Absence>)[status],
   }))
   const rankOf = ({ absence }: (typeof listed)[number]) => (absence === undefined ? 0 : 1)
-  // List live load balancers even beyond the limit, marked as `too-many`, so that the metrics don't
-  // appear to be complete without them.
+  // Live load balancers beyond `BALANCERS_MAX` aren't queried. List them anyway, marked as `too-many`,
+  // so that it is clear that their traffic is missing from the metrics.
   return listed
     .sort((a, b) => rankOf(a) - rankOf(b))
     .flatMap((balancer, index) => {
@@ -311,7 +311,8 @@ function buildRateTally(
 ): Tally {
   const { requests, failed, waiting, responseMs } = series?.metrics ?? NO_TRAFFIC
   const ms = meanMs ?? responseMs
-  // A slow server has a mean response time even if it currently gets no requests.
+  // Count at least one timed request, so that a slow server's mean response time is reported even while
+  // the server gets no requests.
   const timed = ms === undefined ? 0 : requests || 1
   const timedMs = timed * (ms ?? 0)
   return {

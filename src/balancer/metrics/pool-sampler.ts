@@ -43,7 +43,10 @@ export class PoolSampler {
   #waiting: ReturnType<Balancer['countWaitingRequests']> = new Map()
   #refused = 0
   #hasLog = false
-  /** The remainder that `#subtractMiscounted` carries over to the next sample, keyed by pool and counter. */
+  /**
+   * The requests that `#subtractMiscounted` has put off until the next sample, because the access log
+   * may still show that they were miscounted. Keyed by pool and counter.
+   */
   readonly #carried = new Map<string, number>()
 
   constructor(deps: PoolSamplerDeps) {
@@ -124,7 +127,8 @@ export class PoolSampler {
     const failedAtOnce = this.#subtractMiscounted(`${pool} failed`, {
       counted: sumOf(rows, 'failedAtOnce'),
       doubtful: sumOf(rows, 'denied') - count(({ ending, status }) => ending === 'PR' && status < 500),
-      // Use the counter as well, because log lines can be late or dropped.
+      // Requests that a rule denied with a 5xx aren't failures. Count them from both the log and
+      // HAProxy's counters and take the higher number, because log lines can be late or dropped.
       wrong: Math.max(count(isDenied), sumOf(rows, 'deniedErrors')),
     })
     const clientErrors = this.#subtractMiscounted(`${pool} 4xx`, {
@@ -161,7 +165,7 @@ export class PoolSampler {
   /**
    * Reads the counters of the pools' backends. `unanswered` can briefly be wrong, because it is the
    * difference between counters that HAProxy's threads update during the read. An increase is therefore
-   * accepted only after two more reads, and a decrease is ignored.
+   * accepted only if it is still there after two more reads, and a decrease is ignored.
    */
   async #readCounters(): Promise<BackendTotals[]> {
     const before = ({ backend }: BackendTotals) => this.#last?.get(backend)?.unanswered ?? 0

@@ -24,8 +24,8 @@ const ZERO_NUMBERS = {
   timedMs: 0,
   /** The length of the period that `times` covers, if it differs from the rollup's period. */
   windowMs: 0,
-  // The remaining fields are the `Load` of a pool that has a `scale` setting. The autoscaler's scaling
-  // rule documents them, and uses the name `failed` for `lost`.
+  // The remaining fields are the `Load` of a pool that has a `scale` setting. They are documented with
+  // the autoscaler's scaling rule, where the field `lost` is called `failed`.
   good: 0,
   lost: 0,
   inFlight: 0,
@@ -72,9 +72,9 @@ const SLOW_PATHS_MAX = 32
  */
 const FAILURES_MAX = 64
 /**
- * Limits how many failure groups a serialized rollup keeps for each pool. The limit is `together`
- * divided by the number of pools with failures or slow paths, clamped between `min` and `max`. Half as
- * many slow paths are kept.
+ * Limits how many groups of failures a serialized rollup keeps for each pool. The pools that have
+ * failures or slow paths share `together` groups equally, but each keeps at least `min` and at most
+ * `max`. Each pool keeps half as many slow paths as groups.
  */
 const SERIALIZED_FAILURE_LIMITS = { min: 4, max: 24, together: 96 }
 

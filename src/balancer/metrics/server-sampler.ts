@@ -45,8 +45,8 @@ const SERVERS_PER_SECOND = 200
 /** The minimum interval between two reads of the servers' statistics while no pool has traffic. */
 const IDLE_SECONDS = 5
 /**
- * Limits how often the statistics are read while there is no traffic, in slots per second. Fifty
- * applications have about 1,700 slots.
+ * Limits how often the servers' statistics are read while there is no traffic, in HAProxy server slots
+ * per second. Fifty applications have about 1,700 slots.
  */
 const IDLE_SLOTS_PER_SECOND = 50
 /**
@@ -158,8 +158,8 @@ export class ServerSampler {
     const isDue = isReloaded || seconds * SESSIONS_PER_SECOND >= sumOf(rows, 'open')
     if (!isAnyOpen || !isDue || !this.#isListOutdated) return
     this.#listedAtMs = nowMs
-    // Listing fails if there are too many sessions. Ignore the error, because that is when the counters
-    // are needed most.
+    // Listing the sessions fails if there are too many of them. Ignore the error so that the servers'
+    // counters are still reported, because they are needed most under such a load.
     const long = await this.#deps.longSessions().catch(ignoreHaproxyError)
     this.#longSessions = long ?? this.#longSessions
     this.#isListOutdated = long === undefined
@@ -174,8 +174,8 @@ export class ServerSampler {
         : { tunnels: 0, long: row.open }
     })
     const { serverAborts, ...counters } = buildCounters(name => sumOf(rows, name))
-    // HAProxy's counters mistake an early response to an upload for a response that was cut off. If
-    // there is an access log, use its count of cut-off responses instead.
+    // If a server responds before an upload has finished, HAProxy's counters wrongly record a response
+    // that was cut off. If there is an access log, use its count of cut-off responses instead.
     const counted = Math.min(counters.broken, serverAborts)
     const logged = this.#brokenInLog ? (this.#brokenInLog.get(`${pool} ${address}`) ?? 0) : counted
     return {

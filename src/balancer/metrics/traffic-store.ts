@@ -108,8 +108,8 @@ export class TrafficStore implements AsyncDisposable {
   /** The finest steps of the last 5 minutes, keyed by their start time. */
   readonly #recentSteps = new Map<number, Rollup>()
   /**
-   * The sum of `#recentSteps`. It is recomputed only once per step, which saves 29 of every 30
-   * additions.
+   * The sum of `#recentSteps`. New samples are added to it directly, and it is recomputed only when a
+   * new step begins, which saves 29 of every 30 additions.
    */
   #recent = emptyRollup(0)
 
@@ -133,7 +133,8 @@ export class TrafficStore implements AsyncDisposable {
   async load(): Promise<void> {
     const [finest, ...longer] = this.#tiers as [Tier, ...Tier[]]
     const lastLines: string[] = []
-    // Allow for extra lines, because each stop of the agent writes one.
+    // Read enough of the finest steps to cover one of the coarsest steps. Allow for 100 extra lines,
+    // because the agent writes an additional line each time it stops.
     const linesMax = STEPS['7d'].stepMs / finest.stepMs + 100
     await this.#read(finest, line => lastLines.push(line) > linesMax && lastLines.shift())
     const rollups = lastLines.flatMap(line => parseRollupLine(line) ?? [])

@@ -181,8 +181,9 @@ export class OutlierDetection {
         traffic: trafficOf(key),
         isChecking: checking.has(key),
       }))
-      // The probes of these servers have been pending since the previous sample. A server that is
-      // merely holding long polls would have responded to its probe by now.
+      // These servers were already being probed at the previous sample. If none of them has responded
+      // since, the pool is silent, because a server that is merely holding long polls would have
+      // responded to its probe by now.
       const late = new Set(outliers.listServersToProbe())
       outliers.addSamples(sampled, settings, nowMs)
       if (sampled.every(({ key, traffic }) => late.has(key) && traffic.responses === 0))
@@ -259,14 +260,14 @@ export class OutlierDetection {
 function shouldEvaluate(server: Readonly<Server>): boolean {
   const { targetState, reason } = server.decision
   if (reason.code === 'ejected') return server.downSinceMs === undefined
-  // Go by the decided state, because HAProxy may not have been updated yet if an ejection has just
-  // ended.
+  // Use the state that Muster has decided on rather than the state in HAProxy, which may not have been
+  // updated yet if an ejection has just ended.
   return targetState === 'ready' && server.observed !== undefined && !server.checksFail
 }
 
 /**
- * Finds the pools in which at least half of the servers are still in rotation although their members
- * have failed. The likely cause is a problem with the network between the members.
+ * Finds the pools in which at least half of the servers belong to failed members, but are still in
+ * rotation. The likely cause is a problem with the network between the members.
  */
 function findMassDisappearances(servers: readonly Readonly<Server>[]): Detection[] {
   return [...groupBy(servers, ({ wanted }) => wanted.pool)].flatMap(([pool, all]) => {

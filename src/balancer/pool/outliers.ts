@@ -55,8 +55,8 @@ export interface OutlierSettings {
   readonly checkMs: number
   readonly serverMs: number
   /**
-   * True if clients can choose their server through a cookie or a hash. A client could then cause
-   * errors on one server on purpose, and make it look worse than its peers.
+   * True if clients can choose their server through a cookie or a hash. A malicious client could then
+   * cause errors on one server in order to get that server ejected.
    */
   readonly canClientsChoose?: boolean
 }
@@ -92,9 +92,9 @@ const PROBE_MS_MAX = 5_000
  */
 const CONFIRM_MS_MIN = 10_000
 /**
- * How long an unresponsive server must stay unresponsive after another server responded to a probe,
- * before it is confirmed as hung. The delay rules out a shared fault, such as a database outage or an
- * overload, because all servers recover within this time once such a fault ends.
+ * A server is confirmed as hung if it still hasn't responded this long after another server responded
+ * to a probe. The delay rules out a shared fault, such as a database outage or an overload, because all
+ * servers recover within this time once such a fault ends.
  */
 const CONFIRM_AFTER_PEER_PROBE_MS = 7_000
 /**
@@ -135,7 +135,8 @@ const EJECTION = { minMs: 10_000, maxMs: 60_000 }
  */
 const RETRY_MS = 5 * 60_000
 /**
- * The number of ejections without a good response in between after which a fault counts as confirmed.
+ * A fault counts as confirmed once the server has been ejected this many times without sending a good
+ * response in between.
  */
 const EJECTIONS_TO_CONFIRM = 3
 
@@ -165,8 +166,8 @@ interface ServerHistory {
   meanMs: number
   /**
    * The number of requests that are waiting for a response. When the server responds to a probe, this
-   * number is copied to `excused`, because those requests may be long polls and shouldn't trigger
-   * another probe.
+   * number is copied to `presumedLongPolls`, because those requests may be long polls and shouldn't
+   * trigger another probe.
    */
   unanswered: number
   presumedLongPolls: number
@@ -267,7 +268,7 @@ export class Outliers {
   }
 
   /**
-   * Records the result of a probe. Even a refused connection counts as a reaction, because it shows
+   * Records the result of a probe. Even a refused connection counts as a response, because it shows
    * that the server isn't hanging.
    */
   recordProbe(key: string, isError: boolean, nowMs: number): void {
@@ -293,8 +294,8 @@ export class Outliers {
     const hasGoodServer = all.some(history => isHealthy(history) && hasHadGoodResponse(history))
     const peerCount = all.filter(history => !isEjected(history)).length - 1
     let ejectionsLeft = Math.floor(all.length / 2)
-    // Process the servers that are already ejected first, so that other servers don't use up the
-    // ejection limit in their place.
+    // At most half of the servers may be ejected. Process those that are already ejected first, so that
+    // they stay ejected instead of being displaced by other faulty servers.
     for (const history of all.toSorted((a, b) => Number(isEjected(b)) - Number(isEjected(a)))) {
       const isExemptFromLimit = hasGoodServer && hasOnlyFailed(history, limits)
       const mayEject =
@@ -391,11 +392,11 @@ function startEjectionIfWorse(
   if (nowMs - history.lastEjectedMs > RETRY_MS) history.ejections = 0
   const forMs = backoffMs(EJECTION, history.ejections)
   history.ejections++
-  // If clients can choose their server, a stall doesn't count toward confirming the fault. A client
-  // could make its server look stalled by disconnecting before each response.
+  // If clients can choose their server, a stall doesn't count toward confirming the fault. A malicious
+  // client could make a server look stalled by disconnecting before each response.
   if (isFailing || !canClientsChoose) history.ejectionsWithoutGood++
-  // Confirm a stall immediately once requests time out. `leastconn` sends so few requests to a stalled
-  // server that each further ejection would take a minute.
+  // Confirm the fault immediately once a stalled server's requests time out. Waiting for more ejections
+  // would take a minute for each one, because `leastconn` sends so few requests to a stalled server.
   const hasTimedOut = isStalled && history.errorsInARow > 1 && nowMs - silence.sinceMs >= serverMs
   if (hasTimedOut && !canClientsChoose) history.ejectionsWithoutGood = EJECTIONS_TO_CONFIRM
   history.didProbeFail = false
@@ -460,7 +461,8 @@ function isWorseThanPeers(comparison: Comparison, peerCount: number): boolean {
  * significant margin.
  */
 export function failsMoreOften({ bad, good, peersBad: signed, peersGood }: Comparison): boolean {
-  // The count can be negative, because the peers may have responded to requests from before the period.
+  // `peersBad` can be negative, because it may be computed as requests minus good responses, and some
+  // of those responses can belong to requests from before the compared period.
   const peersBad = Math.max(0, signed)
   const serverTotal = bad + good
   const peers = peersBad + peersGood

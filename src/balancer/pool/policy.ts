@@ -14,7 +14,10 @@ export interface DecisionContext {
   readonly drainTimeoutMs: number
   /** True if the pool's `allow_servers` doesn't include the server's address. */
   readonly isRefused?: boolean
-  /** True if this agent also probes new `plain` servers, whose members run only Serf. */
+  /**
+   * True if this agent also probes new `plain` servers, whose members run HashiCorp's Serf instead of
+   * Muster.
+   */
   readonly probesPlain: boolean
   /** The name of another live member that now uses the server's address and port, if there is one. */
   readonly newOwner: string | undefined
@@ -44,8 +47,8 @@ export interface DecisionContext {
   /** True if this agent has ever seen the server's member in the cluster. */
   readonly wasMemberKnown: boolean
   /**
-   * The time by which half of the servers that this agent adopted from HAProxy at startup had been
-   * announced again. Undefined until that happens.
+   * The time by which members had announced half of the servers that this agent found in HAProxy at
+   * startup. Undefined until that happens.
    */
   readonly halfClaimedAtMs: number | undefined
   /** When the server's ejection ends, if it was ejected for going down too often. */
@@ -108,9 +111,10 @@ export function decide(server: Readonly<Server>, context: DecisionContext): Deci
 }
 
 /**
- * Returns true if a pool can afford to keep servers out of rotation that were down while their server
- * list couldn't be read. Most such servers have merely restarted, so they are kept out only if enough
- * other servers remain:
+ * Returns true if a pool has enough other servers to keep its uncertain servers out of rotation. A
+ * server is uncertain if it was down while its server list couldn't be read, so that another program
+ * may have taken over its address. Most such servers have merely restarted, so they are kept out only
+ * if the remaining servers are:
  * - at least two, because requests would be lost if the only remaining server stopped
  * - at least half of the pool, because fewer servers might be overloaded
  */
@@ -283,8 +287,9 @@ function decideUnclaimed(server: Readonly<Server>, context: DecisionContext): De
   if (unreadList !== undefined) return keep(state, { code: 'unclaimed-unread', list: unreadList })
   const { downSinceMs, lastDownMs = Number.NEGATIVE_INFINITY, livenessSinceMs } = server
   const wasDown = downSinceMs !== undefined || lastDownMs >= livenessSinceMs
-  // Before the first join, servers may only look down because this host's own network is down, and that
-  // must not empty the pool.
+  // Remove a server that was down only once this agent has joined the cluster, or an announced server
+  // is in rotation. Until then, all servers may look down just because this host's own network is down,
+  // and removing them would empty the pool.
   if (wasDown && (joinedAtMs !== undefined || context.announcedServing > 0))
     return drainAndRemove(server, context, 'unclaimed-leaves')
   if (joinedAtMs === undefined) return keep(state, { code: 'unclaimed-unjoined' })

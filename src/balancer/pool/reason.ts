@@ -14,7 +14,7 @@ type Cause =
    * The causes that have no further fields:
    * - `new`: no decision has been made yet.
    * - `announced`: the member announces that the server is ready.
-   * - `alive`: the member runs only Serf, so HAProxy's health checks decide.
+   * - `alive`: the member runs HashiCorp's Serf instead of Muster, so HAProxy's health checks decide.
    * - `unchecked`: like `alive`, but the server hasn't passed a health check yet.
    * - `draining`: the member is draining the server.
    * - `reaped`: the member was removed from the cluster's member list.

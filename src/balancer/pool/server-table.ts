@@ -69,8 +69,8 @@ export class ServerTable {
    */
   isAllowed: (server: WantedServer) => boolean = () => true
   /**
-   * The pools that have changed since the last decision that covered all pools, plus the pools that
-   * have a decision due at a later time.
+   * The pools whose servers need a new decision, either because the pool has changed since all pools
+   * were last decided, or because one of its decisions has to be rechecked later.
    */
   readonly changedPools = new Set<string>()
   readonly #probesPlain: (pool: string) => boolean
@@ -87,7 +87,10 @@ export class ServerTable {
    */
   #halfClaimedAtMs: number | undefined
 
-  /** @param probesPlain Returns true if this agent probes new `plain` servers in the given pool. */
+  /**
+   * @param probesPlain Returns true if this agent probes the given pool's new `plain` servers, whose
+   *   members run HashiCorp's Serf instead of Muster.
+   */
   constructor(probesPlain: (pool: string) => boolean) {
     this.#probesPlain = probesPlain
   }
@@ -122,7 +125,10 @@ export class ServerTable {
     return lists !== undefined && !lists.hasCluster && lists.unread === undefined
   }
 
-  /** Adopts a server that the previous agent left in HAProxy or in a file. */
+  /**
+   * Adds a server that the previous agent left in HAProxy or in a file. Its liveness is `unclaimed`
+   * until a member or a server list announces it.
+   */
   adopt(adopted: Pick<WantedServer, 'pool' | 'name' | 'ip' | 'port' | 'weight'>, nowMs: number): void {
     const wanted: WantedServer = { ...adopted, host: adopted.name, state: 'plain', liveness: 'alive' }
     const server: Server = { ...newServer(wanted, nowMs), liveness: 'unclaimed', isProven: true }
@@ -219,8 +225,8 @@ export class ServerTable {
       const owner = owners.get(server.endpoint)
       const mayEject = (ejectionsLeftByPool.get(pool) ?? 0) > 0
       const outlier = this.outlierDetection.outliersOf(pool)?.verdictOf(server.key)
-      // HAProxy doesn't check a server in maintenance and wouldn't notice an outage, so treat the
-      // server as having been down.
+      // A confirmed outlier is put into maintenance, where HAProxy runs no health checks and wouldn't
+      // notice an outage. So treat the server as having been down.
       if (outlier?.isEjected && outlier.isConfirmed) server.lastDownMs = nowMs
       const decision = decide(server, {
         isRefused: !this.isAllowed(server.wanted),
@@ -320,8 +326,8 @@ export class ServerTable {
 
   #updateAnnounced(key: string, wanted: WantedServer, nowMs: number): void {
     const server = this.#servers.get(key)
-    // Gossip messages can be replayed, so a member's servers are added or restored only after the
-    // member has responded to a ping.
+    // An attacker can replay old gossip messages, so a member's servers are added or restored only
+    // after the member has responded to a ping.
     const isUnconfirmed = wanted.agent === 'silent' || wanted.agent === 'gone'
     if (server === undefined) {
       if (FINAL_LIVENESS.has(wanted.liveness) || isUnconfirmed || !this.isAllowed(wanted)) return
@@ -341,8 +347,8 @@ export class ServerTable {
   }
 
   /**
-   * Marks a pool as changed if the address of one of its non-alive servers now belongs to an alive
-   * server, which may be in another pool.
+   * Marks a pool as changed if it has a server that is no longer alive, and a live member's server now
+   * uses the same address. The live server may be in another pool.
    */
   #markTakenAddresses(): void {
     const owners = this.#mapEndpointsToAliveServers()
@@ -377,7 +383,9 @@ export class ServerTable {
       const server = this.#servers.get(key)
       if (server?.liveness === 'unclaimed') continue
       this.#neverClaimedKeys.delete(key)
-      // Count only members' servers, because only they indicate whether there is a network partition.
+      // `#adoptedCount` is used to detect a network partition, by how many of the servers found at
+      // startup are still unannounced. Only members' servers can show that, so remove other servers
+      // from the count.
       const belongsToMember =
         server !== undefined && server.liveness !== 'unlisted' && !isFromServerList(server.wanted)
       if (!belongsToMember) this.#adoptedCount--
@@ -385,9 +393,9 @@ export class ServerTable {
   }
 
   /**
-   * Returns true if the server's list currently can't be read, and the server was down during that
-   * outage. The outage is assumed to have started `FAILURE_DETECTION_MS` before the first failed read, because
-   * Muster notices it with a delay.
+   * Returns true if the server's list currently can't be read, and the server was down at some point
+   * since the list became unreadable. Muster notices an unreadable list with a delay, so that period is
+   * assumed to have started `FAILURE_DETECTION_MS` before the first failed read.
    */
   #wasDownDuringListOutage({ wanted: { pool, source }, lastDownMs }: Server): boolean {
     if (lastDownMs === undefined || source?.list === undefined) return false

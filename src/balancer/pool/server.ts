@@ -19,7 +19,8 @@ export interface Decision {
   readonly recheckAtMs?: number
   /**
    * True if the server stays out of rotation because another program may have taken over its address.
-   * It returns only after its member's agent is back and it has passed a probe.
+   * The server returns to rotation only after the agent on its host is reachable again and the server
+   * has passed a probe.
    */
   readonly isDead?: boolean
   /** True if the server is draining, and will be removed once it has no requests left. */
@@ -132,8 +133,8 @@ export interface Server {
    */
   weight: number
   /**
-   * The state of the server's member. `unclaimed` means that the server is in HAProxy, but it isn't
-   * announced and its member is unknown.
+   * The state of the server's member. `unclaimed` means that the server was found in HAProxy, but no
+   * provider lists it and the member that it belongs to is unknown.
    */
   liveness: Liveness | 'unclaimed'
   livenessSinceMs: number
@@ -169,8 +170,8 @@ export interface Server {
   /** The number of consecutive probes from this agent that have failed. */
   failedProbes: number
   /**
-   * True if an operator has readmitted this dead server. The next probe decides whether it returns to
-   * rotation.
+   * True if an operator has asked to put this server back into rotation after it was marked as dead
+   * (see `Decision.isDead`). The next probe decides whether it returns.
    */
   isReadmitted: boolean
 }

@@ -82,7 +82,8 @@ export class SlowServers {
 
   #comparePool(samples: readonly SpeedSample[]): void {
     if (samples.length < SERVERS_MIN) {
-      // This restores the server's full share of the traffic.
+      // The pool is too small for a comparison. Deleting the histories gives every slowed-down server
+      // its usual amount of traffic again.
       for (const { key } of samples) this.#histories.delete(key)
       return
     }
@@ -93,9 +94,9 @@ export class SlowServers {
   }
 
   /**
-   * Returns a server's number of requests since the last comparison, and resets that count. A server
-   * with a reduced share gets few requests, so its count accumulates over several comparisons until it
-   * reaches `REQUESTS_MIN`.
+   * Returns a server's number of requests since it was last compared with its pool, and resets that
+   * count. A slow server whose traffic has been reduced (`share` is below 1) gets few requests, so its
+   * count is only reset once it has reached `REQUESTS_MIN`.
    */
   #consumeRequestCount({ key }: SpeedSample): number {
     const history = this.#histories.get(key) as SpeedHistory

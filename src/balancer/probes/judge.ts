@@ -93,8 +93,9 @@ function applyLogEvidence({ marks, ...probe }: Probe, isSeen: boolean, isComplet
       outcome: 'unclear',
       result: `${result}, but not verified, because a load balancer is not responding or has no access log`,
     }
-  // A redirect or refusal from another server is inconclusive, because a CDN or proxy can do that to a
-  // probe and still let users through.
+  // The response came from a server outside the cluster. If it is a redirect or a refusal, it doesn't
+  // prove that the domain points to the wrong place, because a CDN or proxy in front of the load
+  // balancers may turn a probe away and still let users through.
   const isConclusive = status < 300 || status === 404
   return {
     ...probe,

@@ -40,9 +40,10 @@ interface SiteProbeState {
 }
 
 /**
- * The pauses between probes of a site. The usual pause is at least `perSite` times the number of sites,
- * so that the total cost doesn't grow with more sites. `doubtful` applies while a failure is
- * unconfirmed, and `failing` while the site is down.
+ * The pauses between probes of a site. Normally the pause is `usual`, or `perSite` times the number of
+ * sites if that is longer, so that many sites don't cause more probes per minute. `doubtful` applies
+ * after a failed probe, until further probes confirm the failure. `failing` applies while the site is
+ * down.
  */
 const PAUSE_MS = { usual: 60_000, perSite: 6_000, doubtful: 5_000, failing: 20_000 }
 const FAILURES_MIN = 3
@@ -109,7 +110,8 @@ export class SiteWatch {
   async #recordReached({ url }: WatchedSite, sites: readonly WatchedSite[]): Promise<void> {
     const kept = sites.flatMap(site => (this.#reached.has(site.url) ? site.url : []))
     this.#reached = new Set([...kept, url])
-    // Ignore write errors. Without the file, the next agent merely has to reach the site again.
+    // Ignore write errors. If the file is missing after a restart, the only effect is that failed
+    // connections don't count as an outage until a probe has reached the site again.
     await this.#deps.file.write([...this.#reached]).catch(() => undefined)
   }
 }
@@ -122,8 +124,9 @@ function findAlerts(
 ): SiteAlert[] {
   const failed = probes.filter(({ outcome }) => outcome !== 'good' && outcome !== 'skipped')
   const works = probes.some(({ outcome }) => outcome === 'good')
-  // Behind NAT, the router itself may respond to a request for its public address, so a response from
-  // another server proves less unless a load balancer has a public IP address.
+  // A response from a server outside the cluster suggests that the domain points to the wrong place.
+  // But if no load balancer has a public IP address, the cluster is behind NAT, and the response may
+  // just come from the router, which can answer requests for its own public address.
   const hasPublicIp = ownIps.some(ip => !ip.includes(':') && !isPrivate(ip) && !isLoopback(ip))
   const provesOutage = ({ outcome, isOurs, ip = '' }: Probe) => {
     if (outcome === 'unclear') return false

@@ -52,8 +52,9 @@ export function asDraining(instances: readonly Entry[], why: string): Entry[] {
 
 /**
  * Returns the lists to publish, in order. Servers that were stopped on purpose are removed in two
- * steps: the first list marks them as `draining`, and the second list omits them. Without the first
- * step, `losses.ts` would keep these servers in rotation if they are the majority.
+ * steps: the first list marks them as `draining`, and the second list omits them. If most servers
+ * disappeared without being drained first, `losses.ts` would assume that the registry had lost its
+ * data, and would keep them in rotation.
  */
 export function planRemovalSteps(list: Entries, draining: readonly Entry[]): Entries[] {
   return draining.length === 0 ? [list] : [{ ...list, entries: [...list.entries, ...draining] }, list]

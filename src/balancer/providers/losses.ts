@@ -2,8 +2,9 @@ import { formatAddress } from '../../base/tools/index.ts'
 import type { WantedServer } from '../pool/index.ts'
 
 /**
- * Servers that disappear within this time count as one loss. If several servers lose their connection to
- * a registry at once, their leases expire at most this far apart.
+ * Servers that disappear within this time of each other are treated as having disappeared together. If
+ * several servers lose their connection to a registry at once, their entries in the registry expire at
+ * most this far apart.
  */
 const SAME_LOSS_WINDOW_MS = 10_000
 /**
@@ -13,11 +14,13 @@ const SAME_LOSS_WINDOW_MS = 10_000
 const KEPT_MS = 60_000
 
 /**
- * Keeps servers that a list may have lost by mistake. Consul, etcd, Nomad and Kubernetes all return an
- * empty list after they lose their data. If a list shrinks to less than half its size, the missing
- * servers are therefore kept for as long as the list is empty, and for 60 seconds after that. They are
- * marked as `failed`, so HAProxy's health checks decide whether they get traffic. A server that was
- * draining is never kept. This class does no I/O.
+ * Keeps servers that a registry may have dropped from its list by mistake. Consul, etcd, Nomad and
+ * Kubernetes all return an empty list after they lose their data. If a list shrinks to less than half
+ * its size, the missing servers are therefore kept for another 60 seconds. While the list is empty,
+ * those 60 seconds don't start to run.
+ *
+ * Kept servers are marked as `failed`, so HAProxy's health checks decide whether they get traffic. A
+ * server that was draining is never kept. This class does no I/O.
  */
 export class LostServers {
   /** The servers of the last list that were not draining, by address. */

@@ -90,8 +90,8 @@ const SavedServers = z.array(
 )
 
 /**
- * The contents of the state file. `origins` holds the `hashListConfig` hash of each list that is saved in the
- * file.
+ * The contents of the state file. `origins` records which configuration each saved list came from, as a
+ * hash from `hashListConfig`.
  */
 const Saved = z.object({ servers: SavedServers, origins: z.array(z.string()) })
 

@@ -95,8 +95,9 @@ export interface PoolContext extends Deps, RegistryAccess {
   /** The provider's last list for this pool. It may be from before a restart of the agent. */
   readonly lastServers: readonly WantedServer[]
   /**
-   * True if `lastServers` came from the same `from` setting that the pool has now. If false, servers in
-   * `lastServers` don't count as lost when they are missing from the new list.
+   * True if `lastServers` came from the same `from` setting that the pool has now. If the setting has
+   * changed, the new list is expected to differ, so servers that are missing from it aren't kept as a
+   * precaution against data loss in the registry (see `losses.ts`).
    */
   readonly isSameList: boolean
   /**

@@ -108,8 +108,8 @@ export class Providers {
     this.#closedPoolAlerts = shutOut
       .filter(({ liveness }) => liveness === 'alive')
       .map(server => closedPoolAlert(server, !notListed.has(server)))
-    // Mark saved servers that are no longer listed as unlisted, because they may have been removed from
-    // their list while no agent was running.
+    // A server that was saved before the agent's restart may have been removed from its provider's list
+    // while no agent was running. Mark such servers as `unlisted`, so that they are drained.
     const former = excludeServers(current, this.#savedServers).map(markUnlisted)
     this.#savedServers = []
     const listed = excludeServers(memberServers.filter(belongsToRunningMember), [...current, ...former])

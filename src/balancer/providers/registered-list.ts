@@ -144,8 +144,8 @@ export class RegisteredList {
     const instances = this.#instances()
     if (instances.length === 0 && this.#sent?.length === 0) return void (this.failure = undefined)
     const marked = [...this.#leaving.values()]
-    // Record the instances before the call, because even a call that fails may have written some
-    // entries.
+    // Stop treating the registry as empty before making the call, because even a call that fails may
+    // have written some entries.
     if (this.#sent?.length === 0) this.#sent = instances
     try {
       await registrar.set(instances, signal)

@@ -122,8 +122,9 @@ export class Registrations {
         { service: service.name },
         'stopping the service even though a registry may still list it',
       )
-    // If no list contains the instance, it may have been removed only a moment ago, so a service with
-    // `register` still waits for the delay.
+    // Wait for `stop.delay`, so that the registry's clients can notice the removal. A service with
+    // `register` waits even if no list contained its instance, because the instance may have been
+    // removed only a moment ago.
     const needsStopDelay =
       lists.length > 0 ? results.includes(true) : service.spec.register !== undefined
     if (needsStopDelay)
@@ -227,8 +228,9 @@ export class Registrations {
     const { state, adopted, wasReady, instance, spec } = service
     const { port, register } = spec
     const id = this.#toInstanceId(service)
-    // An adopted instance that was ready before stays registered while the new agent runs its first
-    // readiness check.
+    // After the agent restarts, the instances that it takes over from the previous agent (`adopted`)
+    // count as `starting` until they pass a new readiness check. Keep such an instance registered if it
+    // was ready before the restart.
     const isReady = state === 'ready' || (state === 'starting' && adopted && wasReady === true)
     if (register === undefined || id === undefined || port === undefined || !isReady) return undefined
     // Read the weight from the current configuration, because a new weight takes effect without

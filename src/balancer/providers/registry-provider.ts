@@ -31,8 +31,9 @@ const RETRY_MS_MAX = 5_000
 const TOLERATED_FAILURES = 1
 const FIRST_LIST_MS_MAX = 2_000
 /**
- * The interval at which the list is rebuilt even if nothing changed in the registry. This refreshes the
- * addresses of host names, and lets the lost servers that are being kept expire.
+ * The interval at which the list is rebuilt even if nothing changed in the registry. Rebuilding
+ * refreshes the addresses of host names. It also drops the servers that `LostServers` kept after they
+ * vanished from the registry, once their time is up.
  */
 const REBUILD_INTERVAL_MS = 2_500
 
@@ -124,8 +125,9 @@ class RegistryProvider implements Provider {
     const { clock, random } = this.#context
     const pause = (ms: number) => sleep(clock, ms, signal).catch(() => undefined) // rejects only when aborted
     /**
-     * The number of consecutive failures. It is only reset once a call has worked for some time. One
-     * good list is not enough, because the watch that follows the list can fail every time.
+     * The number of consecutive failures. It is only reset once `registry.watch` has returned normally
+     * or has worked for some time. Receiving one list is not enough, because the first request may
+     * always succeed while the wait for changes that follows it always fails.
      */
     let failures = 0
     while (!signal.aborted) {

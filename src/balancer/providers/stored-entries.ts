@@ -104,8 +104,8 @@ export function toStoredName(id: string): string {
 function decodeValue(value: Buffer): object | string {
   if (value.length > VALUE_BYTES_MAX) return `is larger than ${VALUE_BYTES_MAX / 2 ** 10} KiB`
   const text = value.toString().trim()
-  // Treat a bare IP address like an empty value, because Curator writes its own IP address into every
-  // node that is created without data.
+  // Treat a bare IP address like an empty value. Curator, a ZooKeeper client library, writes the
+  // client's IP address into every node that is created without data.
   if (text === '' || isIP(text) !== 0) return {}
   if (!text.startsWith('{')) {
     const address = text.replace(/^"(.*)"$/, '$1')

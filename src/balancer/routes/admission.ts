@@ -19,16 +19,16 @@ import {
 import type { AdmissionRefusal } from './sentences.ts'
 
 /**
- * The only pool settings that labels may set. Other settings would let a member refer to files on the
- * load balancer, or exhaust its memory.
+ * The only pool settings that labels may set. Other settings would let a malicious member refer to
+ * files on the load balancer, or exhaust its memory.
  */
 const ALLOWED_LABEL_SETTINGS = ['sticky', 'check', 'server_tls']
 const DISALLOWED_CLAIM_MESSAGE = 'its agent sent names or settings that labels are not allowed to set'
 const TOO_MANY_ROUTES_MESSAGE = `labels can define at most ${ROUTES_MAX} routes, and the remaining capacity is reserved for hosts that have only a few routes`
 /**
  * Above this total number of routes, the load balancer reserves the remaining capacity for members that
- * have few routes. A member then only gets more routes if it would have no more routes than remain
- * free.
+ * have few routes. For example, if a member's new routes would leave room for only 50 more, they are
+ * accepted only if that member would then have at most 50 routes.
  */
 const ROUTES_NEARLY_FULL = 0.8 * ROUTES_MAX
 const NOT_FOUND_RULE =
@@ -94,12 +94,14 @@ export function admitClaims<T extends BalancerSettings>(
   const names = new DomainPolicy(configured, facts)
   const { served, unserved, pools, admitted, refusals } = decideClaims(configured, facts, names)
   const hosts = [...new Set(served.map(({ host }) => host))]
-  // A refused route on a domain that is being served is exempt from the limit on routes. Without its
-  // 503, a path that should be protected would be served by the domain's other routes.
+  // Refused routes respond with 503, and only `ROUTES_MAX` of them are kept. That limit doesn't apply
+  // if the domain also has accepted routes. Without the 503, those routes would serve the refused
+  // route's path, which may have been meant to be protected.
   const protectsPath = ({ host }: Route) => hosts.some(name => coversHost(name, host))
   const claimed = new Set([...hosts, ...unserved.map(({ host }) => host)])
-  // If a served route already covers the remaining paths of a domain, for example through a wildcard,
-  // don't add a catch-all 503 route that would hide it.
+  // Below, each domain gets a catch-all route that responds with 503 to the paths that no container
+  // serves. Skip a domain if an accepted route, such as one for a wildcard, already serves those paths,
+  // because the catch-all would hide that route.
   const hasWildcard = (host: string) =>
     claimed.has(host) &&
     served.some(route => (!route.path || route.host !== host) && coversHost(route.host, host))
@@ -183,8 +185,9 @@ function decideClaims(configured: BalancerSettings, facts: AdmissionFacts, names
         }
       }
     }
-  // Refused routes respond with 503. Drop a refused route for a path if another host has been given
-  // that domain in the meantime, so that it can't block part of that host's site.
+  // Refused routes respond with 503. However, drop a refused route for a single path if a later claim
+  // from another member was given the domain. Otherwise, the 503 would block part of that member's
+  // site.
   const unserved = refusedRoutes
     .filter(
       ({ route, replicas }) =>
@@ -220,8 +223,9 @@ function buildExceptionRoutes({ host, except = [] }: Route, all: readonly Route[
       other =>
         coversPath(other.path ?? '', path) && !other.except?.some(left => coversPath(left, path)),
     )?.pool ?? NO_SITE_POOL
-  // A route for an exact domain hides the routes of a matching wildcard, so the wildcard's paths need
-  // routes under the exact domain too.
+  // Once a domain such as `www.example.org` has a route for a path, that route takes precedence over
+  // the routes of a wildcard such as `*.example.org`. The wildcard's routes below each excepted path
+  // must therefore be repeated for the exact domain.
   const wildcardPaths = others
     .filter(other => other.host !== host)
     .flatMap(other => [other.path ?? '', ...(other.except ?? [])])
@@ -311,8 +315,8 @@ class DomainPolicy {
       .flatMap(ofFrontend)
       .concat(dashboardHost ?? [])
     // A default pool gets the requests for all domains that the settings don't list. If that pool
-    // restricts its servers with `allow_servers`, ignore `*`, which would let labels take over those
-    // requests.
+    // restricts its servers with `allow_servers`, ignore a `*` in `labels.hosts`. Otherwise, a
+    // container could get around the restriction by claiming those domains in its labels.
     const isDefaultLimited = Object.values(frontends).some(
       ({ pool, mode }) => mode !== 'tcp' && pools[pool ?? '']?.allow_servers,
     )
@@ -322,8 +326,9 @@ class DomainPolicy {
 
   /**
    * Returns the reason why a member's labels may not claim the domain `host`, or undefined if they may.
-   * A domain is open to labels if `labels.hosts` lists it, and closed if only the load balancer's other
-   * settings use it. If several patterns match `host`, the most specific one decides.
+   * Labels may claim the domains that match `labels.hosts`, unless the load balancer's own settings use
+   * the domain under a more specific pattern. If `labels.hosts` isn't set, only this host's own
+   * containers may claim domains.
    */
   findRefusal(host: string, member: string): 'host-closed' | 'host-not-listed' | undefined {
     const best = (names: readonly string[]) =>

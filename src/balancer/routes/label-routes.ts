@@ -158,8 +158,8 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
       const isLoop = isFrontend(server)
       if (!isLoop && isAdmitted(server, this.#active.own, this.#active)) return server
       const who = { member, pool, server: server.name, address: formatAddress(server) }
-      // Don't report a server that is refused by a pool created from labels, because the refusal of its
-      // route already names the container.
+      // If the server's pool comes from labels, the server was refused because its route was refused.
+      // That refusal already names the container, so don't report the server as well.
       if (liveness === 'alive' && (isLoop || !pool.startsWith(LABEL_POOL_PREFIX)))
         this.#refusedServers.push({ code: isLoop ? 'server-is-frontend' : 'pool-closed', ...who })
       return { ...server, liveness: 'withdrawn' }
@@ -177,8 +177,8 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
   }
 
   /**
-   * Records the pools in the agent's configuration that have a server, or are announced by a member,
-   * for the first time.
+   * Remembers which pools in the agent's configuration have ever been used. A pool counts as used once
+   * it has a server, or once a member announces it.
    * @param emptyPools returns the pools that members announce without a server
    */
   rememberUsedPools(servers: readonly WantedServer[], emptyPools: () => readonly string[]): void {

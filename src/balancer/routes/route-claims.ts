@@ -89,8 +89,8 @@ export class RouteClaims implements RouteSource {
     if (groups === undefined)
       return this.#log.warn({ member }, 'a member sent invalid routes; keeping its previous ones')
     if (toComparableString(groups) === toComparableString(this.listForMember(member))) return
-    // Preserve the order of the claims: a group keeps its position as long as one of its replicas
-    // exists.
+    // Keep the claims in their order, because the oldest claim wins if two claims conflict. A group of
+    // routes keeps its position as long as any member still claims it.
     const places = [...new Set(this.#claims.map(groupKey))]
     const others = this.#claims.filter(claim => claim.member !== member)
     const byKey = groupBy([...others, ...groups.map(group => ({ ...group, member }))], groupKey)

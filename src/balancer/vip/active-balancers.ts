@@ -22,8 +22,8 @@ export interface Claim {
 }
 
 /**
- * Two overlapping claims count as a conflict only if both load balancers are still repeating them this
- * long after the overlap began.
+ * If two load balancers both announce that they are active, that counts as a conflict only if both are
+ * still announcing it this long after the overlap began.
  */
 const CONFIRM_MS = 300
 /**
@@ -82,8 +82,9 @@ export class ActiveBalancers {
   }
 
   recordConflict(active: readonly string[], atMs: number): void {
-    // Limit the number and length of the names, because any member can add names through gossip, and
-    // other load balancers would reject a report that exceeds the limits.
+    // Limit the number and length of the names, because they end up in this load balancer's report, and
+    // the other load balancers reject a report that exceeds the limits. A malicious member could
+    // otherwise cause that by gossiping false claims.
     const names = active.slice(0, OTHERS_MAX + 1).map(name => name.slice(0, NAME_CHARS_MAX))
     this.#conflict = { active: names.sort(), atMs }
   }
@@ -135,10 +136,10 @@ export class ActiveBalancers {
   }
 
   /**
-   * Returns true if a reported conflict is newer than the stored conflict. If both involve the same
-   * load balancers, the reported conflict must be more than 5 s newer. Network delay makes each
-   * reported time look slightly later, so without this margin the load balancers would keep renewing a
-   * conflict from each other's reports forever.
+   * Returns true if a conflict that another load balancer reported is newer than the stored conflict.
+   * If both involve the same load balancers, the reported conflict must be more than 5 s newer. Network
+   * delay makes a conflict look slightly more recent each time it is reported. Without this margin, the
+   * load balancers would keep passing the same conflict back and forth, and it would never expire.
    */
   #isNewerConflict(active: readonly string[], atMs: number): boolean {
     if (this.#conflict === undefined) return true

@@ -53,7 +53,7 @@ import { VrrpPeers } from './vrrp-peers.ts'
 /** The part of the election's state that is saved for the next agent on this host. */
 export const memory = z.object({
   /**
-   * True once it is certain that no machine other than the load balancers uses the virtual IP. Muster
+   * True once Muster has confirmed that the virtual IP isn't in use by some unrelated machine. Muster
    * doesn't add or remove the virtual IP before then.
    */
   isVerified: z.boolean(),
@@ -131,8 +131,9 @@ const DRAIN_MS_MAX = 3_600_000
  */
 const COUNT_AFTER_LOSS_MS = 60_000
 /**
- * Load balancers in the role `listening` take turns to claim a virtual IP that nobody holds, because
- * they may not receive each other's VRRP packets. This is the length of one turn.
+ * If nobody holds the virtual IP, the load balancers in the role `listening` must not all claim it at
+ * once, because they may not receive each other's VRRP packets. They therefore go in the order of their
+ * names, and each one waits this much longer than the one before it.
  */
 const TURN_MS = 1_500
 /**
@@ -155,8 +156,8 @@ export class Election {
   readonly #peers = new VrrpPeers()
   #activeSinceMs: number
   /**
-   * The time at which this load balancer started waiting for its turn to claim a virtual IP that nobody
-   * holds.
+   * The time at which this load balancer became ready to claim a virtual IP that nobody holds. Its
+   * wait, which is a multiple of `TURN_MS`, doesn't start before this time.
    */
   #waitsSinceMs: number
   /**
@@ -343,8 +344,9 @@ export class Election {
         sinceMs: this.#activeSinceMs,
         transfer: this.transfer,
       }
-      // Any member can forge gossip, so backdate the gossiped claims. They can then reveal a conflict,
-      // but never win as the newest claim.
+      // A malicious member could forge a claim in gossip, so make each gossiped claim look older than
+      // this load balancer's own claim. A gossiped claim can then reveal that two load balancers are
+      // active, but can never replace this load balancer's claim as the newest one.
       const gossiped = gossipClaims.map(claim => ({ ...own, ...claim, sinceMs: own.sinceMs - 1 }))
       return [...fresh, { ...own, node: self.node, heardAtMs: nowMs }, ...gossiped]
     }
@@ -408,8 +410,9 @@ export class Election {
     const isOver = nowMs - (this.#loss?.atMs ?? nowMs) >= DRAIN_MS_MAX
     const open =
       canDrain(view.self) && !isOver ? this.#countConnectionsAfterLoss(view, DRAIN_MS_MIN) : 0
-    // If the active load balancer forwards packets to a different host, the connections on this host
-    // are already broken.
+    // The connections that remain on this host only work while the active load balancer forwards their
+    // packets here. If it forwards packets to a different host, those connections are already broken,
+    // so there is nothing left to drain.
     const getsPackets = (active?.forwardsTo ?? view.self.node) === view.self.node
     if (open !== undefined) this.memory.isDraining = open > 0 && getsPackets
   }
@@ -492,8 +495,10 @@ export class Election {
     const former = this.memory.active?.former
     const isRival = others.some(({ node, role }) => node === former?.node && role === 'active')
     if (former === undefined || !isRival) return ACTIVE
-    // The previously active load balancer may have kept all the traffic even though it seemed to be
-    // down. If it reappears while this load balancer could be the one that was cut off, let it win.
+    // The previously active load balancer is reporting again, and is still active. If this load
+    // balancer took over in a failover, it may itself have been cut off from the network, while the
+    // other one kept serving all the traffic. If that is possible, choose a lower priority so that the
+    // other one wins.
     const mayBeCutOff =
       failover.hook === null
         ? nowMs - this.#activeSinceMs < PARTITION_DETECTION_MS || self.livePools === 0
@@ -506,8 +511,10 @@ export class Election {
     const active = others.filter(({ isFresh, role }) => isFresh && role === 'active')
     const priorities = active.map(({ priority }) => priority)
     if (this.#mayTakeOver(view)) return computePriorityAbove(Math.max(0, ...priorities))
-    // Keep the priority low just after losing the virtual IP. HAProxy may recover before the successor
-    // has raised its priority, and this load balancer would then ignore the successor's VRRP packets.
+    // Keep the priority low just after losing the virtual IP, for example because HAProxy was down. If
+    // HAProxy recovers quickly, this load balancer's standby priority could be higher than that of the
+    // successor, which may not have raised its priority yet. keepalived would then ignore the
+    // successor's VRRP packets.
     const lostMs = nowMs - (this.#loss?.atMs ?? -Infinity)
     if (lostMs < SUCCESSOR_PRIORITY_MS + 4 * failover.interval) return LISTENING + 1
     const position = others.filter(
@@ -527,10 +534,13 @@ export class Election {
   }
 
   /**
-   * Returns keepalived's unicast peers. In the role `listening`, the peers are the active load balancer
-   * and its possible successors, so that a move isn't mistaken for a failure. Other listening load
-   * balancers are omitted, because their packets would be mistaken for those of the active load
-   * balancer.
+   * Returns the addresses to which keepalived sends VRRP packets, and from which it accepts them.
+   * Normally, these are all other load balancers.
+   *
+   * In the role `listening`, this load balancer is waiting for packets from the active load balancer.
+   * It therefore leaves out other listening load balancers, whose packets would be mistaken for those
+   * of the active one. It includes the possible successors, so that a move isn't mistaken for a
+   * failure.
    */
   #chooseUnicastPeers({ others }: ElectionView): string[] {
     const isActive = ({ node }: OtherBalancer) => this.active.names.includes(node)
@@ -584,8 +594,8 @@ function isSafeToManageAddress({
 
 /**
  * Returns true if this load balancer can reach neither a server nor another load balancer. It must then
- * stop announcing the virtual IP, because clients may still reach a load balancer that works. It keeps
- * the virtual IP, though, because it may be the only load balancer left.
+ * stop sending gratuitous ARP for the virtual IP, which could draw clients away from a load balancer
+ * that works. It keeps the virtual IP, though, because it may be the only load balancer left.
  */
 function isIsolated({ self, others, isStarting }: ElectionView): boolean {
   const areAllSilent = others.length > 0 && !others.some(({ isFresh }) => isFresh)

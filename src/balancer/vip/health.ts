@@ -56,11 +56,12 @@ export interface MeasuredHealth {
  */
 const HOLD_DOWN_MS = 1_000
 /**
- * The delays that are used instead of `HOLD_DOWN_MS` when pools are empty.
+ * How long empty pools must last before the health is downgraded. These delays replace `HOLD_DOWN_MS`.
  * - `usual` keeps a single flapping server from moving the virtual IP that all pools share.
- * - `lagging` applies if this load balancer hasn't lost a pool, but another one has gained one, and a
- *   move would break connections. A busy load balancer has been seen to take 13 s longer to put a host
- *   back into rotation, and lost gossip only arrives with the next push/pull, which happens every 30 s.
+ * - `lagging` applies if another load balancer has gained servers that this one may simply not have
+ *   noticed yet, and a move would break connections. A busy load balancer has been seen to take 13 s
+ *   longer than the others to put a host back into rotation. Also, lost gossip is only repaired by the
+ *   next full exchange of state (push/pull), which happens every 30 s.
  */
 const POOLS_HOLD_DOWN_MS: Partial<Record<Health, { usual: number; lagging: number }>> = {
   'some-pools-empty': { usual: 10_000, lagging: 30_000 },
@@ -85,8 +86,8 @@ export class HealthMeter {
   /** For each health state, the time since which the observed health has been that bad or worse. */
   readonly #sinceMs = new Map<Health, number>()
   /**
-   * The number of live pools that this load balancer had when it was last level with, or ahead of, all
-   * other load balancers.
+   * The number of pools with a live server that this load balancer had when no other load balancer last
+   * had more. It shows whether this load balancer has since lost a pool, or another one has gained one.
    */
   #livePoolsBefore = 0
 

@@ -2,9 +2,10 @@
  * The failover rules for one address that `failover.hook` moves (docs/decisions/0075). Both the agent
  * and the simulator run this code.
  *
- * A network partition looks like a dead host, so both sides of a partition can be active at once. Each
- * side calls the hook once, and only for the domains that it can serve. The side that can serve more
- * domains keeps repeating its calls, so its calls win in the end.
+ * A network partition splits the hosts into two groups, called sides. Each side may think that the
+ * other is dead, so both can have an active load balancer. Each of them calls the hook once, and only
+ * for the domains that its side can serve. The one whose side can serve more domains keeps repeating
+ * its call, so the traffic ends up there.
  */
 import type { Election } from './election.ts'
 import { FailoverHook, type HookDeps, type HookInput } from './hook.ts'
@@ -27,8 +28,8 @@ export interface HookFailoverDeps extends Omit<HookDeps, 'onEnd'> {
 /** The time allowed for a hosting or DNS provider to propagate a change after the hook has exited. */
 export const PROPAGATION_MS = 10_000
 /**
- * A load balancer that sends no reports, but was still responding at its public address, is considered
- * dead once it has stopped responding there for this long.
+ * If a load balancer's agent sends no reports, its HAProxy may still respond to probes. The load
+ * balancer is considered dead once HAProxy has also stopped responding for this long.
  */
 const DEAD_AFTER_MS = 3_000
 
@@ -51,8 +52,8 @@ export class HookFailover {
     readonly cause?: MoveCause
   } = { names: [] }
   /**
-   * The domains or address that this load balancer doesn't take over, although they point to a load
-   * balancer that may be dead.
+   * The domains, or the address, that still point to a load balancer that may be dead, but that this
+   * load balancer doesn't take over, for example because it can't serve them.
    */
   #withheld: readonly string[] = []
   /**
@@ -90,8 +91,9 @@ export class HookFailover {
       source,
       hasSource: true,
       isUnanswered: true, // ARP responses on a provider's network aren't reliable
-      // With DNS, existing connections survive without forwarding. With a floating IP, the provider
-      // would drop forwarded packets.
+      // If the hook changes DNS records, existing connections keep going to the old IP address and
+      // survive, so forwarding counts as working. With a floating IP, it doesn't work, because the
+      // hosting provider would drop forwarded packets.
       forwarding: forwardTo && { to: forwardTo.node, works: isDns },
       counted: haveClientsMoved ? { open: 0, atMs: nowMs } : undefined,
       oldestSinceMs: undefined,
@@ -232,9 +234,9 @@ export class HookFailover {
   }
 
   /**
-   * Returns true if the traffic should stay with a load balancer that stopped sending reports but whose
-   * HAProxy still responds. Only its agent or the tunnel may be down, so it keeps the traffic unless
-   * clients would benefit from a move.
+   * Returns true if the traffic should stay with `former`, a load balancer that stopped sending reports
+   * but whose HAProxy still responds. Possibly only its agent or the tunnel between the hosts is down.
+   * It therefore keeps the traffic, unless this load balancer can serve domains that `former` cannot.
    */
   #mustLeaveTrafficWith(former: OtherBalancer | undefined): boolean {
     const found = this.#partition?.found
@@ -258,8 +260,10 @@ export class HookFailover {
   }
 
   /**
-   * Returns the entries for which this side of a network partition keeps repeating its hook call. Only
-   * one side repeats its calls, even with DNS, because a hook may move all domains at once.
+   * During a network partition, returns the address and the domains for which this load balancer keeps
+   * repeating its hook call, so that it overrides the call from the other side. Only the side that
+   * serves more domains repeats its calls, or the side with most of the hosts if there is a tie. That
+   * holds even for DNS records, because a hook may move all domains at once.
    */
   #listNamesToRepeat({ lead, hasMajority, exclusive }: PartitionFindings): readonly string[] {
     if (hasMajority && lead >= 0) return this.#allNames

@@ -46,8 +46,8 @@ export interface HookRole {
    */
   readonly repeated: readonly string[]
   /**
-   * The time at which the last round of probes started. Only set if none of the silent load balancers
-   * responded to those probes.
+   * The time at which the last round of probes started. It is only set if the probes got no response
+   * from any of the load balancers that have stopped sending reports.
    */
   readonly unansweredAtMs?: number | undefined
 }
@@ -86,7 +86,11 @@ interface Task {
  * clients may be waiting for its call to succeed.
  */
 const RETRY_MS = { min: 1_000, activeMax: 5_000, backupMax: 30_000 }
-/** Roughly how long the other side of a network partition needs to make its single hook call. */
+/**
+ * When a network partition begins, a load balancer on the other side may take over by calling the hook
+ * once. This is roughly how long that takes. The active load balancer waits this long before repeating
+ * its own call, so that its call comes last.
+ */
 const TAKEOVER_MS = 4_000
 /**
  * How often the active load balancer repeats its hook call. It repeats the call because a late call
@@ -153,8 +157,8 @@ export class FailoverHook {
   readonly #deps: HookDeps
   #task: Task | undefined
   /**
-   * True if the last `check` call that this host made as a standby failed. In that case, a failing
-   * check doesn't show that this host is offline.
+   * True if the hook's `check` action was already failing while this host was a standby. A failing
+   * check normally suggests that this host is offline, but in this case the check itself may be broken.
    */
   #isCheckBroken = false
   #wasPartitioned = false
@@ -292,7 +296,8 @@ export class FailoverHook {
     const pauseMs =
       isCheck && !isActive ? STANDBY_CHECK_MS : Math.max(REPEAT_MS, computeExtraTimeForDomainsMs(input))
     Object.assign(task, { done: [...task.done, ...added], failed: undefined, dueMs: nowMs + pauseMs })
-    // Keep the problem, because `activate` may still fail.
+    // On the active load balancer, a successful `check` after a failure doesn't prove that `activate`
+    // works, so keep reporting the failure.
     if (isCheck && isActive && failed !== undefined) return
     task.failures = 0
     this.problem = undefined
@@ -302,8 +307,8 @@ export class FailoverHook {
     const { clock, log } = this.#deps
     const { input, isActive } = task
     if (task.failures === 0) log.error({ ip: input.ip, action, detail }, 'failover.hook failed')
-    // If this host was offline, another load balancer may have taken over the traffic and then died, so
-    // the calls must be repeated.
+    // The call may have failed because this host is offline. Another load balancer may then take over
+    // the traffic and later die, so all calls that already succeeded must be repeated.
     if (action !== 'check' || !this.#isCheckBroken) this.forgetCalls()
     task.failed = action
     const maxMs = Math.max(

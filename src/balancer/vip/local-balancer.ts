@@ -178,7 +178,8 @@ export class LocalBalancer {
   listProblems(election: Election, onHost: readonly AddressProblem[], nowMs: number): AddressProblem[] {
     const { ip } = election
     const isStarting = this.#isStarting || nowMs - this.#startedAtMs < START_MS_MAX.arp
-    // The virtual IP may belong to a load balancer that hasn't responded yet.
+    // Don't report problems on this host during startup. If another machine seems to be using the
+    // virtual IP, that may just be a load balancer that hasn't sent its report yet.
     const hostProblems = isStarting ? [] : onHost
     const all = this.#listParticipants(election, nowMs)
     const { role } = election.report(nowMs)

@@ -5,8 +5,9 @@ import { FORGET_AFTER_MS, OTHERS_MAX, type OtherBalancer, type Report } from './
 import type { ElectionView } from './view.ts'
 
 /**
- * The cluster state of every other member that announces itself as a load balancer, keyed by name. The
- * announcement isn't proof, because any member can make it.
+ * The cluster state of every other member that announces itself as a load balancer, keyed by name. A
+ * member in this map isn't necessarily a real load balancer, because any member can make that
+ * announcement.
  */
 export type BalancerMembers = ReadonlyMap<string, 'alive' | 'failed' | 'left'>
 
@@ -76,8 +77,8 @@ export class OtherBalancers {
 
   /**
    * Records a load balancer's gossiped claim that it is active for the given virtual IPs. The claim is
-   * ignored unless that load balancer is `listSilentNodes`, because its report would otherwise provide the same
-   * information.
+   * only recorded if no reports are arriving from that load balancer (see `listSilentNodes`), because a
+   * report provides the same information.
    */
   receiveGossipClaim(node: string, ips: readonly string[], nowMs: number): void {
     if (this.listSilentNodes(nowMs).includes(node)) this.#gossipClaims.set(node, { ips, atMs: nowMs })

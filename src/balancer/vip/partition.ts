@@ -57,8 +57,9 @@ export interface PartitionFindings extends PartitionComparison {
   /** The silent load balancers whose HAProxy still responds. */
   readonly answering: readonly string[]
   /**
-   * True if the cluster has marked all silent load balancers as failed, and most hosts are on this
-   * side. This can be true on only one side.
+   * True if the cluster has marked all load balancers in `Partition.silent` as failed, and this load
+   * balancer can reach more than half of the hosts. This can't be true on both sides of a network
+   * partition at once.
    */
   readonly hasMajority: boolean
 }
@@ -83,8 +84,8 @@ interface ProbeRound {
 export const REJOIN_MS = 10_000
 const PAUSE_MS = { min: 500, perHost: 50 }
 /**
- * The maximum number of hosts to probe. The limit is needed because any member can announce hosts that
- * don't exist.
+ * The maximum number of hosts to probe. Without a limit, a malicious member could cause any number of
+ * probes by announcing hosts that don't exist.
  */
 const HOSTS_MAX = 300
 /**
@@ -192,9 +193,11 @@ export class PartitionDetector {
     this.#missedAtMs = new Map(
       asked.map(({ ip }) => [ip, here.includes(ip) ? (this.#missedAtMs.get(ip) ?? -Infinity) : atMs]),
     )
-    // When a network partition heals, servers can become reachable before the load balancer that has
-    // the traffic does, and this side would briefly take the traffic over. To prevent that, a returning
-    // host counts only after `REJOIN_MS`, or after two probes if that load balancer is dead.
+    // When a network partition heals, the servers on the other side can become reachable before the
+    // load balancer that has the traffic does. This load balancer would then briefly take the traffic
+    // over. To prevent that, a host that was unreachable only counts as reachable again after
+    // `REJOIN_MS`. If the other load balancer's HAProxy isn't responding, two successful probes in a
+    // row are enough.
     const sinceMs = answering.length > 0 ? atMs - REJOIN_MS : (state.last?.atMs ?? atMs)
     const cut = [...this.#missedAtMs].flatMap(([ip, missedAtMs]) => (missedAtMs >= sinceMs ? ip : []))
     state.last = { atMs, cut: new Set(cut), answering }
@@ -210,8 +213,8 @@ export class PartitionDetector {
     const isHere = (ip: string) => !cut.has(ip)
     const here = new Set(hosts.flatMap(({ ip, isAlive }) => (isAlive && isHere(ip) ? ip : [])))
     const isOnlyAgent = silent.some(({ host }) => host !== undefined && isHere(host.ip))
-    // As long as gossip considers a silent load balancer alive, other members may still be able to
-    // reach it.
+    // Estimate which hosts the load balancers that send no reports may be able to reach. As long as
+    // gossip considers one of them alive, it may still reach every host except this one.
     const hasFailed = silent.every(({ host }) => !host?.isAlive)
     const mayBeThere = (ip: string) => isOnlyAgent || (hasFailed ? !here.has(ip) : ip !== node.ip)
     const hasMajority = hasFailed && 2 * here.size > hosts.length

@@ -84,8 +84,9 @@ export class PlannedMove {
     if (target === undefined) return
     if (target.waitsFor === undefined)
       return this.beginTransfer({ to: target.to, cause, isForced: true }, view, nowMs)
-    // The previous move is still draining. Extend the deadline, so that its connections get as much
-    // time as this load balancer's own connections would.
+    // The move must wait, because the previously active load balancer still has open connections. If
+    // this load balancer is stopping, postpone the point at which it forces the move, so that those
+    // connections get up to `failover.drain` to finish.
     if (leaving !== undefined && nowMs - leaving.sinceMs < view.failover.drain)
       leaving.urgentAtMs = nowMs + GOOD_SUCCESSOR_MS
   }

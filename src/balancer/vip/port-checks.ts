@@ -2,10 +2,10 @@
  * Probes the public ports of the other load balancers, so that a closed port is found before a failover
  * depends on it.
  *
- * A failing port counts as `closed` only if the other load balancer finds the same port open on this
- * host, because a firewall that admits only a CDN makes every port look closed. Otherwise, a failing
- * port that used to be open counts as `lost`. That raises the same alert, but doesn't prevent a
- * failover.
+ * A failed probe doesn't prove that users can't connect, because a firewall may admit only a CDN. A
+ * port therefore counts as `closed` only if the probe in the opposite direction succeeds, which
+ * suggests that there is no such firewall. Otherwise, a failing port that used to be open counts as
+ * `lost`. A lost port raises the same alert as a closed one, but doesn't prevent a failover.
  */
 import type { OtherBalancers } from './other-balancers.ts'
 import type { PortReport, Report } from './report.ts'
@@ -18,8 +18,8 @@ interface Check {
   /** The number of consecutive failed probes for each port. */
   failures: ReadonlyMap<number, number>
   /**
-   * A fingerprint of the other load balancer's ports and its own probe results. A change triggers a new
-   * probe, because the firewalls of both hosts may have changed.
+   * A fingerprint of the other load balancer's ports, and of the ports that it found open on this host.
+   * A change triggers a new probe, because the firewalls of both hosts may have changed.
    */
   key: string
   dueMs: number

@@ -67,7 +67,8 @@ const addressReport = z.object({
    * traffic to it.
    */
   active: z.object({ forMs: number, cause, routedForMs: number.optional() }).optional(),
-  offer: transfer.optional(), // not renamed, because versions are mixed during an upgrade
+  // The transfer in progress; the field keeps its old name so that older agents can read it.
+  offer: transfer.optional(),
   /**
    * The load balancer to which the sender forwards the packets of unknown connections. That load
    * balancer either held the virtual IP before, or is transferring it now.

@@ -2,8 +2,8 @@ import * as z from 'zod'
 import { type InternalRoutes, KIB, params } from '../../cluster/api/server.ts'
 
 /**
- * Validates only two fields of a report. The poller validates the rest, because a response that failed
- * validation here would pause polling for minutes.
+ * Validates only two fields of a report, and leaves the rest to `report-poller.ts`. A response that
+ * failed validation here would pause polling for minutes.
  */
 const AnyReport = z.looseObject({ node: z.string(), version: z.int() })
 
@@ -21,8 +21,9 @@ export const VIP_ROUTES = {
     showsSecrets: true,
   },
   /**
-   * Receives a report that is pushed by a load balancer that this one cannot poll. As a result, a
-   * connection failure in only one direction doesn't count as a network partition.
+   * Receives another load balancer's report. A load balancer pushes its report this way if this one
+   * cannot poll it, so that a connection failure in only one direction isn't mistaken for a network
+   * partition.
    */
   'POST /internal/address-report': {
     rights: ['balancer'],

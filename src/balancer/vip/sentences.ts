@@ -179,7 +179,7 @@ export const ADDRESS_ALERTS: AlertTypes<AddressProblem | HookAlert> = {
   'failover-withheld': {
     topic: 'host',
     severity: 'warning',
-    forMs: 5_000, // this side of the partition may still be starting a replica
+    forMs: 5_000, // this host may be able to take over once a replica has finished starting
     summary: ({ node, names }) => say`${node} is not taking over ${names}`,
     description: ({ node, names, isUnreachable }) =>
       say`requests for ${names} still go to a load balancer that is not responding. ${node} is not taking over, because ${isUnreachable ? HEALTH.unreachable : 'it lacks the necessary servers or data'}`,

@@ -28,8 +28,8 @@ export interface PoolHosts {
 }
 
 /**
- * What this side of a network partition can serve, compared with the other side. A pool that has no
- * domain is counted as one domain.
+ * What this side of a network partition (the hosts that this load balancer can reach) can serve,
+ * compared with the other side. A pool that has no domain is counted as one domain.
  */
 export interface PartitionComparison {
   /** The domains that this side can serve. */
@@ -39,9 +39,10 @@ export interface PartitionComparison {
   /** The domains that depend on a host on the other side. */
   readonly lacking: readonly string[]
   /**
-   * A lower bound on how many more domains this side serves than the other side. It compares what this
-   * side actually serves with everything that the other side could possibly serve. As a result, it is
-   * never positive on both sides at once, even while both are starting replicas.
+   * How many more domains this side of the partition serves than the other side, at the least. It
+   * compares what this side actually serves now with everything that the other side could possibly
+   * serve. Because each side overestimates the other, they never both get a positive value, even while
+   * both are starting replicas.
    */
   readonly lead: number
   /** The number of pools that this side can serve. */
@@ -83,9 +84,11 @@ export function comparePartitionSides(
 }
 
 /**
- * Returns whether this side of the partition can serve a pool. The result `empty` means that the pool
- * has no ready server here and no server on the other side. An empty pool must not keep the other pools
- * of its domain from being served.
+ * Returns whether this side of a network partition can serve a pool.
+ * - `served`: this side has a ready server, or can start one when a request arrives.
+ * - `lacking`: the pool depends on hosts on the other side.
+ * - `empty`: this side has no ready server, but the other side has no server either. Unlike `lacking`,
+ *   this doesn't keep this side from serving the other pools of the same domain.
  */
 function classifyPool(
   pool: PoolHosts,

@@ -28,7 +28,8 @@ export function chooseMoveTarget(
   if (target === undefined) return { code: 'move-no-target', ip, to }
   if (isForced) return { to: target.node }
   if (good === undefined) {
-    // Missing servers only show in `health` after the hold-down delay.
+    // If the target's health looks fine, it was rejected because it has live servers in fewer pools.
+    // That only shows in `health` after a delay, so report `some-pools-empty` here.
     const lacksServers = compareHealth(target.health, 'alone') <= 0
     const health = lacksServers ? 'some-pools-empty' : target.health
     return { code: 'move-to-worse', ip, to: target.node, health }
@@ -61,8 +62,9 @@ export function chooseSuccessor(
   const next = good[options.failedTransfers % good.length]
   if (!options.isUrgent)
     return next && (options.canServe ? toMoveTarget(next, balancers) : { to: next.node })
-  // Prefer the previously active load balancer even though it is drained, because moving back breaks no
-  // connections. It passes the virtual IP on as soon as it can.
+  // This load balancer is about to stop. If the previously active load balancer still has open
+  // connections, prefer it even if an operator has drained it, because moving back doesn't break those
+  // connections. It will pass the virtual IP on to another load balancer as soon as it can.
   const drainedPredecessor = candidates.find(
     ({ node, health, livePools }) =>
       node === former && health === 'drained' && livePools >= self.livePools,

@@ -35,8 +35,9 @@ export interface AddressFacts {
   /** The time at which `failover.hook` directed the traffic to this load balancer. */
   readonly routedSinceMs?: number | undefined
   /**
-   * True if this load balancer's hook call prevailed during a network partition, either because this
-   * side keeps repeating its calls or because an operator moved the address here.
+   * True if, during a network partition, this load balancer's hook call overrides any call from the
+   * other side. That is the case if this load balancer keeps repeating its call, or if an operator
+   * moved the address here.
    */
   readonly hasLastWord?: boolean
 }

@@ -11,8 +11,8 @@ import type { AddressFacts, WantedVip } from './view.ts'
  */
 const MISMATCH_MS_MAX = 3_000
 /**
- * If the virtual IP stays on a standby's interface for this long, Muster assumes that another program
- * added it.
+ * If the virtual IP stays on this host's interface for this long while keepalived is not in the MASTER
+ * state, Muster assumes that another program added it.
  */
 const FOREIGN_MS = 500
 const REMOVAL_SHOWN_MS = 600_000

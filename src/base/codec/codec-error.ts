@@ -6,9 +6,9 @@ export class CodecError extends MusterError {
 }
 
 /**
- * Thrown when the input ends in the middle of a value. For a packet, this means that the packet is
- * invalid. For a stream, the rest may still arrive, so decode again once at least `bytesMissing` more
- * bytes are available.
+ * Thrown when the input ends in the middle of a value. If the input is a packet, the packet is invalid.
+ * If it is a stream, the rest may still arrive, so decode again once at least `bytesMissing` more bytes
+ * are available.
  */
 export class NeedMoreError extends CodecError {
   override readonly code = 'CODEC_NEED_MORE'

@@ -83,8 +83,8 @@ export class MsgpackReader {
     if (length < 0) return String(this.#readInteger(head))
     const start = this.#advance(length)
     const key = this.#bytes.toString('utf8', start, this.position)
-    // U+FFFD indicates an invalid byte. Only then use `textFromBytes`, which preserves such bytes but
-    // is slower.
+    // Node replaces an invalid UTF-8 byte with U+FFFD. Only in that case, decode the key again with
+    // `textFromBytes`, which preserves invalid bytes but is slower.
     return key.includes('\ufffd') ? textFromBytes(this.#bytes.subarray(start, this.position)) : key
   }
 

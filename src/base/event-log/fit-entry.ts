@@ -17,8 +17,8 @@ const DEPTH_MAX = 6
 const HEAD_BYTES = 1024
 const BODY_BYTES_MAX = RECORD_BYTES_MAX - HEAD_BYTES
 /**
- * The maximum size of `changes` in one record of a receipt. The rest of the record is left for the
- * other fields.
+ * The maximum size of the `changes` field in one record. A receipt with more changes is split across
+ * several records. The rest of each record is left for the receipt's other fields.
  */
 const CHANGES_BYTES_MAX = 40 * 1024
 const OTHERS_BYTES_MAX = BODY_BYTES_MAX - CHANGES_BYTES_MAX

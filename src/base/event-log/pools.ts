@@ -18,8 +18,8 @@ const SERVERS_MAX = 50_000
 export class Pools {
   #servers = new Map<string, PoolServer>()
   /**
-   * The keys of the servers that were removed. `appliedTo` needs them to remove those servers from an
-   * earlier state too.
+   * The keys of the servers that were removed. `appliedTo` merges this object into an older `Pools`,
+   * and needs these keys to remove the same servers from the result.
    */
   readonly #removed = new Set<string>()
   #lastAgentEvent: LastAgentEvent | undefined
@@ -34,7 +34,8 @@ export class Pools {
   }
 
   /**
-   * True if no server can be missing, because either a complete snapshot or all records have been read.
+   * True if the list of servers is known to be complete, because either a complete snapshot or all
+   * records have been read.
    */
   get isComplete(): boolean {
     return this.#isComplete

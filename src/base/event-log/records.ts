@@ -127,8 +127,8 @@ export interface CommandEntry {
   readonly refusal?: string
   readonly why?: RecordedReason | undefined
   /**
-   * True if an agent issued the command automatically, so that the record is only of interest for an
-   * audit.
+   * True if an agent issued the command automatically. Such a record is kept for audits, but the
+   * dashboard doesn't list it as a change.
    */
   readonly isRoutine?: boolean
   /** Only set on the records for the start and the end of a deploy. */
@@ -143,8 +143,8 @@ export interface RecordedDeploy {
   /** The last lines of output from a failed build. */
   readonly buildLines?: readonly string[] | undefined
   /**
-   * The offer with which the root user approved this deploy on this host. Undefined if this host has no
-   * such offer.
+   * The details of the deploy, taken from its offer, which is the root user's approval for this host to
+   * run the release. Undefined if this host has no such offer.
    */
   readonly offer?:
     | {
@@ -196,9 +196,10 @@ export interface CheckEntry {
 }
 
 /**
- * Records an event in the life of the agent. `gap` means that records were lost, because they couldn't
- * be written or there were too many. `absent` means that this load balancer's agent was frozen or not
- * running from `sinceMs` until the time of the record.
+ * Records an event that concerns the agent itself. Two of the events need an explanation:
+ * - `gap`: records were lost, because they couldn't be written or there were too many.
+ * - `absent`: this load balancer's agent was frozen or not running from `sinceMs` until the time of the
+ *   record.
  */
 export interface AgentEntry {
   readonly kind: 'agent'

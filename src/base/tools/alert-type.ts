@@ -24,8 +24,8 @@ export type Topic = 'host' | 'member' | 'service' | 'container' | 'server' | 'po
  */
 export interface AlertType<Fields> {
   /**
-   * The alert's code. Set it only if several rows of an alert table share one code. Each row's key then
-   * becomes the alert's `reason` label.
+   * The alert's code, which defaults to this type's key in its `AlertTypes` table. Set it only if
+   * several alert types share one code. Each type's key then becomes the alert's `reason` label.
    */
   readonly code?: string
   readonly topic: Topic
@@ -130,7 +130,8 @@ interface ShownStep {
  */
 export function alertText(alert: { readonly description: string; readonly next: ShownStep }): string {
   const line = `${alert.description}. ${stepText(alert.next)}`
-  // Merge two quotes from the same agent into one.
+  // If the description and the next step are both quoted from the same agent, merge
+  // `«A» (says web-1). «B» (says web-1)` into `«A. B» (says web-1)`.
   return line.replace(/^(«[^«»]*)» (\(says \S+\))\. «([^«»]*» \2)$/, '$1. $3')
 }
 

@@ -13,8 +13,9 @@ export function backoffMs({ minMs, maxMs }: Backoff, previousDelayCount: number)
 }
 
 /**
- * Muster is designed for 200 servers plus their load balancers. In a larger cluster, each extra member
- * adds a delay, because a member may have announced fake members.
+ * Muster is designed for 200 servers plus their load balancers. A cluster with more than `membersMin`
+ * members may contain fake members that a malicious member has announced, so each member above that
+ * number adds `pauseMsEach` to the delay between rounds of expensive tasks.
  */
 const LARGE_CLUSTER = { membersMin: 250, pauseMsEach: 6 }
 

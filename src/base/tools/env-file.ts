@@ -5,9 +5,9 @@ const ASSIGNMENT =
 const COMMENT = /[ \t]#/
 
 /**
- * Parses the environment variables in a file such as `.env`. It runs in linear time, because root
- * parses files that other users can write. Node's `parseEnv` isn't used, because it truncates a secret
- * at any `#` and its other rules vary between versions.
+ * Parses the environment variables in a file such as `.env`. Parsing takes linear time, so that another
+ * user can't stall a root process with a crafted file. Node's `parseEnv` isn't used, because it
+ * truncates a secret at any `#` and its other rules vary between versions.
  */
 export function parseEnvFile(text: string): Record<string, string> {
   const assignments = [...text.replaceAll('\r', '').matchAll(ASSIGNMENT)]

@@ -9,8 +9,9 @@ const QUOTE_LENGTH_MAX = 160
 const AGENT_QUOTE_LENGTH_MAX = 1_000
 /**
  * Matches a shell argument that quoting can't make safe: one that looks like an option, contains a
- * control character, or is so long that a message might truncate it. It also matches apostrophes,
- * because escaping one needs a backslash, which a JSON log would double.
+ * control character, or is so long that a message might truncate it. It also matches an argument with
+ * an apostrophe. Escaping an apostrophe needs a backslash, and a JSON log would double that backslash,
+ * which would break a command copied from the log.
  */
 const UNQUOTABLE = /^-|['\p{C}\p{Zl}\p{Zp}]|.{256}/u
 const MIB = 2 ** 20

@@ -113,10 +113,7 @@ export const mapOf = <T extends z.ZodType>(value: T) =>
     'must be a map of names to settings',
   )
 
-/**
- * Makes a setting optional, with null as its parsed value if it is missing, which is what templates
- * then receive.
- */
+/** Makes a setting optional. A missing setting is parsed as null, so templates receive null for it. */
 export const orNull = <T extends z.ZodType>(value: T) =>
   value.optional().transform(given => given ?? null)
 

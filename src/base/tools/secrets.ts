@@ -48,8 +48,8 @@ const MAY_HAVE_SECRET = new RegExp(
 
 /**
  * Replaces the secrets in a string with `***`.
- * @param before an earlier version of the string. A secret that has changed since that version becomes
- *   `***new***`
+ * @param before an earlier version of the string. A secret that doesn't occur in that version is
+ *   replaced with `***new***` instead, so that the change remains visible
  */
 export function hideSecrets(text: string, before = text): string {
   if (!MAY_HAVE_SECRET.test(text)) return text
@@ -139,8 +139,9 @@ export function hideKnownSecrets(text: string, secrets: readonly string[] = NO_S
 const NO_SECRETS: readonly string[] = []
 
 /**
- * Returns the strings to search for in order to redact these secrets. The longest come first, because
- * redacting part of a secret would leave the rest visible.
+ * Returns the strings to search for in order to redact these secrets. The longest come first, because a
+ * short string may be part of a longer secret, and redacting it first would leave the rest of that
+ * secret visible.
  */
 const listSecretVariants = memoize((secrets: readonly string[]) => {
   const lines = secrets

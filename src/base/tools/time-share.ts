@@ -12,7 +12,9 @@ const PAUSE_MS_MAX = 2_000
  */
 export class TimeShare {
   readonly #clock: Clock
-  /** The time at which the source's allowance will have fully recovered from the work done so far. */
+  /**
+   * The time at which the source's token bucket will be full again, if the source does no more work.
+   */
   #paidAtMs = Number.NEGATIVE_INFINITY
 
   constructor(clock: Clock) {
@@ -25,8 +27,9 @@ export class TimeShare {
   }
 
   /**
-   * Runs `work`, and charges its duration to the source. The resulting pause is capped, because the
-   * agent may have been suspended during the work.
+   * Runs `work`, and deducts its duration from the source's allowance. The resulting pause is limited
+   * to `PAUSE_MS_MAX`, because the measured duration is far too long if the agent was suspended during
+   * the work.
    */
   runAndChargeTime<T>(work: () => T): T {
     const startMs = this.#clock.nowMs()

@@ -1,5 +1,6 @@
 /**
- * Asks the operator to confirm refused changes, for refusals that can be overridden with a token
+ * Asks the operator whether to go ahead with changes that a deploy has refused to make. Such a refusal
+ * has a token, which is the string that the operator would otherwise pass to `--accept` to override it
  * (docs/decisions/0080).
  */
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -13,8 +14,8 @@ import { printMessage } from '../output/output.ts'
 const STOP = 'stop'
 
 /**
- * Returns the tokens that `--yes` implies. That flag only confirms replacing a volume's contents, which
- * is the purpose of a restore or an import.
+ * Returns the tokens of the refusals that `--yes` overrides. That flag only confirms replacing a
+ * volume's contents, which is the purpose of a restore or an import.
  */
 export function findConsentImpliedByYes(refusals: readonly Refusal[]): string[] {
   return refusals.flatMap(refusal => (refusal.code === 'volume-replaced' ? refusal.token : []))
@@ -43,8 +44,9 @@ export async function askForConsent(
   show: (refusal: Refusal) => void,
 ): Promise<string[] | undefined> {
   const tokens: string[] = []
-  // A prompt that offers a choice of snapshots also offers to continue without the data. Collect the
-  // tokens for that option, so that another refusal with the same token doesn't get a separate prompt.
+  // A refusal with `choices` lets the operator either pick a snapshot or continue without the data, and
+  // its `token` stands for the second option. Collect these tokens, so that the operator isn't asked
+  // again about another refusal that has the same token.
   const offered = refusals.flatMap(refusal =>
     'choices' in refusal && 'token' in refusal ? refusal.token : [],
   )

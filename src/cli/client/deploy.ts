@@ -98,8 +98,9 @@ interface DeployOptions extends OutputOptions {
    */
   readonly isFirst?: boolean
   /**
-   * True if this attempt is moving files that were found after the deploy into a volume. The command
-   * then doesn't offer to move them again.
+   * True if the previous attempt found files that the application wrote outside its volumes, and this
+   * attempt applies the user's decision about keeping them. The command then doesn't ask about such
+   * files again.
    */
   readonly isKeeping?: boolean
   readonly dirty?: boolean
@@ -348,8 +349,9 @@ function printFailure(
 }
 
 /**
- * The proposed file only has what the repository declares, but many applications describe their setup
- * in a README.
+ * Prints advice for a first deploy whose build failed. The generated `muster.yaml` only contains what
+ * Muster could detect in the repository, so it may lack setup steps that the application only describes
+ * in its README.
  */
 function printFirstDeployAdvice(terminal: Terminal): void {
   const { file, manual } = terminal.wording
@@ -417,7 +419,8 @@ async function reportOutcome(
   printReplacedVolumes(deployment, terminal)
   terminal.say(sentence)
   const isActive = outcome !== 'failed' && outcome !== 'unknown'
-  // The previous removal may have been interrupted.
+  // Even if the application was already removed, delete its old releases, because the earlier removal
+  // may have been interrupted.
   if (options.remove && outcome === 'unchanged') await deployment.pruneReleases()
   const kept = options.remove && isActive ? await deployment.listVolumes() : undefined
   if (kept?.volumes.length) terminal.say(volumesText(kept))

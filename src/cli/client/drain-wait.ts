@@ -82,8 +82,9 @@ async function refreshDrain(previous: DrainReport, options: DrainWaitOptions): P
     const { drains, answered } = await options.requestDrains(previous)
     const drain = drains.find(({ pool }) => pool === previous.pool)
     if (drain !== undefined) return { drain }
-    // The drain isn't listed. If a load balancer from the previous report responded, somebody undid the
-    // drain. Otherwise, the local agent may have restarted and not discovered the load balancers yet.
+    // The drain is no longer listed. If one of the load balancers in the previous report has responded
+    // without listing it, somebody undid the drain. If none of them has responded, the local agent may
+    // have restarted and not discovered the load balancers yet.
     const isUndone = previous.balancers.some(({ name }) => answered.includes(name))
     if (isUndone) return { drain: { ...previous, takenBack: true } }
     return { drain: previous, problem: 'no load balancer has reported its progress yet' }

@@ -11,8 +11,8 @@ export interface Replica {
    */
   readonly service: string
   /**
-   * True if `service` is also the name of a service with more replicas on this host, so that the name
-   * alone is ambiguous.
+   * True if this is the first of several replicas on its host. Its name, such as `web`, is then
+   * ambiguous, because it could mean either this replica or the whole service.
    */
   readonly hasOthers: boolean
 }

@@ -125,8 +125,9 @@ async function exportProjectFiles(directory: string, isDirty: boolean): Promise<
 }
 
 /**
- * Returns a factory that creates the prompt function for each round. Later rounds offer earlier answers
- * as defaults, and reuse them for questions that are not under review.
+ * Returns a function that creates the prompt function for a `Round` of questions. Later rounds offer
+ * the earlier answers as defaults. The `variables` round only asks about environment variables, and
+ * reuses the earlier answers for all other questions.
  */
 function createRoundPrompter() {
   const answers = new Map<string, string>()

@@ -57,8 +57,9 @@ export function canOfferToKeepFiles(
     const service = application.services.find(({ name }) => name === advice?.service)
     if (service === undefined || advice?.loose.length !== 0) return false
     const hosts = service.hosts.map(toHostLabel)
-    // Keeping the files pins the service to the reporting host. Only offer that if the host already
-    // runs the service, and no other host would lose a volume as a result.
+    // Keeping the files pins the service to the host that reported them, so the service stops running
+    // on any other host. Only offer that if the reporting host already runs the service, and if the
+    // service has no volumes on other hosts.
     const mayPin =
       hosts.includes(host) && (hosts.length === 1 || !(service.data || service.settings.volumes))
     return mayPin && paths.every(({ path }) => PLAIN_PATH.test(path))
@@ -70,9 +71,9 @@ export function canOfferToKeepFiles(
 
 /**
  * Asks which of each service's files to keep, and updates `muster.yaml`. Call it only if
- * `canOfferToKeepFiles` returned true.
- * @returns the tokens that let the next attempt set aside the files on other hosts, or undefined if
- *   `muster.yaml` is unchanged
+ * `canOfferToKeepFiles` returned true. Files are only kept from one host per service.
+ * @returns the `--accept` tokens that let the next attempt continue without the files on the other
+ *   hosts, or undefined if `muster.yaml` is unchanged
  * @throws UsageError after Ctrl-C
  */
 export async function offerToKeepFiles(
@@ -204,8 +205,9 @@ async function buildSettingChanges(
     suggestDataSettings(services, [service.name], replica, paths)
   const keep = advise(kept)?.keep ?? []
   const added = keep.filter(path => !Array.isArray(service.data) || !service.data.includes(path))
-  // A directory often contains both a database and uploads, so also offer the subdirectory that
-  // contains the example file as a separate choice.
+  // Each kept directory is reported with one example file. Also offer the subdirectory that contains
+  // this file, because a directory often holds both uploads, which can be public, and a database, which
+  // must not be.
   const inside = kept.flatMap(({ path, example }) =>
     listParentDirectories(example).filter(
       each => posix.dirname(each) === path && PLAIN_PATH.test(each),

@@ -34,7 +34,8 @@ export class LogFollower {
 
   /**
    * Creates a follower. Hosts are added with `add`.
-   * @param sinceMs the time from which each host's log is read, until that host first responds
+   * @param sinceMs the time at which reading a host's log starts. Once a host has responded, reading
+   *   continues from the last line that it returned
    */
   constructor(printer: LogPrinter, sinceMs: number, signal: AbortSignal) {
     this.#printer = printer

@@ -16,9 +16,9 @@ interface Member {
 const TYPED_NAME = /^(?<pool>[^/]+\/)?(?<host>[^/:]+)(?<port>:\d+)?$/
 
 /**
- * Replaces the host name in `typed` with the full name of the member that has this host name. Returns
- * `typed` unchanged if no member has the host name, or if it exactly matches a member or one of
- * `otherNames`.
+ * Expands a host name in `typed`, such as `s2`, to the full name of its member, such as `s2-e8ec`.
+ * Returns `typed` unchanged if no member has that host name, or if the name is already the exact name
+ * of a member or is in `otherNames`.
  *
  * A container that was stopped and replaced stays in the member list for a day, so members that have
  * left are only considered if no other member has the host name.
@@ -60,7 +60,8 @@ export async function resolveHostName(
   if (typed === undefined) return undefined
   const socket = resolveSocketPath(options)
   const { members = [] } = (await apiRequest(socket, 'GET /v1/members').catch(() => undefined)) ?? {}
-  // The status is expensive in a large cluster, and only needed if the name would be replaced.
+  // The names of pools and services come from the agent's status, which is expensive to fetch in a
+  // large cluster. Only fetch it if the typed name could be expanded to a member's name.
   const host = TYPED_NAME.exec(typed)?.groups?.['host'] ?? ''
   if (!members.some(({ name }) => isDerivedFromHostName(name, host))) return typed
 

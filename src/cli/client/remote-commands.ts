@@ -46,8 +46,8 @@ const DASHBOARD_LINK_ARGS = ['dashboard', '--view', '--output=text']
 export async function runRemotely(command: Command, remote: Remote): Promise<void> {
   const application = loadApplication(command.opts())
   const [named = application.name] = command.args
-  // An application can have the same name as an action. A single argument with that name then means the
-  // application.
+  // An application can have the same name as a subcommand in `remote.actions`, such as `export`. If
+  // that name is the only argument, it means the application.
   const isOwnName = named === application.name && command.args.length < 2
   if (remote.actions?.names.includes(named) && !isOwnName)
     return remote.actions.run(application, command.opts(), command.args)
@@ -138,9 +138,9 @@ function resolvePoolName(typed: string | undefined, application: ApplicationSpec
 }
 
 /**
- * Throws a UsageError unless the service belongs to this application. Commands that a host suggests use
- * full service names such as `shop-staging_web`, so this catches a user who copies a command for
- * staging but omits `--file`.
+ * Throws a UsageError unless the service belongs to this application. This catches a user who copies a
+ * suggested command that names a staging service, such as `shop-staging_web`, but forgets to select the
+ * staging application with `--file`.
  */
 function assertServiceInApplication(name: string, application: ApplicationSpec): void {
   if (getApplicationPrefix(name) === application.name) return
@@ -154,9 +154,9 @@ function assertServiceInApplication(name: string, application: ApplicationSpec):
 }
 
 /**
- * Throws a UsageError if several files list their own hosts and the user didn't choose one. A suggested
- * command such as `muster drain web-1` doesn't name an application, and two clusters can each have a
- * `web-1`.
+ * Throws a UsageError if an override file lists its own hosts, and the user didn't choose a file with
+ * `--file`. The files may describe different clusters that each have a host `web-1`, so a command such
+ * as `muster drain web-1` could change the wrong one.
  */
 function assertClusterIsUnambiguous(options: OptionValues): void {
   const others = findOverrideFile(options) === undefined ? listOverrideFilesWithHosts() : []

@@ -25,8 +25,8 @@ export async function withRpc<T>(options: RpcOptions, use: (rpc: RpcClient) => P
 
 async function connectSocket(options: RpcOptions): Promise<RpcClient> {
   const socket = resolveSocketPath(options)
-  // If the agent is unreachable, make an API request just for its error, which says whether the agent
-  // isn't running or this user lacks permission.
+  // If the agent is unreachable, make an HTTP API request only so that it throws. Its error tells the
+  // user whether the agent is down or they lack permission to use the socket.
   if (!(await waitForAgent(options))) await apiRequest(socket, 'GET /v1/version')
   return await connectRpc(toRpcSocketPath(socket), { timeoutMs: CONNECT_MS_MAX })
 }

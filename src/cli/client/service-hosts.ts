@@ -4,8 +4,8 @@ import { RecordCopy } from '../../cluster/tags/index.ts'
 
 interface ServiceHosts {
   /**
-   * The hosts that have the service. Hosts with no running replica come last, so that they only pull a
-   * new image after it has worked on another host.
+   * The hosts that have the service. Hosts with no running replica come last, so that during a restart
+   * they only pull a new image after that image has worked on another host.
    */
   readonly nodes: readonly string[]
   readonly pools: readonly string[]
@@ -20,8 +20,9 @@ interface ExcludedMember {
   readonly node: string
   readonly problem: string
   /**
-   * True if the excluded member is known to run the service, and the pool that it reported allows its
-   * address.
+   * True if a restart should have included this member, because the member is known to run the service
+   * and its own pool's `allow_servers` includes its address. `muster restart` reports such a member as
+   * not restarted.
    */
   readonly isMissed: boolean
 }
@@ -39,8 +40,9 @@ export async function findServiceHosts(socket: string, service: string): Promise
     all.flatMap(({ pools }) => pools),
   )
   const refuses = (pool: string, node: string) => refused.get(pool)?.includes(node) === true
-  // A host that `allow_servers` excludes could claim to be in any pool, or in none. Each host must
-  // therefore also be allowed by the pools that the other hosts report.
+  // A malicious host could evade a pool's `allow_servers` by claiming that its service is in a
+  // different pool, or in none. Each host must therefore also be allowed by the pools that the other
+  // hosts report for the service.
   const named = all.flatMap(({ node, pools }) => pools.filter(pool => !refuses(pool, node)))
   const pools = [...new Set(named)]
   const nodes: string[] = []
@@ -55,8 +57,8 @@ export async function findServiceHosts(socket: string, service: string): Promise
       leftOut.push({
         node,
         problem: `balancer.pools.${refusing}.allow_servers does not include its address`,
-        // The pool that refuses this host may have been reported by another member, which could be
-        // lying.
+        // Only this host's own pools count here. The pool that refuses it may have been reported by a
+        // malicious member, and the user must then be told that this host was skipped.
         isMissed: own.length > 0 && !own.some(pool => refuses(pool, node)),
       })
   }

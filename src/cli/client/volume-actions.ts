@@ -161,8 +161,9 @@ async function confirmDeletion(description: string, { yes }: VolumesOptions): Pr
 }
 
 /**
- * Splits a name such as `shop/data` into application and volume. A bind mount, which starts with a
- * slash, is not split, and neither is `REPOSITORY_NAME`, which contains one.
+ * Splits a name such as `shop/data` into application and volume. Two kinds of name contain a slash but
+ * are not split: the path of a bind mount, which starts with a slash, and `REPOSITORY_NAME`
+ * (`backups/restic`).
  */
 function splitVolumeName(typed: string): { owner?: string; volume: string } {
   const [, owner = '', volume = ''] = /^([^/]+)\/(.+)$/.exec(typed) ?? []

@@ -138,7 +138,8 @@ async function runAgent(
     handleUncaughtErrors(() => agent, log, syslog)
     log.info(buildStartupLogFields(config, agent.node), 'the agent is up')
     signals.attach(agent, () => void reloadConfig(agent, log))
-    if (fileError !== undefined) await reloadConfig(agent, log) // `muster status` then shows the error
+    // This reload fails, which makes `muster status` show the error.
+    if (fileError !== undefined) await reloadConfig(agent, log)
     await notifyReady()
     await agent.ended
     while (agent.isRestarting) {

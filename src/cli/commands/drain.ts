@@ -164,7 +164,7 @@ async function drainServer(options: DrainOptions, server: string, params: Reason
   if (format === 'json') printJson(outcome.drain)
   if (format === 'text' || outcome.problem !== undefined)
     printMessage(describeDrainOutcome(outcome, options.wait))
-  // Keep the exit status that Ctrl-C may have set.
+  // Don't overwrite the exit status if Ctrl-C has already set one.
   if (options.wait) process.exitCode ??= drainExitCode(outcome.drain)
 }
 

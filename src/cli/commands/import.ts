@@ -97,8 +97,9 @@ export async function runImport(paths: readonly string[], options: ImportOptions
     throw new ImportError(
       `Muster uses a single template, so combine the HAProxy files first: ${shell`cat ${original} ${second} >all.cfg`}`,
     )
-  // If a line of a service's configuration was refused, there are no settings to validate, so report
-  // the differences now.
+  // If the importer refused a line in a service's file, it produced no settings that could be
+  // validated. Report the differences between the imported and the new configuration right away, which
+  // stops the import.
   const isRefused = ({ template, differences: own = [] }: Imported) =>
     template === undefined && own.some(({ effect }) => effect === 'refused')
   if (imported.some(isRefused)) reportDifferences(differences, options)
@@ -110,8 +111,9 @@ export async function runImport(paths: readonly string[], options: ImportOptions
   const haproxyFiles = original === undefined ? undefined : await renderHaproxyFiles(config, files)
   const { explain } = imported.find(({ template }) => template !== undefined) ?? {}
   if (haproxyFiles && original) {
-    // Ask for confirmation before checking a file that other users can modify. Even a check runs the
-    // file's Lua scripts, and the agent starts HAProxy as root.
+    // If other users can modify the imported haproxy.cfg, require `--accept-differences` before HAProxy
+    // validates it. Those users could have added Lua scripts, which HAProxy runs even during
+    // validation, and the agent starts HAProxy as root.
     const isWritableByOthers = thisHost.listWriters(original).length > 0
     if (isWritableByOthers)
       differences.push({ path: original, line: undefined, text: '', ...UNTRUSTED_CFG_DIFFERENCE })
@@ -135,9 +137,10 @@ export async function runImport(paths: readonly string[], options: ImportOptions
 }
 
 /**
- * Makes a relative path absolute, and keeps the symlinks in the working directory's path. A later
- * deploy may point such a link, for example `current`, elsewhere. A path with `..` is returned
- * unchanged, because the kernel resolves `..` from the link's target.
+ * Makes a relative path absolute, without resolving the symlinks in the working directory's path,
+ * because a later deploy may point a link such as `current` to another directory. A path that contains
+ * `..` is returned unchanged, because the kernel resolves `..` from the link's target rather than from
+ * the link.
  */
 function resolveKeepingSymlinks(path: string): string {
   const directory = readLogicalWorkingDirectory()
@@ -217,10 +220,11 @@ export async function prepareHaproxyTakeover(
   const path = join(state_dir, 'haproxy.cfg')
   const master = join(run_dir, 'haproxy-master.sock')
   await makeDirectory(join(state_dir, 'services'), 0o700) // with the same mode that the agent uses
-  await writeFileAtomic(`${path}.new`, initialConfig) // a running agent would revert any change to `path` itself
+  // Not `path` itself, because a running agent would revert the change.
+  await writeFileAtomic(`${path}.new`, initialConfig)
   return [
-    // If Muster is already running an HAProxy, that one listens on different ports, so it can simply be
-    // stopped.
+    // If Muster is already running an HAProxy of its own, simply stop it. It listens on different ports
+    // than the system's HAProxy, so the site isn't affected.
     ...(existsSync(master) ? [shell`systemctl stop muster; rm -f ${master}`] : []),
     'sysctl -q net.ipv4.tcp_migrate_req=1 # lets the old HAProxy pass its queued connections to the new one',
     shell`mkdir -p ${run_dir} && cd ${state_dir} && mv haproxy.cfg.new haproxy.cfg`,

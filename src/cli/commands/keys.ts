@@ -94,8 +94,8 @@ async function rotateKey(client: RpcClient): Promise<KeySummary> {
     for (let tries = 1; ; tries++) {
       try {
         const summary = await client.keys(...request)
-        // Serf skips a member that has failed in the meantime, so check that every member that was
-        // alive at the start took part.
+        // A key operation skips members that have failed since the rotation began, and still reports
+        // success. Check that as many members took part as were alive at the start.
         if (summary.nodes >= namesOf('alive').length) return summary
         throw new RefusedError(
           'a member failed or left, so the key rotation was stopped. No member is locked out. Repeat the command when "muster members" shows no failed members',

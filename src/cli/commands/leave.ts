@@ -38,9 +38,10 @@ interface LeaveOptions extends RpcOptions {
 }
 
 /**
- * Asks the agent's HTTP API whether every pool would still have enough servers without this node. A
- * real Serf agent has no such API, so the check is skipped if no agent responds on `socket`, or if that
- * agent isn't the one that `client` is connected to.
+ * Asks the agent's HTTP API whether every pool would still have enough servers without this node.
+ * `client` may be connected to an agent of HashiCorp's Serf, which has no such API. The check is
+ * therefore skipped if no Muster agent responds on `socket`, or if that agent isn't the one that
+ * `client` is connected to.
  * @throws RefusedError if a pool would have too few servers, or a virtual IP can't be moved
  */
 async function checkLeave(

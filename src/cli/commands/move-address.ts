@@ -126,9 +126,12 @@ export async function runMove(options: MoveOptions, to: string | undefined): Pro
 }
 
 /**
- * Returns the virtual IPs to move: the one given with `--address`, all of them if there is a target or
- * only one, and otherwise those that this node holds.
- * @throws UsageError if none of them matches, or NotFoundError if the cluster has no virtual IP
+ * Returns the virtual IPs to move, according to the first of these rules that applies:
+ * - With `--address`, that virtual IP.
+ * - If the user named a target load balancer (`to`), or the cluster has only one virtual IP, all of
+ *   them.
+ * - Otherwise, the virtual IPs that this node holds.
+ * @throws UsageError if no virtual IP matches, or NotFoundError if the cluster has no virtual IP
  */
 async function chooseAddresses(
   all: readonly AddressReport[],
@@ -183,8 +186,8 @@ function chooseMovingBalancer(
       `nothing was moved: ${to} is not one of the load balancers that share ${ip} (${names.join(', ')})`,
     )
   const [first] = active
-  // An unresponsive load balancer can't hand over the virtual IP, so ask the target instead. With a
-  // failover hook, the target can take over the traffic by itself.
+  // If the active load balancer is unresponsive, it can't hand over the virtual IP, so ask the target
+  // load balancer instead. With a failover hook, the target can take over the traffic by itself.
   const isSilent = balancers.every(({ name, isSilent }) => isSilent || !active.includes(name))
   if (to !== undefined && isSilent) return to
   if (first !== undefined && active.length === 1) return first

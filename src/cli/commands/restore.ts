@@ -62,8 +62,8 @@ APPLICATION is only a safety check: the restore is refused if the current direct
     const timeMs = time === undefined ? undefined : parseTime('--time', time, Date.now())
     const restore = { volumes, snapshots: snapshots.map(toSnapshotId), from, timeMs }
     const skipped = [...skip, ...(from && findHost(hosts, from) ? [from] : [])]
-    // Skip the canary check. This release has run before, and error responses are no reason to roll
-    // back to a stopped application.
+    // Skip the canary check, because this release has run before. Even if it responds with errors, a
+    // rollback wouldn't help, because it would return to the state in which the application is stopped.
     await deploy(
       { ...options, skip: skipped, restore, canaryTime: '0', ignoreErrors: true },
       application,

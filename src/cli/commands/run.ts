@@ -42,9 +42,9 @@ export const command: CommandSpec = {
 }
 
 /**
- * Matches the environment variables that would change how the `docker` command itself behaves, so their
- * values are passed as arguments. All other values are passed through the environment, which keeps them
- * out of `ps`.
+ * Matches the environment variables that would change how the `docker` command itself behaves. These
+ * are passed to the container as `--env=NAME=VALUE` arguments. All other values are passed through the
+ * environment of `docker`, which keeps them out of `ps`.
  */
 const DOCKER_CLI_VARIABLES =
   /^(PATH|HOME|LD_\w+|GO(DEBUG|GC|MAXPROCS|MEMLIMIT|TRACEBACK)|DOCKER_(API_VERSION|CERT_PATH|CLI_\w+|CONFIG|CONTENT_TRUST(_SERVER)?|CONTEXT|CUSTOM_HEADERS|DEFAULT_PLATFORM|HOST|TLS(_VERIFY)?))$/
@@ -69,9 +69,10 @@ async function runProgramLocally(
       ? buildProcessInvocation(context, program, hasTerminal)
       : buildContainerInvocation(context, program, hasTerminal)
   const [file = '', ...args] = argv
-  // Unless it has its own terminal, the command runs in a new session, so that the application can't
-  // inject input into root's terminal (TIOCSTI). It must not inherit that terminal's file descriptor
-  // either, because it could keep it open and read what root types later.
+  // Unless the command gets its own pseudo-terminal, run it in a new session, so that a compromised
+  // application can't inject input into root's terminal (TIOCSTI). Use pipes instead of passing on that
+  // terminal's file descriptors, because the application could keep them open and read what root types
+  // later.
   const stdio = [0, 1, 2].map(fd => (!hasTerminal && isatty(fd) ? 'pipe' : 'inherit'))
   const child = spawn(file, args, { env, stdio, detached: !hasTerminal })
   if (child.stdin) process.stdin.pipe(child.stdin).on('error', () => undefined)

@@ -63,8 +63,9 @@ async function runStatus(options: ApiOptions): Promise<void> {
   // available to do that, show pending alerts too.
   const hasBalancerVerdict = summary !== undefined && summary.status !== 'unknown'
   const local = (localStatus.alerts ?? []).filter(({ isPending }) => !(isPending && hasBalancerVerdict))
-  // For an alert that both sides report, keep the load balancer's version, which identifies the cause,
-  // but use this host's description and advice, which include a command.
+  // If both the load balancer and this host report an alert, keep the load balancer's version, which
+  // identifies the cause. Take the description and advice from this host's version, because they
+  // include a command.
   const firing = alerts.map(alert => ({
     ...alert,
     ...pickAlertTexts(local.find(({ id, code }) => id === alert.id && code === alert.code)),

@@ -31,8 +31,8 @@ export function formatActTable(acts: readonly ActResult[], stats: LoadStats): st
 }
 
 /**
- * Returns the results of all acts as an object for JSON output. `followedMs` is null if the traffic
- * never adjusted, and absent for a period in which no act was performed.
+ * Returns the results of all acts as an object for JSON output. An act's `followedMs` is null if the
+ * traffic never adjusted to the change. The field is absent for a period in which no act was performed.
  */
 export function buildActsJson(
   acts: readonly ActResult[],
@@ -66,9 +66,9 @@ function formatActRow(window: ActStats, followed: string): string[] {
 }
 
 /**
- * Returns the reasons why the check failed, or an empty list if it passed. The `classic` template has
- * no retry settings, so with that template, lost requests are tolerated during kills, but not during
- * other acts.
+ * Returns the reasons why the check failed, or an empty list if it passed. Lost requests normally fail
+ * the check. The exception is an act that kills a process while the `classic` template is in use,
+ * because that template doesn't retry requests.
  */
 export function listCheckFailures(
   acts: readonly ActResult[],

@@ -115,8 +115,8 @@ class Story {
 
   /**
    * Keeps the cluster running until Ctrl-C, so that the user can experiment. Only GET requests are sent
-   * during this time. The demo can't know when the user kills a replica, so it would have to count that
-   * replica's open POST requests as lost.
+   * during this time. If POST requests were in flight when the user killed a replica, the demo would
+   * have to count them as lost, because it doesn't know about the kill.
    */
   async keepRunning(): Promise<void> {
     const rates = { 'keep-alive': CALM_PER_SECOND }

@@ -31,8 +31,8 @@ export function readSourceFile(path: string): SourceFile {
 
 function listNonRootWriters(path: string): (string | undefined)[] {
   const entries = isRoot() ? listNonRootWritableEntries(path).toReversed() : []
-  // Write access for the owner's primary group doesn't count as an additional writer, because many
-  // systems use the umask 002.
+  // Many systems use the umask 002, which makes every file writable by its owner's primary group. That
+  // group therefore doesn't count as an additional writer.
   const writers = entries.flatMap(({ uid, gid, sharedWith }) => {
     const owner = uid === 0 ? undefined : findAccount(String(uid))
     const isShared = sharedWith === 'all' || (sharedWith === 'group' && gid !== (owner?.gid ?? 0))
@@ -43,8 +43,8 @@ function listNonRootWriters(path: string): (string | undefined)[] {
 
 /**
  * Reads a text file. If this process runs as root and another user can change the path, the file is
- * read with that user's permissions, because the user could replace it with a symlink to one of root's
- * secrets.
+ * read with that user's permissions. Otherwise, the user could replace the file with a symlink, and
+ * trick root into importing one of its own secrets.
  */
 function readText(path: string): string {
   const isForeign =

@@ -39,8 +39,8 @@ const SEVERITIES: Readonly<Record<number, number>> = { 10: 7, 20: 7, 30: 6, 40: 
 const SERVICE_OUTPUT = /^\{"level":[23]0,"time":\d+,"service":"[^"]*","msg":/
 const FIRST_LINES_MAX = 16
 /**
- * The rate limit for the agent's own log lines, which applies to each level separately. Without it,
- * another member could fill the disk by sending packets that get logged.
+ * The rate limit for the agent's own log lines, which applies to each level separately. Without it, a
+ * malicious member could fill the disk by sending packets that get logged.
  */
 const LEVEL_QUOTA = { bytes: 4 * 2 ** 20, perMs: 6 * 3_600_000 }
 const RATE_LIMIT_WARNING = 'the agent exceeded its log rate limit, so some lines were dropped'

@@ -19,7 +19,8 @@ export function prepareReadyNotification(fd: number | undefined, log: Log): () =
         writeSync(fd, '\n')
         closeSync(fd)
       }
-      // Node cannot send datagrams to a unix socket.
+      // Use `systemd-notify`, because the notification is a datagram on a Unix socket, which Node
+      // cannot send.
       if (env['NOTIFY_SOCKET'])
         await promisify(execFile)('systemd-notify', ['--no-block', '--ready'], { env })
     } catch (failure) {

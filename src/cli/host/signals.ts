@@ -48,8 +48,8 @@ export class Signals {
       if (this.#reload === undefined) this.#hasPendingReload = true
       else this.#reload()
     })
-    // Serf prints metrics on SIGUSR1, so users may send it. Without a handler, Node would open
-    // its debugger to all local users.
+    // HashiCorp's Serf prints metrics on SIGUSR1, so its former users may send that signal to Muster.
+    // Without a handler, Node would react by opening its debugger to all local users.
     process.on('SIGUSR1', () =>
       log.info({}, 'Muster does not print metrics on SIGUSR1; use muster status instead'),
     )
@@ -113,7 +113,8 @@ export class Signals {
       )
     this.#log.info({}, 'caught SIGUSR2; handing over')
     if (this.#agent !== undefined) return this.#reportIfShutdownFails(this.#agent.handover())
-    // After SIGTERM or SIGINT, the services are already being stopped.
+    // If SIGTERM or SIGINT has already aborted the startup, the services are being stopped, and it is
+    // too late to keep them running.
     if (!this.#startAborter.signal.aborted) this.startupAbort.keepsServices = true
     this.#startAborter.abort(new Error('received SIGUSR2 while the agent was starting'))
   }

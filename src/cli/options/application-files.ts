@@ -49,9 +49,9 @@ export function resolveApplicationFiles(options: FileOptions): string[] {
 /**
  * Returns true if the current directory contains an application's `muster.yaml`, as opposed to an
  * agent's configuration of the same name.
- * @throws UsageError if the command runs as root and the file belongs to another user. An application
- *   on a host could otherwise write such a file to redirect root's commands and their input to an
- *   attacker. Git has `safe.directory` for the same reason.
+ * @throws UsageError if the command runs as root and the file belongs to another user. A compromised
+ *   application could otherwise plant a file that lists an attacker's hosts, and root's commands and
+ *   their input would be forwarded to those hosts. Git has `safe.directory` for the same reason.
  */
 export function hasApplicationFile(): boolean {
   if (readIdentifyingKeys(APPLICATION_FILE).length === 0) return false

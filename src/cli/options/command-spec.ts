@@ -35,9 +35,9 @@ export interface Remote {
   /** True if the first argument can be the name of a service, as written in `muster.yaml`. */
   readonly takesService?: true
   /**
-   * Set if the first argument is an application, which defaults to the application in the current
-   * directory. With `true`, the default only applies if the user doesn't specify a host. With
-   * `'always'`, it applies regardless.
+   * Set if the command's first argument is the name of an application. If the user omits that argument,
+   * the application in the current directory is filled in. With `'always'`, this happens in every case,
+   * and with `true`, only if the user doesn't specify a host.
    */
   readonly takesApplication?: true | 'always'
   /**

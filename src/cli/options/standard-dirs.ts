@@ -31,9 +31,9 @@ export function findDefaultSocket(env: Readonly<Record<string, string | undefine
 
 /**
  * Returns the directory in which to look for the agent's socket, which is normally `standard`.
- * @param fallback the directory of an agent that can't write to /run, for example in a container. It is only
- *   returned if it contains a socket and `standard` doesn't. It must also belong to the current user,
- *   because anyone could have created it.
+ * @param fallback the directory that an agent uses if it can't write to /run, for example in a
+ *   container. This directory is only returned if it contains a socket and `standard` doesn't. It must
+ *   also belong to the current user, because any user could have created it in /tmp.
  */
 export function findDefaultRunDir(standard = '/run/muster', fallback = FALLBACK_RUN_DIR): string {
   const isOwn = lstatSync(fallback, { throwIfNoEntry: false })?.uid === process.getuid?.()

@@ -18,8 +18,8 @@ export function headlineText({ headline, status }: Summary): string {
 }
 
 /**
- * Formats the alerts that aren't inhibited, the most severe first. An alert for which `isFault` is true
- * takes three lines, and any other alert takes one.
+ * Formats the alerts, the most severe first, and leaves out those that are inhibited by another alert.
+ * A warning or critical alert takes three lines, and an informational alert takes one.
  */
 export function alertsText(alerts: readonly Alert[], nowMs: number): string {
   const shown = alerts.filter(({ isInhibited }) => !isInhibited).toSorted(bySeverity)

@@ -50,7 +50,8 @@ export function applicationText(
   const parts = [
     headlineText(summary),
     alertsText(alerts, nowMs),
-    // A broken form fails too few requests to raise an alert.
+    // Show this hint even without an alert, because a bug in a single page, such as a broken form,
+    // fails too few requests to raise one.
     recent?.failed && 'To see which requests failed, and why, run: muster why',
     visits,
     formatTable(facts.filter(([, text]) => text !== '')),

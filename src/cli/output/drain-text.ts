@@ -19,16 +19,16 @@ export function describeDrainProgress(drain: DrainReport): string {
       ? `waiting until other hosts have replaced ${replicas}`
       : `no other host has capacity for ${replicas}`
   })
-  // Replicas are meant to keep accepting new clients until they are replaced, so there is nothing else
-  // to report yet.
+  // Unless the drain is forced, the host's replicas keep accepting new clients until other hosts have
+  // replaced them. Their open sessions are therefore not worth reporting yet.
   if (parts.length > 0 && !drain.forced) return parts.join('; ')
   parts.push(...describeVirtualIpProgress(drain))
   if (withSessions !== '')
     parts.push(`${formatCount(sessions, 'session')} left on ${withSessions}${oldest}`)
   if (withCookies !== '')
     parts.push(`clients with a session cookie are still arriving through ${withCookies}`)
-  // A suspended drain always lets new clients through, so don't report the new clients as well as the
-  // suspension.
+  // A drain is suspended while its pool has no other live server. The server then gets new clients in
+  // any case, so report only the suspension.
   if (poolWithSuspendedDrain !== undefined)
     parts.push(`stays in rotation until pool ${poolWithSuspendedDrain} has another live server`)
   else if (withNewClients !== '') parts.push(`still gets new clients on ${withNewClients}`)

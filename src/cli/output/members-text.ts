@@ -11,8 +11,8 @@ import { formatTable } from './table.ts'
 export function membersText(members: readonly SerfMember[], isDetailed: boolean): string {
   const rows = [...members].sort(byName).map(member => {
     const row = memberCells({ ...member, tags: withoutInternalTags(member.tags) }, isDetailed)
-    // A member that keeps failing (`flaps`) is still treated as `failed` for a while after it comes
-    // back.
+    // `flaps` counts a member's recent failures. A member that keeps failing is held back, which means
+    // that it is still treated as `failed` for a while after it responds again.
     const held = member.isHeld === true ? ', held back' : ''
     return isDetailed && member.flaps !== undefined ? [...row, `Flaps: ${member.flaps}${held}`] : row
   })
@@ -26,7 +26,10 @@ function memberCells(member: SerfMember, isDetailed: boolean): string[] {
   return isDetailed ? [...row, protocol] : row
 }
 
-/** Formats tags as `a=1,b=2`, sorted. Serf prints them in random order, so any order is compatible. */
+/**
+ * Formats tags as `a=1,b=2`, sorted. HashiCorp's Serf prints them in random order, so scripts written
+ * for Serf work with any order.
+ */
 function tagsText(tags: Readonly<Record<string, string>>): string {
   return Object.entries(tags)
     .map(([key, value]) => `${key}=${value}`)

@@ -21,7 +21,7 @@ export interface Act {
  */
 type PrepareAct = (world: ScenarioState) => Act | undefined
 
-/** The minimum number of servers that must be unaffected by any act at all times. */
+/** The minimum number of idle servers, meaning servers on which no act is in progress. */
 const IDLE_SERVERS_MIN = 2
 export const SERVERS_MAX = 6
 const POLL_MS = 20
@@ -230,8 +230,9 @@ async function waitUntilServed(
 }
 
 /**
- * Runs `kill`, and tells the load generator when the kill or freeze begins and ends, so that requests
- * in flight count as unknown instead of lost. The end is reported even if `kill` throws.
+ * Runs `kill`, which kills or freezes a server, and tells the load generator when it begins and ends.
+ * Requests that are in flight during that time then count as having an unknown outcome instead of being
+ * lost. The end is reported even if `kill` throws.
  */
 async function runAndRecordKill<T>(
   { load }: ScenarioState,

@@ -80,7 +80,10 @@ const CHANGE = { slots: 'configuration', file: 'template' } as const
  */
 const ACT_MS_MAX = 45_000
 const WAIT_MS = 50
-/** If none of the remaining acts has been possible for this long, a server joins or leaves instead. */
+/**
+ * If none of the remaining acts has been possible for this long, the scenario adds or removes a server,
+ * so that an act can become possible.
+ */
 const STUCK_MS = 3000
 /**
  * The fraction of the scenario's duration that is reserved at the end for the last acts to take effect.
@@ -135,9 +138,9 @@ export async function performScript(
 }
 
 /**
- * Removes the first act that is currently possible from `kinds` and returns it, waiting if there is
- * none. If waiting doesn't help because there are too few or too many servers, a server joins or leaves
- * instead.
+ * Finds the first act in `kinds` that is currently possible, removes it from the list and returns it.
+ * Waits if no act is possible. If waiting doesn't help because there are too few or too many servers,
+ * it returns an act that adds or removes a server instead.
  */
 async function waitForNextAct(
   world: ScenarioState,

@@ -48,8 +48,8 @@ const TABLE_HEADER = [
   'SLOWEST MS',
 ]
 /**
- * Up to this many acts, the table has a row for each act and kind of request. With more acts, it has a
- * single row per act. The totals are always listed by kind.
+ * With at most this many acts, the table has one row for each combination of an act and a kind of
+ * request. With more acts, it has a single row per act. The totals are always listed by kind.
  */
 const ACTS_BY_KIND_MAX = 12
 const LISTED_MAX = 200
@@ -95,8 +95,8 @@ export function printFindings(findings: Findings, format: Format): void {
   if (stats.failures.length > LISTED_MAX)
     printMessage(`… and ${stats.failures.length - LISTED_MAX} more; -o json lists them`)
   for (const note of notes) printMessage(`note: ${printable(note)}`)
-  // Unsent requests produce one objection. If there is no other objection, the site isn't at fault, so
-  // the run is inconclusive rather than failed.
+  // If `muster prove` itself couldn't send some requests, that accounts for one of the `objections`. If
+  // it is the only one, the site isn't at fault, so the run is inconclusive rather than failed.
   const verdict = stats.unsent > 0 && objections.length === 1 ? 'not proved' : 'failed'
   for (const objection of objections) printMessage(`${verdict}: ${printable(objection)}`)
   if (objections.length > 0) return

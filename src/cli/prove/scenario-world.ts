@@ -35,8 +35,8 @@ export interface Counts {
   /** How often the template, or a setting that the template uses, was changed. */
   templateChanges: number
   /**
-   * The number of HAProxy reloads by the load balancer's previous agents, minus the reloads that
-   * happened before the first act.
+   * The number of HAProxy reloads that agents on the load balancer performed before they were replaced.
+   * It starts out negative, so that the reloads from before the first act don't count toward the total.
    */
   reloadsBefore: number
 }
@@ -95,9 +95,9 @@ export async function findHaproxyProblems(world: ScenarioState): Promise<string[
 }
 
 /**
- * Counts the changes that coincided with an HAProxy reload that the agent didn't start. The stopping
- * worker rejects the agent's runtime commands in that case, so the agent applies the change with an
- * extra reload.
+ * Counts the changes that the agent tried to apply while something else was reloading HAProxy. The old
+ * HAProxy worker is stopping at that moment and rejects runtime commands, so the agent needs an extra
+ * reload to apply the change.
  */
 function countReloadCollisions({ sandbox }: ScenarioState): number {
   const log = sandbox.readLogTail('balancer', 10_000)

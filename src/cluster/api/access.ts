@@ -75,9 +75,9 @@ export function isOwnHost(header: string | undefined, names: readonly string[]):
 }
 
 /**
- * Returns true if a browser sent the request from a page on another site or port. It checks
- * `Sec-Fetch-Site` and falls back to `Origin`, because over plain HTTP, browsers only send
- * `Sec-Fetch-Site` to loopback addresses.
+ * Returns true if a browser sent the request from a page on another site or port. It checks the
+ * `Sec-Fetch-Site` header, or `Origin` if that header is missing. The fallback is needed because, over
+ * plain HTTP, browsers only send `Sec-Fetch-Site` to loopback addresses.
  */
 export function isFromOtherSite(headers: Readonly<Record<string, unknown>>): boolean {
   const { origin, host, 'sec-fetch-site': site } = headers

@@ -35,7 +35,8 @@ export function buildAuditRecord(
 }
 
 /**
- * Returns true if the route's handler has already recorded the action in the event log. A status of 400
+ * Returns true if the route's handler has already recorded the action in the event log. Some handlers
+ * only record successful actions, while those marked `tried` also record refused ones. A status of 400
  * or 503 means that the handler was never called.
  */
 export function isRecordedByHandler({ handlerRecords }: Audit, { status }: RawResponse): boolean {

@@ -4,7 +4,10 @@ import type { RawResponse } from './endpoints.ts'
 import { toApiError, InvalidResponseError } from './errors.ts'
 import type { ApiRoute } from './route.ts'
 
-/** Matches a string that is too short to contain misleading advice, such as `web-2` or `GET /up`. */
+/**
+ * Matches a string such as `web-2` or `GET /up`, which is too short for a malicious agent to give the
+ * operator misleading advice with it.
+ */
 const SHORT_TEXT = /^[\w.:@%/*[\]-]*( [\w.:/]+)?$/
 /**
  * Matches a summary that contains no command-line option, path or shell metacharacter, such as
@@ -12,8 +15,8 @@ const SHORT_TEXT = /^[\w.:@%/*[\]-]*( [\w.:/]+)?$/
  */
 const PLAIN_SUMMARY = /^([\w*][\w.:*'-]*(?<![.:])(,? |$)){1,20}$/
 /**
- * Fields that don't need to be attributed to the agent that sent them, because they are either never
- * shown or only shown as quoted output of a service.
+ * The fields whose text isn't marked as a quotation from the agent that sent it. They are either never
+ * shown, or already shown as the quoted output of a service.
  */
 const RAW_FIELDS = ['id', 'cause', 'lastLine', 'errorLine', 'body']
 
@@ -53,8 +56,9 @@ export async function parsePeerResponse(
 }
 
 /**
- * Marks every string in `value` that could be read as advice as a quotation from `node`, so that the
- * operator doesn't mistake it for this agent's advice.
+ * Marks the strings in `value` as quotations from `node`, except those that can't be read as advice. A
+ * malicious agent could otherwise suggest a harmful command that the operator would mistake for this
+ * agent's advice.
  */
 function quoteUntrustedStrings(value: unknown, node: string, field = ''): unknown {
   if (typeof value === 'string') {

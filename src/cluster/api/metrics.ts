@@ -56,8 +56,9 @@ export function formatPrometheusMetrics(
   const metricsByPool = new Map(pools.map(name => [name, getPoolMetrics(name)]))
   const byPool = (value: (pool: string) => number | undefined): Sample[] =>
     pools.map(pool => [{ pool }, value(pool)])
-  // A domain can have several certificates. Put the certificate that expires first at the end, because
-  // `formatMetric` only keeps the last sample with the same labels.
+  // A domain can have several certificates, and the metric should show the one that expires first. Sort
+  // that certificate last, because `formatMetric` only keeps the last of the samples that have the same
+  // labels.
   const latestExpiryFirst = report.routes.toSorted(
     (a, b) => (b.certificateEndMs ?? 0) - (a.certificateEndMs ?? 0),
   )
@@ -120,7 +121,8 @@ export function formatPrometheusMetrics(
 
 /**
  * Formats the metrics that come from the access log. URL paths aren't used as labels, because clients
- * choose them, and because a key with the `metrics` role must not reveal them.
+ * can request any number of different paths, and because a caller whose key only has the `metrics` role
+ * must not see them.
  */
 function formatAccessLogMetrics(pools: ReadonlyMap<string, PoolMetrics | undefined>): string[] {
   const poolMetrics = [...pools].flatMap(([pool, metrics]) => (metrics ? { pool, ...metrics } : []))

@@ -53,8 +53,9 @@ interface Route {
   readonly rights: readonly Caller[]
   /**
    * True if the route changes something on this host, or responds with lines from its logs. Other
-   * agents may only use such a route if `cluster.allow_commands_from` allows them. Alternatively, a
-   * handler can omit the log lines itself (see `RequestSender`).
+   * agents may only use such a route if `cluster.allow_commands_from` allows them. A route that returns
+   * log lines can set this to false if its handler omits those lines whenever
+   * `RequestSender.isRestricted` is true.
    */
   readonly isCommand?: boolean
   /**
@@ -64,8 +65,9 @@ interface Route {
   readonly query?: z.ZodObject
   /**
    * The schema of the request's JSON body, which can be up to 64 KiB. Without a schema, the body isn't
-   * read. The sender's name belongs in the `user` query parameter rather than in the body, because the
-   * API servers only verify that parameter.
+   * read. Put the sender's name in the `user` query parameter rather than in the body. The API servers
+   * replace that parameter with the API key's user or add the sending agent's IP address to it, whereas
+   * a name in the body could be faked.
    */
   readonly body?: z.ZodType
   /**
@@ -101,9 +103,9 @@ interface Route {
    */
   readonly isForBalancers?: true
   /**
-   * True if secrets in the response aren't masked. Use it if the response only relays text from
-   * elsewhere, such as tags or log lines, or if the recipient needs the keys that the response
-   * contains.
+   * True if secrets in the response aren't masked. Set it if the response only passes on text that
+   * Muster didn't write, such as tags or log lines, or if the recipient needs the keys that the
+   * response contains.
    */
   readonly showsSecrets?: true
   /**

@@ -50,7 +50,9 @@ export const ROUTES = {
   'GET /v1/status': {
     summary: 'Returns the state of this node, its services and its pools.',
     rights: ['socket', 'viewer', 'operator', 'cluster'],
-    isCommand: true, // restricts access, because the reasons and alerts in the response quote log lines
+    // Restricts which agents may call this route, because the reasons and alerts in the response quote
+    // log lines.
+    isCommand: true,
     response: 'AgentStatus',
     responseBytesMax: 2 * MIB, // the status of 1000 servers takes 0.2 MB
   },
@@ -151,7 +153,8 @@ export const ROUTES = {
   'GET /v1/application': {
     summary: "Returns an application's status, replicas and recent deploys.",
     rights: ['socket', 'viewer', 'operator', 'cluster'],
-    isCommand: true, // restricts access, because the alerts in the response quote log lines
+    // Restricts which agents may call this route, because the alerts in the response quote log lines.
+    isCommand: true,
     query: z.object({ name: params.text.describe('The name of an application.') }),
     response: 'ApplicationStatus',
     hasSentences: true,

@@ -42,7 +42,8 @@ export function summarizeReport(report: SummaryInput, scope?: SummaryScope): Sum
 /** Builds a summary from alerts and an already computed request count. */
 export function buildSummary(alerts: readonly Alert[], counted: SummaryCount | undefined): Summary {
   const alert = findRootCause(findWorstFault(alerts), alerts)
-  // Requests that fail while HAProxy is down aren't counted.
+  // Omit the count while HAProxy is down, because it wouldn't include the requests that fail during
+  // that time.
   const count = alert?.code === 'haproxy-down' ? undefined : counted
   const sentences = [count && formatSummaryCount(count), alert && alertHeadline(alert)].filter(Boolean)
   return {
@@ -171,9 +172,10 @@ function findRootCause(alert: Alert | undefined, all: readonly Alert[]): Alert |
 }
 
 /**
- * Counts the recent requests in `scope`. Without a scope it counts all requests, but narrows the count
- * to one pool if that pool has more than half of the failures, or if nothing failed and `alert`
- * concerns only that pool.
+ * Counts the recent requests in `scope`. Without a scope, it counts all requests, except in two cases
+ * in which it only counts the requests of one pool:
+ * - That pool has more than half of the failed requests.
+ * - No request failed, and `alert` concerns only that pool.
  */
 function countRecentRequests(
   report: SummaryInput,

@@ -1,7 +1,7 @@
 /**
- * Distinguishes a rotation of the cluster key from its replacement by a completely new key. During a
- * rotation, the old and new keys are briefly installed together. A completely new key is written
- * directly into the configuration, usually because the old key was stolen.
+ * Detects whether the cluster key was rotated or replaced. During a rotation, the old and new keys are
+ * briefly installed together. In a replacement, the operator writes a new key directly into the
+ * configuration, usually because the old key was stolen.
  */
 import { createHash } from 'node:crypto'
 import { join } from 'node:path'

@@ -9,9 +9,9 @@ const INTERVAL_MS = 1_000
 const PINGS_PER_SECOND = 4
 
 /**
- * Pings the load balancers in turn, sending at most one ping per second. This helps a restarted load
- * balancer, which may not know any members until one of them pings it. Without these pings, it would
- * have to wait several seconds for a regular gossip probe.
+ * Pings the load balancers in turn, sending at most one ping per second. A load balancer that has just
+ * restarted may not know any members until one of them pings it. Without these pings, it would have to
+ * wait several seconds for a regular gossip probe.
  */
 export function pingBalancers(serf: Serf, { clock, random }: Deps, scope: Scope): void {
   let round = random.below(1000) // so that members start with different load balancers

@@ -16,9 +16,10 @@ import { type PeerQueries, createPeerQueries } from './queries.ts'
 import { type PeerRequests, createPeerRequests } from './requests.ts'
 
 /**
- * The maximum number of members at one IP address that are sent requests using the cluster key. This
- * limits the effect of a malicious member that invents other members, because it can only respond for
- * them at its own IP address, and only with the cluster key.
+ * This agent sends requests with the cluster key to at most this many members per IP address. That
+ * limits the effect of a malicious member that invents fake members, because it can only respond for
+ * them from its own IP address. Requests with the balancer key need no limit, because an ordinary
+ * member doesn't have that key.
  */
 const MEMBERS_PER_IP_MAX = 32
 
@@ -111,8 +112,9 @@ export async function startPeers(
       : undefined
   const acceptStream = (path: string) => {
     const query = new URLSearchParams(path.slice('/?'.length))
-    // Check that the stream is meant for this node, because even a member without the balancer key can
-    // relay a connection to a different load balancer.
+    // Check that the stream is meant for this node. Even without the balancer key, a malicious member
+    // could forward the encrypted connection to a different load balancer than the one that the sender
+    // wanted to reach.
     const isForThisNode = query.get('to') === serf.local().name
     return isForThisNode ? balancerStreams?.accept?.(query.get('from') ?? '') : undefined
   }

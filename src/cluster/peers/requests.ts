@@ -43,9 +43,10 @@ const INVALID_BACKOFF = { minMs: 1_000, maxMs: 300_000 }
  */
 const PAUSES_MAX = 10_000
 /**
- * The backoff for unreachable members. There is no pause until more than `free` pauses are being
- * tracked, and each additional pause then lengthens the next by `msEach`. This limits the connection
- * attempts to fake members to about 50 per second.
+ * The backoff for unreachable members, which grows with the number of entries in `RequestBackoff`. With
+ * up to `free` entries, a failed request may be repeated immediately. Each further entry adds `msEach`
+ * to the pause. This limits the connection attempts to about 50 per second, however many fake members a
+ * malicious member announces.
  */
 const UNREACHABLE_BACKOFF = { free: 50, msEach: 20 }
 
@@ -115,8 +116,8 @@ interface RequestDeps {
   /** One client for each key that this agent has. */
   readonly clients: Readonly<Record<'cluster' | 'balancer', PeerClient | undefined>>
   /**
-   * Which key or setting is missing, for the error that is thrown if an entry in `clients` is
-   * undefined.
+   * The key or setting that this agent lacks. It is named in the `KeyNeededError` that is thrown if a
+   * request needs a client that is undefined in `clients`.
    */
   readonly missing: KeyNeededError['missing']
 }

@@ -19,14 +19,14 @@ const FETCH = 'GET /internal/record'
 const FETCH_TIMEOUT_MS = 3_000
 const FETCHES_AT_ONCE_MAX = 16
 /**
- * The delay before a member's record is fetched again. It grows as long as the copy is still incomplete
- * after each fetch.
+ * The delay before a member's record is fetched again. It grows with each fetch after which this
+ * agent's copy of the record is still incomplete.
  */
 const BACKOFF = { minMs: 20, maxMs: 10_000 }
 /**
  * The limits on the total size of all copied records. For comparison, 200 hosts with 100 services each
- * have 30,000 entries. The limits are needed because a malicious member can announce fake members, and
- * every entry slows down each pass.
+ * have 30,000 entries. The limits are needed because a malicious member can announce fake members with
+ * large records, and every entry slows down each pass of the agent's control loops.
  */
 const TOTAL_MAX = { bytes: 16 * 1024 * 1024, entries: 40_000 }
 /**
@@ -59,8 +59,8 @@ interface TrackedMember {
   extended: SerfMember & Announcer
   copy: RecordCopy
   /**
-   * The record that the member returned for the last fetch. It can be newer than the member's tags, in
-   * which case it is used once the matching tags arrive.
+   * The record from the last fetch. It can be newer than the member's tags, which arrive by gossip. In
+   * that case, it is kept here until tags with the matching digest arrive.
    */
   fetched?: RecordCopy | undefined
   attachment?: Attachment | undefined
@@ -71,9 +71,9 @@ interface TrackedMember {
 
 /**
  * Keeps a copy of every member's record. Most changes to a record arrive in the member's tags. If this
- * agent missed a change, it fetches the record from that member. If that doesn't help, it also asks
- * other members, because the first one may be unreachable. A fetched record is checked against the
- * digest in the tags, so a forged copy is detected.
+ * agent missed a change, it fetches the record from the member that owns it. If that doesn't help, it
+ * also asks other members for their copies, because the owner may be unreachable. A fetched record is
+ * checked against the digest in the owner's tags, so a forged copy is detected.
  */
 export class MemberRecords {
   readonly #deps: RecordsDeps
@@ -245,8 +245,9 @@ export class MemberRecords {
   }
 
   /**
-   * Returns true if a fetched record with this many entries fits within `TOTAL_MAX`. The record must
-   * leave as many entries free as it uses, so that a few large records can't crowd out the small ones.
+   * Returns true if a fetched record with this many entries fits within `TOTAL_MAX`. Its entries are
+   * counted twice, so that a few large records can't use up the whole limit and leave no room for small
+   * ones.
    */
   #hasRoomFor(target: TrackedMember, entries: number): boolean {
     const others = [...this.#tracked.values()].filter(known => known !== target)

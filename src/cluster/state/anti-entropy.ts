@@ -53,7 +53,8 @@ export class AntiEntropy {
   readonly #deps: AntiEntropyDeps
   readonly #timer: TickTimer
   /**
-   * The recent digests of this node's map. A member that announces one of them has no newer entries.
+   * The digests of the current and recent versions of this node's map. A member that announces one of
+   * these digests has no entries that are new to this node.
    */
   #digests: readonly string[] = []
   #announced = ''
@@ -157,8 +158,8 @@ export class AntiEntropy {
     await this.#deps.sync(name)
     this.#syncing.delete(name)
     this.#nextSyncMs = clock.nowMs() + computeLargeClusterDelayMs(this.#deps.serf.members())
-    // Pause even after a successful sync, so that a member that keeps announcing new entries can't use
-    // up all of this agent's time.
+    // Pause even after a sync that brought new entries, so that a malicious member can't use up all of
+    // this agent's time by constantly announcing more.
     const count = this.#deps.digest() === before ? (this.#pauses.get(name)?.count ?? 0) + 1 : 0
     this.#pauses.set(name, { count, untilMs: clock.nowMs() + backoffMs(BACKOFF, count) })
     this.runPass()

@@ -59,8 +59,8 @@ export class ReplicatedMap {
 
   /**
    * Writes a key, replacing its current entry regardless of that entry's stamp. If the map is full, the
-   * new entry gets the highest stamp and the oldest entry is dropped, so that a member can't block all
-   * writes by filling the map.
+   * new entry gets the highest stamp and the oldest entry is dropped, so that a malicious member can't
+   * block all writes by filling the map.
    * @param value The value as JSON, or undefined to write a tombstone.
    * @throws RefusedError if the entry is too long. The map is left unchanged.
    */
@@ -83,8 +83,9 @@ export class ReplicatedMap {
   }
 
   /**
-   * Returns how full the map is for this writer, from 0 to 1. The result is based on the total limit or
-   * the per-writer limit on values, whichever is closer to being reached.
+   * Returns how full the map is for this writer, from 0 to 1. The map limits both the total number of
+   * values and the number of values per writer, and the result refers to whichever limit is closer to
+   * being reached.
    */
   computeFullness(writer: string): number {
     const values = this.entries().filter(entry => !isTombstone(entry))

@@ -168,7 +168,8 @@ export class SharedState {
 
   async #write(key: string, value: string | undefined): Promise<void> {
     const { serf, clock, peers } = this.#deps
-    // Deleting needs no key, so that this host can remove values that it set while it was alone.
+    // Skip the check for a deletion, so that a host without a cluster key can still remove the values
+    // that it set while it was the only member.
     if (value !== undefined) this.assertCanWrite()
     const saved = this.#commit(this.#map.write(key, value, serf.local().name, clock.wallMs()))
     if (peers.canAsk(SYNC)) this.#antiEntropy.announceNow()

@@ -129,7 +129,8 @@ const parsePools = memoize((pools: ReadonlyMap<string, string>): ParsedRanges =>
 /** Returns the servers that the members announce, each with its name and IP address. */
 export function listAnnouncedServers(members: readonly SerfMember[]) {
   return members.flatMap(member => {
-    // Assume the default value of `plain_pool`, because only load balancers have that setting.
+    // A member with `role=backend` but no `pool` tag belongs to the pool that the `plain_pool` setting
+    // names. Only load balancers have that setting, so assume its default, `web`.
     const { endpoints } = readEndpoints(member, 'web')
     const nameOf = (endpoint: Endpoint) => serverName(member, endpoint, endpoints)
     return endpoints.map(endpoint => ({ ...endpoint, name: nameOf(endpoint), ip: member.ip }))

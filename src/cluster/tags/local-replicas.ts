@@ -4,8 +4,9 @@
  */
 
 /**
- * The reasons why a host can't start more replicas of a service. `hosts-missing` means that most of the
- * other hosts are missing, and this host already carries twice its usual load.
+ * The reasons why a host can't start more replicas of a service. `hosts-missing` means that this host
+ * can't reach most of the other hosts, which suggests a network partition, and has hit the limit for
+ * that case: twice its usual number of replicas.
  */
 export const UNSCHEDULABLE_REASONS = [
   'full',
@@ -60,8 +61,8 @@ export interface LocalReplicas {
    */
   readonly stopping: number
   /**
-   * The memory that one replica uses, in MiB, or 0 if unknown. The scheduler sets it. Hosts that have
-   * never run a replica use it as an estimate.
+   * The memory that one replica uses, in MiB, or 0 if unknown. The scheduler sets this field. A host
+   * that has never run a replica of the service uses other hosts' values as an estimate.
    */
   readonly megabytes: number
   /**

@@ -1,9 +1,9 @@
 /**
  * A host's record describes what the host runs and, on a load balancer, how many replicas the traffic
  * needs (docs/decisions/0061). A record can be far larger than Serf's 512-byte limit for tags, so the
- * `muster.record` tag carries only its digest and as many of its newest entries as fit. If a member
- * applies those entries and its copy has a different digest, it fetches the whole record (see
- * `cluster/records`). This file is pure.
+ * `muster.record` tag carries only the record's digest and as many of its newest entries as fit. Other
+ * members apply those entries to their own copy of the record. If the copy then doesn't match the
+ * digest, they fetch the whole record (see `cluster/records`). This file is pure.
  */
 import { hash } from 'node:crypto'
 import { deflateRawSync, inflateRawSync } from 'node:zlib'
@@ -64,8 +64,8 @@ const SECTIONS = {
   /** The host's endpoints in each pool, in the format of a `pool.*` tag (see `endpoints.ts`). */
   pools: z.string().max(4_096),
   /**
-   * The pools whose requests should wait because a server with data is about to become ready. The
-   * server is either being replaced by a new instance, or starting for the first time.
+   * The pools in which a server that uses a volume is about to become ready, so that requests should
+   * wait for it. The server is either being replaced by a new instance, or starting for the first time.
    */
   coming: z.literal(true),
   /** The host's local replicas of each service that has a `scale` setting. */
@@ -207,11 +207,10 @@ export class RecordCopy {
   }
 
   /**
-   * Returns the member's record, updated with the tags that the member announced. If the result doesn't
-   * match the digest in the tags, it is marked as stale, and contains this copy's entries updated with
-   * those in the tag.
-   * @param fetched A whole record that any member sent. It is only used if it matches the digest once
-   *   the tag's entries are applied.
+   * Updates this copy of a member's record with the entries in the member's tags, and returns the
+   * result. If the result doesn't match the digest in the tags, it is marked as stale.
+   * @param fetched A complete copy of the record, which may have come from any member. It is used
+   *   instead of this copy, but only if it matches the digest once the entries in the tags are applied.
    */
   applyTags(tags: Tags, fetched?: RecordCopy): RecordCopy {
     const tag = tags[RECORD_TAG]

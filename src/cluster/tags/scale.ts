@@ -48,9 +48,9 @@ export function listUnreadyPools(member: Announcer): string[] {
 }
 
 /**
- * Maps each pool to the `concurrency` of its service. If hosts announce different values, the highest
- * is used, and if any host in the pool announces none, the pool has no limit and is omitted. This
- * prevents one member from throttling another member's servers.
+ * Maps each pool to the `concurrency` of its service, which limits the concurrent requests per replica.
+ * If hosts announce different limits, the highest is used, so that one member can't throttle another
+ * member's servers. For the same reason, a pool is omitted if any of its hosts announces no limit.
  */
 export function computePoolConcurrencies(members: readonly SerfMember[]): Map<string, number> {
   const limitsByPool = new Map<string, number>()

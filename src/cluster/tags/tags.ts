@@ -16,8 +16,8 @@ export const RECORD_TAG = 'muster.record'
  */
 export const CONTAINER_TAG = 'muster.container'
 /**
- * The tag that marks a member from which Traefik fetches the cluster's servers. Before a service stops, its
- * agent asks that member whether Traefik still uses the service.
+ * The tag that marks a member from which Traefik fetches the cluster's servers. Before an agent stops a
+ * service, it asks this member whether Traefik still uses the service.
  */
 export const TRAEFIK_TAG = 'muster.traefik'
 

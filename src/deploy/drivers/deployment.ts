@@ -56,8 +56,8 @@ export class Deployment implements DeployDriver, Disposable {
   /** The steps that have been started so far. */
   readonly begun: Step[] = []
   /**
-   * The completed volume transfers, each with the ID of the snapshot of the data that it replaced. A
-   * later failure doesn't undo them.
+   * The volumes whose contents this command has already replaced, each with the ID of the snapshot that
+   * holds the old contents. A later failure doesn't undo these replacements.
    */
   readonly swapped: (Transfer & { readonly replacedId: string | undefined })[] = []
   readonly notes: Note[] = []
@@ -274,8 +274,8 @@ export class Deployment implements DeployDriver, Disposable {
       })
       await runOnEachHost(steps, ({ host, input }) => trees.build(host, input.build, holders, onLine))
     } finally {
-      // If a build succeeded, the database tables that it created must be kept, because that build
-      // won't run again.
+      // Only report a failure if none of the builds succeeded. A successful build won't run again, so
+      // any database tables that it created must be kept.
       const hasFailed = trees.built.length === builtBefore
       await runOnEachHost(databases, ({ host }) =>
         callHost(work, host, 'stopDatabases', { hasFailed }, { signal: undefined }),
@@ -285,8 +285,8 @@ export class Deployment implements DeployDriver, Disposable {
 
   /**
    * Changes a host's public IP addresses. Throws if the host responds at the old address but not at the
-   * new one, because the failover hook immediately sends the users of all applications there, so a typo
-   * would cause an outage.
+   * new one. The failover hook would immediately send the users of all applications to the new address,
+   * so a typo in it would cause an outage.
    */
   async #setPublicIps({ host, ips, input }: StepOf<'public-ips'>): Promise<void> {
     const { publicIps, httpPort, httpsPort } =
@@ -308,8 +308,9 @@ export class Deployment implements DeployDriver, Disposable {
    */
   async #copyOtherApplication({ host, application, input }: StepOf<'copy'>): Promise<void> {
     const { hosts, neighbors } = this.#facts
-    // Treat the copy like a rollback, because its secrets come from the other hosts and aren't
-    // described in this `muster.yaml`.
+    // To decide which secrets the host may receive, use the rules for a rollback. The rules for a
+    // deploy rely on `muster.yaml`, which doesn't describe the other application. As in a rollback, the
+    // secrets come from the other hosts.
     const intent = this.#intent && ({ ...this.#intent, kind: 'rollback', to: undefined } as const)
     const work: Work = {
       ...this.#work,
@@ -363,7 +364,8 @@ export class Deployment implements DeployDriver, Disposable {
   /**
    * Stages the new contents of the volumes while the application is stopped.
    * @returns False if staging failed, in which case all volumes are unchanged.
-   * @throws Error if staging failed and one of the transfers moves files that the application wrote.
+   * @throws Error instead of returning false, if one of the transfers was meant to move files that the
+   *   application wrote outside its volumes.
    */
   async #stageVolumesWhileStopped({ transfers, input }: StepOf<'stage-stopped'>): Promise<boolean> {
     const work = this.#work

@@ -21,8 +21,9 @@ export function createDockerReader(projectDirectory: string, say: (line: string)
         throw new UsageError(
           `only Docker Compose 2 can read ${names}, and "docker compose" is not installed on your machine`,
         )
-      // Pass the variables in a file instead of the environment. The repository chooses their names,
-      // and some environment variables could make the user's machine run arbitrary code.
+      // Pass the variables in a file instead of the environment. The repository chooses their names, so
+      // a malicious repository could otherwise set a variable that makes the user's machine run
+      // arbitrary code.
       using session = new Session()
       writeFileSync(`${session.directory}/env`, envFile ?? '')
       for (const { name, text } of files) writeFileSync(`${session.directory}/${name}`, text)

@@ -80,8 +80,8 @@ export async function inspectApplication(
           ),
         )
       : []
-    // For a wildcard domain, ignore a failed DNS lookup of the made-up subdomain, because each real
-    // subdomain may have its own DNS record.
+    // A wildcard domain is probed through a made-up subdomain. Ignore the probe if that name doesn't
+    // resolve, because the real subdomains may each have their own DNS record.
     return visits
       .filter(({ ip }) => ip !== undefined || requestUrl === url)
       .map(each => ({
@@ -146,8 +146,9 @@ async function surveyHost(connection: Connection | Error | undefined, name: stri
 }
 
 /**
- * Collects the status from the load balancers. It first asks the hosts that `muster.yaml` suggests, and
- * then the load balancers that are listed in the newest release on those hosts.
+ * Collects the status from the load balancers. It first asks the hosts that should be load balancers
+ * according to `muster.yaml`. It then also asks any other load balancers that the newest deploy on
+ * those hosts lists.
  */
 async function inspectBalancers(session: Session, application: ApplicationSpec, withChecks: boolean) {
   const connections = new Map<string, Connection>()

@@ -50,7 +50,7 @@ export async function installWireGuard(
   work: Work,
 ): Promise<void> {
   work.output.say(`installing ${packagesText({ packages })}`, host)
-  // The recommended packages of wireguard-tools include a kernel.
+  // Skip recommended packages, because for wireguard-tools they include a Linux kernel.
   await runInstaller(host, ['-', '--no-install-recommends', ...packages], [], work)
   await callHost(work, host, 'makeTunnelKey', {})
 }
@@ -142,8 +142,8 @@ async function installOnHost(
 
 /**
  * Uploads Muster to a host and runs its installer.
- * @param archives Additional archives to upload. They are sent before Muster's archive, so that an
- *   upload that is cut off between two archives doesn't include `install.sh`.
+ * @param archives Additional archives to upload. They are sent before Muster's archive, which contains
+ *   `install.sh`, so that the installer can't run if the upload is cut off between two archives.
  */
 async function runInstaller(
   host: string,

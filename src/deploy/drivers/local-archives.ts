@@ -123,8 +123,8 @@ async function saveFiles(
   directory: string,
   signal: AbortSignal,
 ): Promise<void> {
-  // `cat` consumes anything after the end of the archive, so that a failure on the host is noticed even
-  // if it happens that late.
+  // `cat` reads the stream to its end, even after `tar` has finished. Otherwise an error that the host
+  // reports after the end of the archive would go unnoticed.
   const extract = [
     'sh',
     '-c',

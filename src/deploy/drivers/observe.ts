@@ -50,8 +50,8 @@ export function createInitialFacts(): Facts {
 
 /**
  * Surveys the hosts and returns the current facts.
- * @param before The facts from the previous round. Each host's `system` and the known `ways` are reused
- *   instead of being read again.
+ * @param before The facts from the previous planning round. Each host's `system` and the results of the
+ *   private network test (`ways`) are reused instead of being read again.
  * @throws Error if a host responds to the survey but then becomes unreachable.
  */
 export async function observe(intent: Intent, before: Facts, work: Work): Promise<Facts> {

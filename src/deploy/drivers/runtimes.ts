@@ -39,10 +39,10 @@ export function readPinnedVersions(): Pins {
 }
 
 /**
- * Returns the application with the Node and Bun versions from its `runtimes` setting added to its
- * packages. If the setting has neither, Node is added if a process has a `package.json`. Versions whose
- * hash Muster knows are preferred, so that the same files produce the same release without querying the
- * registry.
+ * Returns the application with its JavaScript runtimes added to `packages`. These are the Node and Bun
+ * versions from the `runtimes` setting. If that setting names neither, Node is still added when a
+ * process has a `package.json`. Versions that are listed in `packaging/node.json` are preferred, so
+ * that the same files produce the same release without querying the registry.
  * @throws DeployRefusedError if no version satisfies the requirements.
  */
 export async function withRuntimes(

@@ -27,9 +27,10 @@ const FAILOVER_WAIT_MS = 90_000
  * deploy had nothing else to do (`isRepeat`), it also requests each URL and prints any problems. If
  * there are several load balancers, it always checks that their ports are open.
  *
- * If a host is missing (`lacksHost`), the URLs are requested too, because DNS may still resolve to that
- * host. A failure in that case doesn't set `works` to false. Otherwise the operator might repeat a
- * successful restore, and lose the data written since then.
+ * The URLs are also requested if the command ran without one of the hosts (`lacksHost`), because DNS
+ * may still resolve to that host. If that is the only reason for the request, a failure is printed but
+ * `works` stays true. A restore that appeared to fail might be repeated by the operator, which would
+ * lose the data written since the first restore.
  */
 export async function checkSiteFromOutside(
   access: SiteAccess,
@@ -53,8 +54,8 @@ export async function checkSiteFromOutside(
   for (const address of mustWork || isMissingHost ? addresses : []) {
     const failed = await probeUrl(address, addresses, access, untilMs, work)
     if (failed === undefined) continue
-    // Only print a note, because a live site is normally migrated to Muster by deploying first and
-    // changing DNS afterwards.
+    // If a different server may have answered, print a note instead of failing. That is expected when a
+    // live site moves to Muster, because the operator deploys first and changes DNS afterwards.
     const note = describeUnverifiedUrl(address, failed, host)
     if (note !== undefined) {
       work.output.say(`note: ${note}`)
@@ -146,7 +147,7 @@ async function probeUrl(
 }
 
 /**
- * Describes a probe that another server answered, or may have answered.
+ * Describes a probe that was answered, or may have been answered, by a server outside this cluster.
  * @returns Undefined if the probe shows that the URL doesn't work.
  */
 function describeUnverifiedUrl(

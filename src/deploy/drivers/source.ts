@@ -163,8 +163,8 @@ export function openProject(root: string): Project {
     read: path => readFileSync(join(root, path)),
     list: path => readdirSync(join(root, path)),
     stat(path) {
-      // Hide `.git`, because it can contain the user's credentials, and the repository's files decide
-      // which paths are read here.
+      // Hide `.git`, because it can contain the user's credentials. Files in the repository decide
+      // which paths are read here, so a malicious repository could otherwise get at them.
       if (/(^|\/)\.git(\/|$)/i.test(path)) return undefined
       try {
         return lstatInside(root, path)
@@ -201,8 +201,9 @@ function extractSecretFiles(application: ApplicationSpec, directory: string): So
     assertNoSymlink(setting, link && relative(directory, join(link.parentPath, link.name)))
     copyPath(directory, `${directory}-${part}`, path)
   }
-  // An `env_file` may be anywhere on the user's machine, but only if `muster.yaml` names that location.
-  // A symlink in the repository must not redirect it.
+  // An `env_file` may be outside the repository, but only if `muster.yaml` says so explicitly. If its
+  // path is inside the repository, refuse symlinks, which could point to any file on the user's
+  // machine.
   for (const path of application.envFiles.filter(name => !isAbsolute(name) && !name.startsWith('../')))
     assertNoSymlink('env_file', findSymlink('.', path))
   for (const path of [
@@ -214,8 +215,8 @@ function extractSecretFiles(application: ApplicationSpec, directory: string): So
 }
 
 /**
- * Yields the parts that consist of a subset of the code: each database's configuration files, and the
- * static sites if no service has a build command.
+ * Yields the parts of the code that are also sent as separate file trees, each with its name. These are
+ * each database's configuration files and, if no service has a build command, the static sites.
  */
 function* listCodeParts(
   application: ApplicationSpec,

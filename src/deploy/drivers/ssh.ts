@@ -25,7 +25,8 @@ const MASTER_OPTIONS = [
   'ControlPersist=5',
   'RemoteCommand=none',
   'ClearAllForwardings=yes',
-  // Never forward the user's SSH agent, because one host could then log in to all the others.
+  // Never forward the user's SSH agent, because a compromised host could use it to log in to all the
+  // others.
   'ForwardAgent=no',
   'ForwardX11=no',
 ]

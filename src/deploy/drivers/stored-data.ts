@@ -189,8 +189,9 @@ export class StoredData implements Disposable {
   }
 
   /**
-   * Returns the latest snapshot of the files that were set aside from a volume. Throws a `UsageError`
-   * if there is none, or if several hosts have one.
+   * Returns the latest snapshot of a volume's files that were "set aside", which means that a deploy
+   * saved them before removing them. Throws a `UsageError` if there is no such snapshot, or if several
+   * hosts have one.
    */
   async #findSetAsideSnapshot(volume: string): Promise<ListedSnapshot> {
     const all = (await this.#listSnapshots()).filter(

@@ -16,8 +16,8 @@ import { callHost, type Caller, runOnEachHost, type Output } from './work.ts'
 export type Pace = Pick<RequestFor<'begin'>, 'atOnce' | 'watchFor' | 'ignoresErrors'>
 
 /**
- * The options for calls that Ctrl-C must not cancel, because the deploy job would keep running without
- * them.
+ * The options for the calls that start, follow and interrupt the deploy job. Ctrl-C must not cancel
+ * these calls, because the job would then keep running on the host unobserved.
  */
 const UNINTERRUPTED = { signal: undefined }
 /**

@@ -13,8 +13,9 @@ import { ConnectionError } from './ssh.ts'
 import { callHost, type Caller, runOnEachHost, type Work } from './work.ts'
 
 /**
- * Does the part of the staging that can happen while the application is still running. On the hosts in
- * `fences`, it first stops the services that write to the volumes.
+ * Does the part of the staging that can happen while the application is still running. `fences` lists
+ * the skipped hosts on which nothing may write to the volumes anymore, so their services are stopped
+ * first.
  * @throws Error if staging fails, after trying to restart those services.
  */
 export async function stageBeforeStop(
@@ -43,7 +44,7 @@ export async function stageBeforeStop(
 
 /**
  * Stages and verifies the new contents of volumes. No volume is changed, except by an `in-place`
- * transfer.
+ * transfer, which tries a new image directly on the volume.
  * @param hosts The hosts on which to run the verification. Afterwards, they report `input.id` as
  *   staged.
  * @throws Error that names the volume or host that failed.

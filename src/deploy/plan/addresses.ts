@@ -1,8 +1,8 @@
 /**
  * Checks the IP addresses that hosts report for themselves. `muster deploy` assigns each host its
- * address once, and the load balancers record it. A host's own report must not change that record,
- * because a host that could choose its address would receive the requests and queries meant for the
- * real owner of that address (docs/decisions/0071).
+ * address once, and the load balancers record it. A host's own report must not change that record.
+ * Otherwise a compromised host could claim another host's address, and receive the requests and queries
+ * meant for that host (docs/decisions/0071).
  */
 import { toHostLabel } from '../../application/index.ts'
 import { isTunnelRange, type Peer } from '../protocol/tunnel.ts'
@@ -74,8 +74,8 @@ export function hasOnlySelfReportedIp(
 
 /**
  * Returns the tunnel's peers, as recorded on the load balancers. If no load balancer is running, the
- * other hosts' records are used, but tunnel addresses only count if they are in a range that Muster
- * would choose.
+ * other hosts' records are used instead. Those are less trustworthy, so a peer inside the tunnel is
+ * ignored unless its address is in a range that Muster would choose for a tunnel.
  * @param about the label of the host being checked. Its own records are ignored, unless it is or will
  *   be a load balancer.
  */

@@ -35,7 +35,8 @@ export function* planBackups(
     const mayUpload = listOffsiteHosts(application).includes(host)
     if (listDataHosts(application).includes(host)) yield* checkBackupHost(site, member, copyHost)
     const pulled = [
-      // Keep the sources that this deploy doesn't reach, such as a skipped or lost host.
+      // Keep copying the backups of hosts that this deploy doesn't reach, such as a skipped or lost
+      // host.
       ...Object.entries(before?.sources ?? {}).filter(([ip]) =>
         members.every(other => other.agent.ip !== ip),
       ),

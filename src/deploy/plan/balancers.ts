@@ -43,9 +43,9 @@ export function findFormerBalancers(
 }
 
 /**
- * Yields a finding for each host that claims to be a load balancer without proof. Any host could make
- * that claim in order to receive secrets. A load balancer must therefore either be designated by
- * `muster.yaml`, or be vouched for by a host that is.
+ * Yields a finding for each host that claims to be a load balancer without proof. A compromised host
+ * could make that claim in order to receive secrets. The claim is therefore only accepted if
+ * `muster.yaml` designates the host as a load balancer, or if a designated load balancer confirms it.
  */
 export function* checkBalancerClaims(
   found: readonly HostFacts[],

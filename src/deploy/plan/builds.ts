@@ -41,7 +41,8 @@ export function* planBuilds(site: Site, intent: DeployIntent): Findings<Target> 
   const { source, isClean } = intent
   const previousSalt =
     history.releases[0]?.origin.salt ?? site.members.find(({ agent }) => agent.salt)?.agent.salt
-  // A new salt changes every tree's name, which forces a rebuild.
+  // The salt is hashed into the name of every file tree. A clean deploy uses a new salt, so that no
+  // existing tree matches and everything is rebuilt.
   const salt = (isClean ? undefined : previousSalt) ?? facts.fresh.salt
   const others = site.members
     .flatMap(({ agent }) => agent.applications)
@@ -90,7 +91,9 @@ export function* planBuilds(site: Site, intent: DeployIntent): Findings<Target> 
 }
 
 /**
- * Chooses a tree for each part and kind of host, and returns the steps that create the missing trees.
+ * Chooses a file tree for each part of the release and each kind of host, and returns the steps that
+ * create the missing trees. Hosts are of the same kind if they can share a build, for example because
+ * they have the same CPU and libraries.
  * @param addressed the site, with the databases' addresses filled in
  */
 function* planTrees(
@@ -255,9 +258,10 @@ function planTreeFromCommands(
     ...listBuildCommands(spec, builder.agent.stateDir),
   ]
   const commands = listCommands(application)
-  // The recipe includes the commands' environment variables, because a command can embed them in its
-  // output. (A Dockerfile gets no environment variables.) The addresses of other services are left out,
-  // because a build that needs its database can't run while that database is moving to a new host.
+  // The recipe lists the build's inputs, and a change to it causes a rebuild. It includes the commands'
+  // environment variables, because a command can embed them in its output. (A Dockerfile gets no
+  // environment variables.) It leaves out the addresses of other services. Otherwise moving a database
+  // to a new host would cause a rebuild, and a build that needs the database can't run during the move.
   const recipe = [
     source.digest,
     [application.packages, listCommands(site.unaddressed)],
@@ -296,8 +300,9 @@ function reuseOrBuildTree(
   prefix: string,
   step: Step,
 ): PlannedTree {
-  // Also accept the trees that `hosts` report, because the load balancers may have missed the deploy
-  // that built them. This is safe because a host that builds a tree controls its contents anyway.
+  // Normally only the trees that load balancers report are trusted. Also accept the trees that `hosts`
+  // report, because the load balancers may have missed the deploy that built them. This is safe because
+  // those hosts would otherwise build the tree, so they control its contents anyway.
   const vouched = site.history.listTrustedTrees(hosts).filter(name => hasTree(site, name))
   const tree = [...vouched, ...site.facts.built].find(name => name.startsWith(prefix))
   return tree === undefined ? { tree: `${prefix}.${UNBUILT}`, step } : { tree }
@@ -327,8 +332,9 @@ export function chooseSiteBuilder<Host extends HostFacts>(
 }
 
 /**
- * Chooses the host that builds a part. If none of the hosts that need the part is allowed to build,
- * another host of the same kind is used.
+ * Chooses the host that builds a part of the release. If none of the hosts that need the part is
+ * allowed to build, it chooses another host whose builds are compatible with them (see
+ * `describeHostKind`).
  */
 function chooseBuilder(
   site: Pick<Site, 'intent' | 'application' | 'members' | 'named'>,

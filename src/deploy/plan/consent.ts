@@ -11,9 +11,9 @@ export type ConsentContext = Pick<Site, 'intent' | 'history'>
 type Subject = Pick<Volume, 'name' | 'host' | 'generation'>
 
 /**
- * Returns the token that accepts an action on a subject. The hash includes the number of the last
- * completed deploy. The token therefore stays valid if a command is interrupted and repeated, but a
- * token left in a script can't accept anything in a later deploy.
+ * Returns the token that the operator passes to `--accept` to allow one risky action on `subject`. The
+ * token is a hash that includes the number of the last completed deploy. It therefore stays valid if a
+ * command is interrupted and repeated, but a token left in a script has no effect on later deploys.
  */
 export function computeConsentToken(
   { intent, history }: ConsentContext,

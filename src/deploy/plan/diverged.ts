@@ -1,6 +1,7 @@
 /**
- * Finds volumes with two copies that have both been written to, because each was deployed while the
- * other's host was skipped. Only the operator can decide which copy to keep.
+ * Finds volumes that have diverged, which means that two hosts each have a copy and both copies have
+ * been written to. This happens if each host received a deploy while the other was skipped. Only the
+ * operator can decide which copy to keep.
  */
 import { groupBy } from '../../base/tools/index.ts'
 import type { Volume } from '../../replicas/applications/schema.ts'
@@ -33,8 +34,8 @@ export function findDivergedCopies(
       holderRecord.deploy === holder?.agent.volumes.deploy || copy.generation === current.generation
     const others = members.filter(member => member !== holder && member.agent.volumes.deploy === newest)
     const balancers = others.filter(({ agent }) => agent.isBalancer)
-    // The copy has diverged unless the hosts of the latest deploy knew about the last deploy that used
-    // it.
+    // Check whether the hosts that took part in the latest deploy have a record of the last deploy that
+    // used this copy. If they don't, the copy was used without their knowledge, so it has diverged.
     const wasKnown = (balancers.length > 0 ? balancers : others).some(({ agent }) =>
       agent.volumes.volumes.some(entry => matchesCopy(entry) && entry.deploy >= holderRecord.deploy),
     )
@@ -68,8 +69,8 @@ export function* chooseCopies(
   lastWrites: Facts['lastWrites'],
 ): Findings<KnownVolume[] | undefined> {
   let volumes: KnownVolume[] | undefined = [...site.volumes]
-  // Only newly trust the hosts on which `muster.yaml` places data or backups. Otherwise any host could
-  // obtain a database's secrets by claiming to have a copy.
+  // A copy that isn't trusted yet only becomes trusted if `muster.yaml` places data or backups on its
+  // host. Otherwise a compromised host could obtain a database's secrets by claiming to have a copy.
   const entitled = listOffsiteHosts(site.intent.application)
   for (const copies of findDivergedCopies(site.members, site.volumes)) {
     const choices = copies.map(copy => ({

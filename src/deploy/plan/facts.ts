@@ -52,7 +52,7 @@ export type Intent = {
       readonly to: string | undefined
       /**
        * True if this rollback restarts the release that a failed command stopped. Files written outside
-       * the volumes are then set aside without asking.
+       * the volumes are then saved in a snapshot and removed, without asking the operator.
        */
       readonly isRecovery?: boolean
     }

@@ -108,8 +108,8 @@ export function* checkWrittenFiles(
         : left.filter(
             path => findMoves(path).every(move => move.host !== host) && (!isClean || isServer(path)),
           )
-      // Unless the application is stopped, the replica's next container inherits the volumes that the
-      // image declares, so those aren't set aside.
+      // Leave out the anonymous volumes that the image declares, because the replica's next container
+      // inherits them. That doesn't apply if the whole application is stopped or removed.
       const aside = left.filter(({ kind }) => stopsAll || intent.kind === 'remove' || kind !== 'volume')
       if (problem !== undefined)
         yield setsAside || isClean
@@ -164,9 +164,9 @@ function listRunningServices({ agent }: Member): string[] {
 }
 
 /**
- * Returns true if a volume mounted at `target` would hold a written path. A volume that the image
- * declares only matches exactly, because a volume mounted at a parent directory wouldn't receive its
- * files.
+ * Returns true if a volume mounted at `target` would hold a path that the application wrote to. If that
+ * path is an anonymous volume that the image declares, `target` must match it exactly, because a volume
+ * mounted at a parent directory wouldn't receive its files.
  */
 export function coversWrittenPath(target: string, { path, kind }: WrittenPath): boolean {
   return kind === 'volume' ? path === target : isWithin(target, path)

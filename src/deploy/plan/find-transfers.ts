@@ -225,7 +225,8 @@ function* findSourceForImageChange(
   const service = server?.name ?? use.users.find(({ isDatabase }) => isDatabase)?.service ?? ''
   const about = { volume: use.name, on: use.host, service }
   const subject = known ?? { ...use, generation: 0 }
-  // A newer image with the same tag is only used on request, because trying it stops the application.
+  // If the tag now points to a newer image, only use that image once the operator accepts it, because
+  // trying it on the volume stops the application.
   const { token } = buildVolumeConsent(site, 'image-waits', subject)
   if (newImage === 'tag' && !isAccepted(site, token))
     return void (yield { code: 'image-waits', ...about, image: server?.settings.image ?? '', token })
@@ -307,8 +308,8 @@ function toSnapshotSource(
   { id, untilMs: atMs, method, bytes, image, copies }: ListedSnapshot,
   { host }: VolumeUse,
 ): TransferSource {
-  // Only trust the snapshot's image name if it comes from the volume's own host, because the image will
-  // run on that host.
+  // The image that the snapshot names will run on the volume's host. Only use that name if the snapshot
+  // comes from the same host, so that another host can't choose what runs there.
   const isOwn = copies[0]?.host === host && !copies[0].isOffsite
   return { kind: 'snapshot', id, atMs, method, bytes, image: isOwn ? image : undefined, copies }
 }

@@ -141,7 +141,8 @@ export class History {
     if (wanted === found.name) return found
     if (!found.isTrusted)
       yield { code: 'release-unconfirmed', host: found.host.label, ...toReleaseRef(found) }
-    // The salt only changes in a clean deploy, so an older release with a different salt predates one.
+    // Detect a rollback to a release from before a clean deploy. Only a clean deploy changes the salt,
+    // so such a release is older than the running one and has a different salt.
     if (
       running &&
       running.origin.salt !== found.origin.salt &&
@@ -152,9 +153,9 @@ export class History {
   }
 
   /**
-   * Returns a past release's origin, with its services' settings filled in and each service placed on
-   * the hosts where it currently runs. Returns undefined if a service's settings are no longer
-   * available.
+   * Returns a past release's `Origin` (the description that all hosts share), with its services'
+   * settings filled in and each service placed on the hosts where it currently runs. Returns undefined
+   * if a service's settings are no longer available.
    * @param standbys maps each lost host to the host that takes over the services that ran only there
    */
   *resolveCurrentOrigin(
@@ -171,8 +172,9 @@ export class History {
     const services: Origin['services'] = []
     for (const service of origin.services) {
       const running = today?.origin.services.find(({ name }) => name === service.name)
-      // Use the service's current hosts, unless it had volumes that the current release no longer uses.
-      // That data is still on the old hosts.
+      // Normally the service stays on the hosts where it runs now. However, if it had volumes in the
+      // past release and has none in the running release, it returns to the past release's hosts, which
+      // still have that data.
       const follows = today && running && (running.hasVolumes || !service.hasVolumes)
       const written = this.findServiceSettings(target, service)
       const holders = [
@@ -293,8 +295,9 @@ export class History {
 
   /**
    * Collects a past release's secrets from all hosts, because each host only knows the secrets that it
-   * uses. An untrusted host may only contribute secrets that appear in its verified settings. Otherwise
-   * it could submit guesses, and test them by seeing what another host masks.
+   * uses. An untrusted host may only contribute secrets that appear in its verified settings. Secrets
+   * are masked in output, so a compromised host could otherwise submit guesses as secrets, and learn
+   * which are right by seeing what another host masks.
    */
   collectSecrets(past: PastRelease): string[] {
     const digests = past.origin.services.map(({ digest }) => digest)
@@ -344,9 +347,9 @@ export class History {
   }
 
   /**
-   * Returns true if a release was rolled back. The hosts can disagree: one that missed the rollback
-   * doesn't know about it, and one that missed a later deploy has an outdated record. So any record of
-   * the release's latest deploy counts, and older records don't.
+   * Returns true if a release was rolled back. The hosts' records can disagree, because a host may have
+   * missed the rollback, or missed a later deploy of the same release. Therefore only the records of
+   * the release's latest deploy are considered, and it is enough if one of them reports a rollback.
    */
   #wasRolledBack(release: string): boolean {
     const deploys = this.#all.filter(({ name }) => name === release).map(({ deploy }) => deploy)

@@ -45,8 +45,8 @@ export function* checkHosts({
     if (muster !== undefined && muster.agent === undefined && system.has.includes('configuration'))
       yield { code: 'agent-down', host }
   }
-  // Only check the load balancers' claims if all hosts responded, because a missing host may be the one
-  // that vouches for another.
+  // A host's claim to be a load balancer may need to be confirmed by another host, so only check these
+  // claims if all hosts responded.
   if (facts.failures.length === 0 && !hosts.some(hasIncompatibleMuster))
     yield* checkBalancerClaims(hosts, application)
   yield* checkSameCluster(hosts)

@@ -15,8 +15,8 @@ export interface KnownVolume extends Volume {
    */
   readonly isCurrent: boolean
   /**
-   * False if no load balancer has a record of this volume. Another host could have made it up in order
-   * to get the secrets of the volume's services.
+   * False if no load balancer has a record of this volume. A compromised host could have made the
+   * volume up in order to get the secrets of the services that use it.
    */
   readonly isTrusted: boolean
   /** True for each of the diverged copies that the operator has just chosen between. */
@@ -46,8 +46,8 @@ export function mergeKnownVolumes(
       (!isSkipped && members.find(({ agent }) => agent.ip === ip)?.label) || (isOther && ip) || host
     )
   }
-  // If a host loses its connection while a volume's contents are being replaced, it undoes the
-  // replacement, even though the other hosts have recorded it.
+  // Returns true if the volume's own host has undone a replacement of its contents that other hosts
+  // have recorded. This happens if the host loses its connection during the replacement.
   const hasUndone = (volume: Volume) => {
     const own = members.find(({ label }) => label === resolveLabel(volume))?.agent.volumes.volumes
     return own?.every(({ name, filledBy }) => name !== volume.name || filledBy !== volume.filledBy)

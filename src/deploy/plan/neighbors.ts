@@ -48,9 +48,9 @@ export function listApplicationsToCopy(
 }
 
 /**
- * Lists the cluster's other applications, and the hosts that lack each of them. An application that no
- * load balancer has routes for is reported but never copied, because an ordinary host could have
- * invented it in order to claim domains.
+ * Lists the cluster's other applications, and the hosts that lack each of them. If no load balancer has
+ * routes for an application, it is reported but never copied, because a compromised host could have
+ * invented it in order to take over domains.
  */
 function listOtherApplications(site: Pick<Site, 'application' | 'members' | 'trustedMembers'>) {
   const { members, application } = site
@@ -168,7 +168,8 @@ function buildReleaseCopy(
   const { label, agent } = host
   const services = past.origin.services.map(service => ({
     ...service,
-    // A replacement load balancer isn't in this list, so it runs no services.
+    // A service without `hosts` runs on all the hosts of that release. A load balancer that was added
+    // later to replace a lost one isn't among them, so it runs no services.
     hosts: service.hosts ?? Object.keys(past.ips),
     written: history.findServiceSettings(past, service) ?? service.written,
   }))

@@ -113,7 +113,7 @@ function predictIp(
 }
 
 /**
- * Returns the addresses of the hosts for which there is nothing to choose. A reinstalled host gets its
+ * Returns the cluster addresses that are already determined, keyed by host. A reinstalled host gets its
  * previous address back, because the releases refer to that address.
  */
 function collectKnownAddresses(
@@ -161,8 +161,8 @@ function* planTunnel(
   const added: Peer[] = []
   for (const [host, self] of peerByHost) {
     const before = host.muster?.network.tunnel
-    // For the hosts that this deploy doesn't reach, use the load balancers' records. An ordinary host's
-    // records of those hosts only go into that host's own peer list.
+    // The peer list also needs the hosts that this deploy doesn't reach. Take them from the load
+    // balancers' records, and from this host's own previous list. Other hosts' lists aren't trusted.
     const input = buildTunnel(self, [
       ...peerByHost.values(),
       ...[...balancerPeers, ...(before?.peers ?? [])].filter(isKept),
@@ -184,9 +184,10 @@ function* planTunnel(
 }
 
 /**
- * Removes obsolete peers from the hosts' tunnels once the load balancers no longer list any host inside
- * the tunnel. An interrupted deploy may have updated only the load balancers. Without this rule, a
- * removed host would keep its tunnel to the remaining hosts.
+ * Removes obsolete peers from the hosts' WireGuard configuration when the tunnel is no longer needed,
+ * because the load balancers list no host inside it. Such peers remain if an interrupted deploy updated
+ * only the load balancers. Without this rule, a removed host would keep its tunnel to the remaining
+ * hosts.
  */
 function* planObsoletePeerRemoval(
   site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
@@ -237,15 +238,17 @@ function findConflictingPeer(
   const isRecorded = recorded.some(
     ({ ip, publicKey }) => ip === self.ip && publicKey === self.publicKey,
   )
-  // This host is the recorded owner, so the other host is refused here or by `checkAddress`.
+  // The records confirm that the address and key belong to this host. Any other host that claims them
+  // is at fault, and is refused when this function or `checkAddress` checks it.
   if (isRecorded) return undefined
   return reached.find(clashes) ?? recorded.find(peer => !isEarlierEntryForHost(site, host, peer))
 }
 
 /**
- * Returns true if a recorded peer is an earlier entry for this host. Another application may use a
- * different label for the host, so the public address can match too. Because any host can claim a
- * public address, that only counts if the peer is neither alive nor in `muster.yaml`.
+ * Returns true if a recorded peer is an earlier entry for this host. That is the case if the labels
+ * match. Another application may use a different label for the host, so a matching public address is
+ * accepted too. However, a host can lie about its public address, so that match only counts if the peer
+ * is neither alive nor listed in `muster.yaml`.
  */
 function isEarlierEntryForHost(
   site: Pick<Site, 'application' | 'trustedMembers'>,

@@ -132,8 +132,9 @@ export function buildOutsideView(facts: OutsideFacts): OutsideView {
       ({ outcome, status, host = '' }) =>
         outcome === 'skipped' || (outcome === 'good' && status && hosts.get(host)?.status),
     )
-  // During a network partition, a load balancer that gets no clients mistakes its empty pool for an
-  // outage, so downgrade its alerts to warnings.
+  // If the site works, downgrade the alerts of any load balancer that our probes didn't go through.
+  // During a network partition, such a load balancer may see an empty pool and report an outage,
+  // although no clients use it.
   const reported = all.flatMap(([label, { status }]) =>
     (status?.alerts ?? []).map(
       (alert): Alert =>
@@ -141,8 +142,8 @@ export function buildOutsideView(facts: OutsideFacts): OutsideView {
     ),
   )
   const localAlerts = [...findAlertConditions(facts)].map(condition => toAlert(condition, application))
-  // During a network partition, each side advises giving up on the other side and restoring its data.
-  // Those alerts are filtered out below.
+  // During a network partition, the hosts on each side report the other side as failed, and advise the
+  // operator to restore its data. Those misleading alerts are filtered out below.
   const isPartitioned = localAlerts.some(({ code }) => code === 'hosts-split')
   const isProbed = (url: string) =>
     visits.some(visit => visit.url === url) &&
@@ -239,8 +240,9 @@ function toAlert(condition: OutsideAlert, application: string): Alert {
 }
 
 /**
- * Removes duplicate alerts, keeping the most severe one for each ID. At equal severity, a load
- * balancer's own alert is preferred to another load balancer's quotation of it.
+ * Removes duplicate alerts, keeping the most severe one for each ID. At equal severity, the alert from
+ * the load balancer that had the problem is preferred to an alert that only quotes that load balancer's
+ * message.
  */
 function deduplicateAlerts(alerts: readonly Alert[]): Alert[] {
   const quotesIn = ({ next }: Alert) => unquoteAgentMessages(next.advice).sources.length

@@ -10,8 +10,8 @@ import { findActiveDeploy } from './switch.ts'
  * could lose or hide data.
  */
 export function findStoppedRelease({ done, unfinished }: Journal): Deploy | undefined {
-  // After an unfinished swap, some hosts may have the new contents and others the old. Only repeating
-  // the command can resolve that.
+  // A `swap` step replaces the contents of volumes. If it didn't finish, some hosts may have the new
+  // contents and others the old. Only repeating the command can resolve that.
   if (unfinished.some(({ kind }) => kind === 'swap')) return undefined
   const stop = [...done, ...unfinished].findLast(step => step.kind === 'stop')
   // Don't restart while files are waiting to be moved into a volume, because the old release would

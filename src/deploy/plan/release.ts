@@ -41,7 +41,9 @@ export function* planRelease(site: Site, target: Target): Findings<Goal> {
     )
     for (const { name, how } of changes) if (how === 'removed') removed.add(name)
     if (host.agent.stored.includes(target.id)) continue
-    // A rollback sends no salt, so that rolling back past a clean deploy doesn't restore the old salt.
+    // A rollback sends no salt (the value that is hashed into the names of builds). A clean deploy
+    // replaces the salt so that earlier builds aren't reused, and rolling back must not bring the old
+    // salt back.
     const salt = keepsDatabases ? undefined : target.origin?.salt
     yield {
       kind: 'store',
@@ -113,8 +115,9 @@ function listRemovedServices(
 }
 
 /**
- * Saves each rejected copy of a diverged volume as a snapshot. That isn't needed if a transfer replaces
- * the copy, because the swap already saves it.
+ * When a volume has diverged into several copies, saves each copy that the operator didn't choose as a
+ * snapshot. That isn't needed if a transfer replaces the copy, because the `swap` step already saves
+ * it.
  */
 function* planKeptCopies(site: Pick<Site, 'volumes' | 'transfers'>): Findings {
   for (const { name: volume, host, generation, hasDiverged, isCurrent } of site.volumes)
@@ -152,9 +155,9 @@ function* checkDatabaseRestarts(
 }
 
 /**
- * Returns the data-related input for a host's `store` step. It is safe to accept the loss of volumes
- * here, because `planVolumes` refuses a lost volume unless the operator accepted the loss or new
- * contents are being transferred.
+ * Returns the volume-related input for a host's `store` step. Lost volumes can be listed in
+ * `acceptsLoss` without a further check, because `planVolumes` refuses the plan unless the operator
+ * accepted the loss or the volume is getting new contents.
  */
 function buildDataInput(
   site: Pick<Site, 'intent' | 'facts' | 'application' | 'members' | 'volumes' | 'transfers'>,

@@ -133,8 +133,8 @@ function* chooseReplacementHosts(
       return void (yield { code: 'no-standby', lost: host, ...toReleaseRef(past) })
     standbys.set(host, standby.label)
   }
-  // If the swap has already happened, the data is on its new host, but the services without volumes
-  // still have to move there.
+  // If this restore has already put a lost host's data on a new host, use that host as the replacement.
+  // The lost host's services without volumes still have to move there.
   for (const holder of current.filter(({ filledBy }) => filledBy !== undefined))
     for (const { name, host } of volumes)
       if (name === holder.name && isLost(host) && !standbys.has(host)) standbys.set(host, holder.host)

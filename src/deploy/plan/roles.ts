@@ -105,8 +105,8 @@ function listUnwantedBalancers({ members, named }: Pick<Site, 'members' | 'named
 }
 
 /**
- * Returns the domains whose DNS records would keep pointing to a load balancer, because it has no
- * failover hook to update them.
+ * Returns the domains that would keep resolving to this load balancer if it were removed, because it
+ * has no failover hook to update their DNS records. The list is empty if it has a hook.
  */
 function listDomainsWithoutFailover({ agent }: Member): string[] {
   return agent.hasFailoverHook ? [] : agent.applications.flatMap(({ domains }) => domains)

@@ -24,7 +24,7 @@ import { planVolumes } from './volume-rules.ts'
 
 /**
  * Chooses the release to roll back to, and plans the installations that it needs.
- * @param wanted a prefix of the release's name or commit (see `History.target`)
+ * @param wanted a prefix of the release's name or commit (see `History.findRollbackTarget`)
  */
 export function* planRollback(site: Site, wanted: string | undefined): Findings<Target | undefined> {
   const { history, members, done } = site
@@ -32,7 +32,8 @@ export function* planRollback(site: Site, wanted: string | undefined): Findings<
   // first, this one would go further back than it announced.
   const stored = done.find(step => step.kind === 'store')?.input.id
   const past = yield* history.findRollbackTarget(stored ? releaseNameOf(stored) : wanted)
-  // Use only trusted volume records, so that an ordinary host can't choose what another host mounts.
+  // Use only the volume records that a load balancer confirms, so that a compromised host can't choose
+  // what another host mounts.
   const today = site.volumes.filter(({ isCurrent, isTrusted }) => isCurrent && isTrusted)
   const origin = past && (yield* history.resolveCurrentOrigin(past, today))
   if (past === undefined || origin === undefined) return undefined
@@ -106,9 +107,9 @@ function* checkRevertedSettings(
 }
 
 /**
- * Returns the tree that all of these hosts actually ran a release with, or undefined if they disagree.
- * This is the fallback for a host whose system was upgraded since that release, so that the release has
- * no tree for its new kind.
+ * Returns the file tree that all of these hosts used when they ran the given release, or undefined if
+ * they used different trees. This is a fallback for hosts whose operating system was upgraded since
+ * then, because the release has no tree that was built for the new system.
  */
 function findPreviouslyUsedTree({ part, hosts }: NeededPart, release: string): string | undefined {
   const own = hosts.map(({ agent }) => {

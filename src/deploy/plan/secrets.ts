@@ -29,11 +29,11 @@ export type Secret = `the service ${string}` | 'the build' | 'backup.repository'
 export type Request = { [Name in Operation]: [Name, RequestFor<Name>] }[Operation]
 
 /**
- * Returns true if a host may receive a secret. A rollback, restore or removal takes no secrets from the
- * operator, and only passes on the services that the hosts already have.
+ * Returns true if a host may receive a secret. A rollback, restore or removal sends no new secrets from
+ * the user's machine. It only passes on the services' secrets that are already stored on the hosts.
  * @param hasBalancerKey true if `checkBalancerClaims` accepted the host as a load balancer. Such a host
- *   already has the TLS keys, and without the routes it would respond to this application's requests
- *   with errors.
+ *   always receives the load balancers' secrets, because it already has the TLS keys, and without this
+ *   application's routes it would respond to its requests with errors.
  */
 export function mayReceiveSecret(
   { kind, application, skipped }: Pick<Intent, 'kind' | 'application' | 'skipped'>,
@@ -121,9 +121,9 @@ export function listOffsiteHosts(application: ApplicationSpec): string[] {
 }
 
 /**
- * Returns the application with each service's `hosts` extended to every host that receives its
- * settings, secrets and files. A service that runs on a single host with data is also placed on that
- * host's backup host, so that the backup host can take over in a restore.
+ * Returns the application with each service's `hosts` extended to every host that receives the
+ * service's settings, secrets and files. If a service runs on only one host, and that host has data,
+ * its backup host is added, so that the backup host can take over the service in a restore.
  */
 export function withStandbys(application: ApplicationSpec): ApplicationSpec {
   const dataHosts = listDataHosts(application)
@@ -141,8 +141,8 @@ export function withStandbys(application: ApplicationSpec): ApplicationSpec {
 
 /**
  * Returns the hosts that may run the build commands. A build receives the environment variables of all
- * the services that it builds, so these are the hosts that already have all of those variables. If
- * there is no such host, the one that lacks the fewest services is used.
+ * the services that it builds, so it may only run on a host that already has all of those variables. If
+ * there is no such host, the host that has the variables of the most services is used.
  */
 export function listBuildHosts(application: ApplicationSpec, skipped: readonly string[]): string[] {
   const runsOn = (host: string) => (service: Service) => service.hosts.map(toHostLabel).includes(host)

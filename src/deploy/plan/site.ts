@@ -39,8 +39,8 @@ export function buildSite(intent: Intent, facts: Facts, done: readonly Step[] = 
   const balancers = members.filter(({ agent }) => agent.isBalancer && agent.applications.length > 0)
   const trustedMembers = balancers.length > 0 ? balancers : members
   const history = new History(members, application)
-  // Other commands keep the current load balancers. Only a deploy changes roles, and it asks first if
-  // the change results from reordering `hosts`.
+  // If `muster.yaml` doesn't name the load balancers, every command except a deploy keeps the current
+  // ones. Only a deploy changes roles, and it asks first if the change results from reordering `hosts`.
   const keepsRoles = intent.kind !== 'deploy' && application.balancers === undefined
   const former = keepsRoles ? findFormerBalancers(history, members, application) : undefined
   const named = former ?? listDesiredBalancers(application)

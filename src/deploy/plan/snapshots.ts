@@ -110,9 +110,10 @@ export function* offerSnapshots(
   }))
   const chosen = choices.find(({ token }) => isAccepted(site, token))
   if (chosen !== undefined || all.length === 0) return chosen?.snapshot
-  // If a host has a record of the volume, reuse the token of the `volume-left` refusal. Otherwise all
-  // hosts are new, so the token includes the latest snapshot's ID, which is all that distinguishes this
-  // deploy from the very first one.
+  // Choose the token with which the operator can continue without a snapshot. If a host has a record of
+  // the volume, reuse the token of the `volume-left` refusal. If not, all hosts are new and this looks
+  // like the application's very first deploy, so the latest snapshot's ID is included to make the token
+  // unique.
   const { token } = former
     ? buildVolumeConsent(site, 'volume-left', former)
     : buildVolumeConsent(site, 'volume-has-backup', { ...use, generation: 0 }, all[0]?.id)
@@ -195,8 +196,9 @@ export function latestHostTimeMs({ members }: Pick<Site, 'members'>): number {
 }
 
 /**
- * Lists a volume's snapshots, both the trusted ones and all of them. An untrusted host could invent a
- * snapshot or reuse a real snapshot's ID, so its entries only count for IDs that no trusted source has.
+ * Lists a volume's snapshots, both the trusted ones and all of them. A compromised host could invent a
+ * snapshot or reuse a real snapshot's ID, so an untrusted host's entry is ignored if a trusted source
+ * lists the same ID.
  */
 function listVolumeSnapshots(
   site: Pick<Site, 'intent' | 'facts' | 'members'>,
@@ -263,8 +265,9 @@ function withoutSuspectSnapshots(
 }
 
 /**
- * Returns the latest snapshot taken at or before `timeMs`. A snapshot is skipped if an earlier one of
- * the same generation is dated after that time, so that a backdated snapshot can't be selected.
+ * Returns the latest snapshot taken at or before `timeMs`. A snapshot could be backdated, so its date
+ * is checked against the older snapshots of the same generation. If one of those is dated after
+ * `timeMs`, the snapshot is skipped.
  */
 function findLatestBefore(
   site: Pick<Site, 'members'>,

@@ -27,13 +27,16 @@ export function* checkSource(
   if (source.lfsPointers.length > 0) yield { code: 'lfs-pointers', paths: source.lfsPointers }
   for (const { setting, path, isExecutable, readsAction } of source.hooks) {
     if (!isExecutable) yield { code: 'hook-not-executable', setting, path }
-    // A hook that ignores `MUSTER_ACTION` would move the traffic on every check, and on every standby.
+    // The failover hook is also called for checks and on standby load balancers, and only
+    // `MUSTER_ACTION` tells it what to do. A hook that never reads that variable would move the traffic
+    // on every call.
     if (setting === 'balancer.failover.hook' && !readsAction)
       yield { code: 'hook-ignores-action', setting, path }
   }
   for (const { setting, program } of listSettingPrograms(application.sections, FileSchema)) {
-    // Match by base name only if the program has a file extension, so that `bin/node` isn't mistaken
-    // for the host's `node`.
+    // Look for a file in the repository that the user may have meant by this program name. A file in a
+    // subdirectory only matches if the name has an extension, so that `node` isn't assumed to mean the
+    // repository's `bin/node`.
     const isMeant = (path: string) =>
       path === program || (program.includes('.') && posix.basename(path) === program)
     const path = program.includes('/') ? undefined : source.files.find(isMeant)
@@ -92,9 +95,9 @@ export function* checkRunningCode(
   const isKnown = runningCommit === 'newer' || runningCommit === 'diverged'
   if (!isKnown && domain !== undefined && ![domain, ...others].some(name => ours.includes(name)))
     yield { code: 'other-application', commit, domain }
-  // Divergence only causes a warning, because it is normal after a rebase, or when branches are
-  // deployed to staging. A shallow clone lacks earlier commits, so it is only refused if the release
-  // history shows that its commit is older.
+  // If the local and the running commit have diverged, only warn, because that is normal after a rebase
+  // or when branches are deployed to staging. In a shallow clone (`cut-off`), git can't compare the
+  // commits, so only refuse if the release history shows that the local commit is older.
   else if (runningCommit === 'diverged') yield { code: 'commit-diverged', commit, user }
   else if (
     !intent.isForced &&

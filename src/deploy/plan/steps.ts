@@ -83,7 +83,10 @@ export type Step =
       databases: string[]
       input: { build: Build; databases: readonly BuildDatabases[] }
     }
-  /** Extracts the static sites from a build whose complete output other hosts need. */
+  /**
+   * Extracts the static sites from an existing build, which was kept in full because other hosts need
+   * all of it.
+   */
   | { kind: 'take-site'; host: string; input: Build }
   /** Builds a Docker image on the user's machine. */
   | {
@@ -109,8 +112,9 @@ export type Step =
       input: Staging & { early: readonly Transfer[]; stateDir: string }
     }
   /**
-   * Stops the application, and sets aside the files that it wrote outside its volumes. The hosts in
-   * `moving` keep those files for now, because some are about to be moved into a volume.
+   * Stops the application, and saves the files that it wrote outside its volumes in snapshots. On the
+   * hosts in `moving`, those files stay in place for now, because some are about to be moved into a
+   * volume.
    */
   | {
       kind: 'stop'
@@ -127,8 +131,8 @@ export type Step =
    */
   | { kind: 'stage-stopped'; transfers: readonly Transfer[]; input: Staging }
   /**
-   * Commits the staged contents. `input` describes a second stop of the application, whose purpose is
-   * to record the volumes' new generations.
+   * Replaces the volumes' contents with the staged contents. `input` describes a deploy that keeps the
+   * application stopped, and only serves to record the volumes' new generations.
    */
   | {
       kind: 'swap'

@@ -54,8 +54,9 @@ export function* planStop(
   if (isClean) yield { code: 'clean-keeps-data' }
   if (transfers.length === 0) return
 
-  // The staging ID includes the deploy number of the stop. A copy from an earlier stop is therefore not
-  // reused, since it would lack the writes made after the application restarted.
+  // The staging ID includes the number of the deploy that stopped the application. This prevents
+  // reusing data that was staged during an earlier stop, which would lack everything that the
+  // application has written since.
   const stop = (isStopped && active?.number) || 0
   const lateId = computeStagingId(late, stop)
   if (!isStaged(members, late, lateId))
@@ -113,8 +114,9 @@ function computeStagingId(transfers: readonly Transfer[], when: 'early' | number
 }
 
 /**
- * Returns the hosts to fence: skipped hosts that are still reachable over SSH, and whose data is about
- * to be replaced on another host.
+ * Returns the hosts to fence, which means keeping the application stopped there. These are the skipped
+ * hosts that are still reachable over SSH, and whose volumes are about to be superseded by new copies
+ * on another host.
  */
 function findHostsToFence({
   transfers,
@@ -180,8 +182,8 @@ function needsNextImage(
       )
     case 'copy':
     case 'in-place':
-      // True only for a database server, the only kind of image that has run on the new contents so
-      // far.
+      // At this point, the new image has only run on the contents if it is a database server, which is
+      // started to verify them. Any other image can't have changed the files yet.
       return hasServer
     case 'written':
       return users.some(({ isDatabase }) => isDatabase)
@@ -227,8 +229,9 @@ function buildStopSwitch(
 }
 
 /**
- * Computes the release ID of a stop, or of a swap if `volumes` is given. A swap's ID begins with the ID
- * of the same command's stop.
+ * Computes the ID of the release without services that is deployed to stop the application. If
+ * `volumes` is given, the ID is for the release that records the swapped volumes instead, and it begins
+ * with the ID of the same command's stop.
  */
 function computeStopId(
   { fresh: { salt } }: Pick<Facts, 'fresh'>,

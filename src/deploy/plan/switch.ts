@@ -32,7 +32,8 @@ export function planSwitch<Host extends SwitchMember>(
   const isActive =
     active?.release === offer.release &&
     !members.some(hasOtherDatabase) &&
-    // A host can still be fenced after an interrupted restore, which also calls for a new deploy.
+    // An interrupted restore can leave a host fenced, which keeps the application stopped there until
+    // its next deploy. That also requires a new deploy.
     !members.some(
       ({ agent: { application } }) =>
         application.isFenced && application.complete[0]?.number === active.number,

@@ -94,15 +94,17 @@ export function buildTarget(
     ).settings
     const withStandbyHosts = withStandbys({ ...application, services })
     const standbyTrees = (buildHostRelease(withStandbyHosts, place, placed, treeOf).trees ?? []).filter(
-      // In a rollback or restore, only include the trees that the host already has, because the earlier
+      // These are the trees that the host stores in case it has to take over another host's services.
+      // In a rollback or restore, only include those that the host already has, because the earlier
       // release may have been built for other hosts.
       tree =>
         !hostRelease.trees?.includes(tree) &&
         tree !== '' &&
         (!keepsDatabases || host.agent.trees.includes(tree)),
     )
-    // A rollback or restore never sends a service's settings to a host that doesn't have them yet,
-    // because only a deploy asks before a host becomes a standby.
+    // A rollback or restore never sends a service's settings, which include its secrets, to a host that
+    // doesn't have them yet. Only a deploy may do that, because it asks the operator before a backup
+    // host changes.
     const entrusted = withStandbys(application).services.filter(
       service =>
         service.hosts.includes(host.destination) &&

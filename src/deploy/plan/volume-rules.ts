@@ -49,8 +49,8 @@ const PLAUSIBLE_GENERATION_MAX = 2 ** 31
  */
 export function* planVolumes(site: Site, { services }: ApplicationSpec): Findings<Volume[]> {
   const { intent, volumes, facts } = site
-  // A rollback keeps the running databases. After a removal there are none, so it starts the databases
-  // of the release that it restores.
+  // A rollback keeps the running databases. If the application was removed, no databases are running,
+  // so the rollback starts those of the earlier release instead.
   const keepsDatabases =
     intent.kind === 'rollback' && findActiveDeploy(site.members)?.release !== EMPTY_RELEASE
   const next = keepsDatabases ? listRollbackVolumes(site, services) : listUsedVolumes(services)
@@ -87,8 +87,8 @@ export function* planVolumes(site: Site, { services }: ApplicationSpec): Finding
     )
       yield { code: 'older-copy-kept', volume, on }
   const placed = listPlacedHosts(site)
-  // Once this deploy has recreated a lost volume, the accepted token is the only remaining sign that
-  // the volume needs a new generation.
+  // A volume gets a new generation if it diverged or was lost. A lost volume no longer looks lost once
+  // this deploy has recreated it, so check whether the operator accepted its loss instead.
   const startsOver = (each: KnownVolume) =>
     each.hasDiverged || isAccepted(site, buildVolumeConsent(site, 'volume-lost', each).token)
   return next.map(use => {
@@ -154,8 +154,9 @@ function listVolumesAfterTransfers(
 }
 
 /**
- * Refuses to use a fenced host's volumes if newer data may exist. A fenced host's copy looks current
- * whenever the host with the newer generation isn't queried.
+ * Refuses to use a fenced host's volumes if newer data may exist. A host is fenced (its application is
+ * kept stopped) when a restore replaces its volumes on another host. If that other host isn't queried,
+ * the fenced host's outdated copy looks current.
  */
 function* checkFencedVolumes(
   site: Pick<Site, 'intent' | 'members' | 'history' | 'volumes'>,
@@ -371,8 +372,8 @@ function* checkRenamedApplication(
           each.volumes.some(isAlike)),
     )
   if (other === undefined) return
-  // This deploy can't increase the generations of the other application's volumes, so the token uses
-  // that application's last deploy number instead.
+  // A token normally expires because this deploy increases the volume's generation. That doesn't happen
+  // to another application's volumes, so the token uses that application's last deploy number instead.
   for (const volume of other.volumes)
     yield {
       ...buildVolumeConsent(site, 'volume-of-other-name', {
@@ -423,8 +424,8 @@ function withCarryOver(
     const volume = other
       ? other.volumes.find(({ name }) => `${other.application}/${name}` === refusal.volume)
       : volumes.find(({ name, host }) => name === refusal.volume && host === refusal.on)
-    // A volume that only changes hosts needs no export, because the deploy moves it or it has to be
-    // restored.
+    // A volume that only changes hosts needs no export. Either the deploy moves it, or the operator has
+    // to restore it from a snapshot.
     const staysInUse = !other && next.some(({ name }) => name === refusal.volume)
     return volume && !staysInUse ? { ...volume, label: refusal.volume, other } : []
   })

@@ -228,9 +228,9 @@ export const OPERATIONS = {
     { outcomes: z.array<z.ZodType<RolloutOutcome>>(RolloutOutcome) },
   ),
   /**
-   * Waits until the application has stopped, and sets aside the files that it wrote outside its
-   * volumes. If `isClean` is true, it only waits briefly. If `keepsFiles` is true, some of those files
-   * still have to be staged, so the rest are set aside later, by the commit.
+   * Waits until the application has stopped, and saves the files that it wrote outside its volumes in
+   * snapshots. If `isClean` is true, it only waits briefly. If `keepsFiles` is true, some of those
+   * files are about to be moved into a volume, so the rest are only saved once that move is final.
    */
   vacate: operation({ isClean: flag, named, keepsFiles: flag }, {}),
   /**
@@ -250,8 +250,8 @@ export const OPERATIONS = {
    */
   ownVolumes: operation({ stateDir: text }, { volumes: z.array(Volume) }),
   /**
-   * Stops the application on this host until its next deploy. If `isFenced` is false, the fence is
-   * lifted instead.
+   * Sets the fence, which stops the application on this host and keeps it stopped until its next
+   * deploy. If `isFenced` is false, the fence is removed instead.
    */
   fence: operation({ stateDir: text, isFenced: flag }, {}),
   /**
@@ -327,13 +327,14 @@ export const OPERATIONS = {
     {},
   ),
   /**
-   * Makes the pending commit final if a deploy has recorded it, and undoes the commit otherwise. It
-   * also deletes all staged contents.
+   * Finishes a replacement of volume contents that the `commit` operation began. The replacement
+   * becomes final if a deploy has recorded the new contents, and is undone otherwise. All staged
+   * contents are deleted too.
    */
   settleVolumes: operation({}, { replaced: z.array(z.object({ id: SnapshotId, volume: text })) }),
   /**
-   * Deletes old releases, and sets aside the files that they wrote outside their volumes. If the
-   * application was removed, it also takes snapshots of the volumes.
+   * Deletes old releases, after saving the files that they wrote outside their volumes in snapshots. If
+   * the application was removed, it also takes snapshots of the volumes.
    */
   prune: operation({}, {}),
   certificates: operation({ hosts: texts, awaitsDns: flag }, { areValid: flag }),

@@ -66,8 +66,9 @@ const FoundVolume = z.object({
   /** The reason why the volume's contents can't be replaced. Absent if they can. */
   obstacle: z.enum(['bind-mount-has-files', 'mount-point', 'other-driver', 'unsafe-parent']).optional(),
   /**
-   * Set if the next release uses a pulled image that hasn't run on this volume yet. The value is `name`
-   * if the image has a different name, or `tag` if the same tag now refers to a different image.
+   * Set if the next release would run an image on this volume that the host has pulled but never run on
+   * it. The value is `name` if the image has a different name, or `tag` if the same tag now refers to a
+   * different image.
    */
   newImage: z.enum(['name', 'tag']).optional(),
   /** If `newImage` is set, the additional disk space needed to copy the volume, in bytes. */

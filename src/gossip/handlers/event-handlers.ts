@@ -35,9 +35,9 @@ export interface EventHandlersOptions {
 }
 
 /**
- * Runs event handler scripts, as Serf does. Unlike in Serf, each script has its own queue, so a slow
- * script doesn't delay the others. Handlers that use the same script share a queue, because concurrent
- * runs of a script could overwrite each other's files.
+ * Runs event handler scripts in the same way as HashiCorp's Serf, except that each script has its own
+ * queue, so a slow script doesn't delay the others. Handlers that use the same script share a queue,
+ * because concurrent runs of a script could overwrite each other's files.
  */
 export class EventHandlers {
   readonly #options: EventHandlersOptions
@@ -55,7 +55,7 @@ export class EventHandlers {
   }
 
   handle(event: SerfEvent): void {
-    if (event.kind === 'conflict-lost') return // Serf has no such event
+    if (event.kind === 'conflict-lost') return // HashiCorp's Serf has no such event, so scripts don't expect it
     for (const queue of this.#queues) queue.handle(event)
   }
 
@@ -101,8 +101,8 @@ export class EventHandlers {
 }
 
 /**
- * The maximum number of events in a script's queue (Serf allows 64). At one event per second, the queue
- * takes about an hour to fill up.
+ * The maximum number of events in a script's queue (HashiCorp's Serf allows 64). At one event per
+ * second, the queue takes about an hour to fill up.
  */
 const QUEUED_EVENTS_MAX = 4096
 /** A warning is logged if a script runs for longer than this, as in Serf. */
@@ -238,9 +238,9 @@ export function collectEarlyEvents(serf: Serf): () => SerfEvent[] {
 }
 
 /**
- * Starts the configured event handlers. As in Serf, events are coalesced, and no handler runs when this
- * node itself leaves. Unlike Serf, Muster also reports a member that fails and recovers within a
- * second.
+ * Starts the configured event handlers. As in HashiCorp's Serf, events are coalesced, and no handler
+ * runs when this node itself leaves. Unlike Serf, Muster also reports a member that fails and recovers
+ * within a second.
  * @param deps `isHidden` returns true for Muster's internal events, which don't trigger any script
  * @param early the events that `collectEarlyEvents` buffered
  */

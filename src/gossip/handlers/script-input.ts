@@ -58,8 +58,8 @@ function withTrailingNewline(payload: Uint8Array): Uint8Array {
  * character other than A to Z, 0 to 9 and `_` becomes `_`.
  */
 function toEnvVariableName(key: string): string {
-  // Convert each character separately, so that `ß` becomes a single `_`, as in Serf. JavaScript would
-  // otherwise turn it into `SS`.
+  // Convert each character separately, so that `ß` becomes a single `_`, as in HashiCorp's Serf.
+  // Converting the whole string at once would turn `ß` into `SS`.
   const characters = Array.from(key, character => character.toUpperCase())
   return characters.map(upper => (/^[A-Z0-9_]$/.test(upper) ? upper : '_')).join('')
 }

@@ -33,8 +33,9 @@ export interface PeerResponse {
 
 /**
  * Returns true if a peer from the join list is in the cluster, without using the network. The peer is
- * looked up among the members by its IP address. If the peer is listed by host name, or by an address
- * that no member announces (as with NAT or a load balancer), `response` identifies the member instead.
+ * normally looked up among the members by its IP address. That doesn't work if it is listed by host
+ * name, or by an address that no member announces (as with NAT or a load balancer). In those cases,
+ * `response` is used to identify the member.
  * @param address the peer's entry in the join list, as `[name/]host[:port]`
  * @param response the peer's latest response to a join request, or undefined if it hasn't responded yet
  */

@@ -204,8 +204,8 @@ class Joiner {
    * missing peer has been tried once.
    */
   #logNoPeerResponded(): void {
-    // Only wait for peers that are missing. The other peers, such as this node itself, are never
-    // contacted.
+    // Only wait for the first attempt on peers that are missing from the cluster. The other entries in
+    // the join list, such as this node itself, are never contacted, so that wait would never end.
     const awaitsFirstTry = ({ missingSinceMs, lastResponse, errors }: Peer) =>
       missingSinceMs !== undefined && lastResponse === undefined && errors === undefined
     if (this.#isAloneLogged || this.peers.some(awaitsFirstTry)) return

@@ -52,8 +52,9 @@ export class BroadcastQueue {
       this.#queue.splice(this.#findSortedIndex(replaced), 1)
       replaced.done?.()
     }
-    // Only messages without a key need limits, because any member can make us queue any number of them.
-    // Messages with a key are already bounded by the number of members.
+    // Limit the size and number of messages without a key, because a malicious member could make this
+    // node queue any number of them. Messages with a key replace each other, so there are never more of
+    // them than members.
     if (key === undefined && message.length > PACKET_BYTES_MAX) return done?.()
     this.#insert(added)
     if (key === undefined) this.prune(QUEUED_MAX)

@@ -14,8 +14,9 @@ import type { Sender } from './sender.ts'
 
 /**
  * How long this node remembers members that have failed or left. Go's memberlist forgets them after 30
- * s, which lets a peer that still lists them as alive bring them back with a push/pull. Five minutes is
- * long enough for several push/pulls to correct every peer's list, even with 200 members.
+ * s. A peer with an outdated list can then make them appear alive again during a push/pull (an exchange
+ * of member lists). Five minutes is long enough for several push/pulls to correct every peer's list,
+ * even with 200 members.
  */
 const FORGET_AFTER_MS = 5 * 60_000
 
@@ -53,13 +54,14 @@ interface Probe {
  */
 const REPEAT_AFTER_MS = [30, 90, 200]
 /**
- * The maximum number of pings that can be waiting for an ack. Without a limit, a peer could make this
- * node flood a third node by requesting many indirect pings.
+ * The maximum number of pings that can be waiting for an ack. Without a limit, a malicious peer could
+ * make this node flood a third node by requesting many indirect pings.
  */
 const ACK_HANDLERS_MAX = 4096
 /**
- * `sendUntilAcked` sends nothing while this many pings are waiting for an ack, so the message only
- * spreads by gossip. The limit is needed because fake members may never ack.
+ * While this many pings are waiting for an ack, `sendUntilAcked` sends nothing, and its message only
+ * spreads by gossip. The limit is needed because a malicious member can announce fake members, which
+ * never ack.
  */
 const DIRECT_MESSAGES_MAX = 256
 
@@ -264,8 +266,9 @@ export class FailureDetector {
       awareness.improve()
       log('warn', { member: target.name }, 'member answers on TCP but not on UDP; is UDP blocked?')
     } else {
-      // If the members that we asked for indirect pings didn't send nacks either, the problem may be
-      // this node's own network.
+      // The members that we asked to ping the target should each have sent a nack when it didn't
+      // respond. Missing nacks suggest a problem with this node's own network, so they worsen its
+      // health score.
       awareness.worsen(nacksExpected === 0 ? 1 : Math.max(0, nacksExpected - nacks))
       this.#membership.handleFailedProbe(target, incarnation, nowMs)
     }

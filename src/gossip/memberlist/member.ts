@@ -81,7 +81,8 @@ export abstract class MemberInfoGetters {
 
 /**
  * Once a node knows this many members, it ignores new members. The limit is more than twice the cluster
- * size that Muster is designed for. It is needed because a member can announce fake members.
+ * size that Muster is designed for. It is needed because a malicious member could announce any number
+ * of fake members.
  */
 export const MEMBERS_MAX = 500
 /** The maximum size of a member's metadata (MetaMaxSize in Go's memberlist). */

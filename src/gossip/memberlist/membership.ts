@@ -49,8 +49,8 @@ export interface SwimContext {
 
 const U32_MAX = 0xffff_ffff
 /**
- * The base of the limit on incarnation numbers: the limit is this number plus the Unix time in seconds.
- * No honest member reaches such a high incarnation.
+ * Incarnation numbers are only accepted up to this number plus the current Unix time in seconds. No
+ * honest member reaches that limit.
  */
 const INCARNATION_BASE = 2 ** 30
 
@@ -169,7 +169,8 @@ export class Membership {
       // them.
       if (this.#canChangeMember(node, entry)) this.#applyAlive({ type: 'alive', node, ...entry }, nowMs)
     } else if (state === 'suspect' || state === 'dead') {
-      // As in Go's memberlist, name this node as the accuser rather than the peer.
+      // Record the suspicion as coming from this node rather than from the peer, as Go's memberlist
+      // does.
       this.handleSuspect({ type: 'suspect', incarnation, node, from: this.local.name }, nowMs)
     } else if (state === 'left') this.handleDead(createLeaveMessage(entry), nowMs)
   }
@@ -179,8 +180,9 @@ export class Membership {
     if (!this.#isRefutableIncarnation(alive.incarnation, member)) return false
     if (member === undefined) return isValidAlive(node, alive)
     if (this.isLeaving && this.isLocal(member)) return false
-    // Don't reject an old incarnation from a different address, because a node that restarted there
-    // counts its incarnations from 1 again.
+    // An alive message with an outdated incarnation is normally ignored. Accept it if it names a
+    // different address, because a node that restarted at a new address counts its incarnations from 1
+    // again.
     return (
       (!this.#isStaleAlive(member, alive) || this.#hasOtherAddress(member, alive)) &&
       isValidAlive(node, alive)
@@ -188,8 +190,9 @@ export class Membership {
   }
 
   /**
-   * Returns false if the incarnation number is so high that the member couldn't refute it with a higher
-   * number. The limit rises by one every second, so any accepted incarnation can soon be refuted
+   * Returns false if an incarnation number is implausibly high. A member refutes a false message by
+   * sending a higher number, so a forged message with the highest possible number could never be
+   * refuted. The limit rises by one every second, so any accepted incarnation can soon be refuted
    * (docs/decisions/0051).
    */
   #isRefutableIncarnation(incarnation: number, member: Member | undefined): boolean {

@@ -50,9 +50,9 @@ export type SwimEffect =
       readonly payload: Uint8Array | undefined
     }
   /**
-   * Lets the matching `Memberlist.updateMeta` call resolve. This is emitted once the new metadata has
-   * been gossiped often enough or was replaced by a newer message, and immediately if this node is
-   * alone or leaving.
+   * The metadata update with this number is finished, so its `Memberlist.updateMeta` call can resolve.
+   * An update is finished once it has been gossiped the required number of times or replaced by a newer
+   * message. If this node is alone or leaving, the update finishes immediately.
    */
   | { readonly kind: 'announced'; readonly updateNumber: number }
   /**

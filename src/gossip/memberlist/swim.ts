@@ -203,11 +203,12 @@ export class Swim {
   }
 
   /**
-   * Merges the member list from a peer's push/pull message.
-   * @param part the batch of entries to apply in this call. The whole list is checked for compatibility
-   *   along with the first batch.
-   * @returns the effects. If the lists are incompatible, `refused` contains the reason and nothing was
-   *   applied.
+   * Merges the member list from a peer's push/pull message. A long list can be merged in batches, with
+   * one call for each batch.
+   * @param part the batch of entries to apply in this call. The call for the first batch also checks
+   *   the protocol versions of the whole list.
+   * @returns the effects. If the peer's members and this node's members use incompatible protocol
+   *   versions, `refused` contains the reason and nothing was applied.
    */
   merge(list: PushPull, nowMs: number, part = list.nodes): { effects: SwimEffect[]; refused?: string } {
     const atMs = this.#advanceClock(nowMs)
@@ -366,9 +367,10 @@ export class Swim {
   }
 
   /**
-   * Sends a member its own leave message, to prompt it to refute the message. The member has probably
-   * restarted with a lower incarnation, so its alive messages are ignored as stale until it refutes.
-   * Go's memberlist instead waits up to a minute for the member's next push/pull.
+   * Called when a member that is marked as left pings this node. The member has probably restarted with
+   * a lower incarnation number, so its alive messages are ignored as stale. Sending it its own leave
+   * message prompts it to refute that message with a higher number. Go's memberlist instead waits up to
+   * a minute for the member's next push/pull.
    */
   #askToRefute(member: Member): void {
     this.#sender.sendWithoutGossip(member, [createLeaveMessage(member)])

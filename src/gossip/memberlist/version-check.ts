@@ -2,9 +2,9 @@ import type { Member } from './member.ts'
 import { MEMBER_STATES, type PushPullNode, type Versions } from './wire/messages.ts'
 
 /**
- * Checks whether the members of both lists can form one cluster, which requires that each member uses
- * protocol versions that every alive member understands. Members without versions are ignored, whereas
- * in Go's memberlist a single such member prevents every join.
+ * Checks whether a peer's members (`remote`) and this node's members (`local`) can form one cluster.
+ * That requires each member to use protocol versions that every alive member understands. Members that
+ * report no versions are ignored, whereas in Go's memberlist a single such member prevents every join.
  * @returns a message that describes the first incompatible member, or undefined if all are compatible
  */
 export function findVersionIncompatibility(

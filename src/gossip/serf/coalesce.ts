@@ -13,11 +13,11 @@ interface CoalescingListener {
 }
 
 /**
- * Returns a listener that passes events on to `listener` in batches, as Serf's agent does. A batch
- * contains the latest event for each member, and the newest coalescable user event of each name. All
- * other events are passed on immediately.
+ * Returns a listener that passes events on to `listener` in batches, as HashiCorp's Serf does. A batch
+ * contains the latest event for each member and, of the user events with the `coalesce` flag, the
+ * newest of each name. All other events are passed on immediately.
  * @param options.keepsAll if true, all member events are delivered in order. If false, a member that
- *   fails and recovers within a second isn't reported, as in Serf (serf#393, #465).
+ *   fails and recovers within a second isn't reported, as in HashiCorp's Serf (serf#393, #465).
  */
 export function coalesceEvents(
   listener: (event: SerfEvent) => void,
@@ -84,8 +84,8 @@ class Batcher<T extends SerfEvent> {
 class LatestMemberEvents implements EventBuffer<MemberEvent> {
   readonly #latest = new Map<string, { kind: MemberEventKind; member: SerfMember }>()
   /**
-   * The kind of the last delivered event for each member. The same kind is not delivered twice in a
-   * row, except `member-update`.
+   * The kind of the last delivered event for each member. A member's next event is dropped if it is of
+   * the same kind, unless that kind is `member-update`.
    */
   readonly #delivered = new Map<string, MemberEventKind>()
 

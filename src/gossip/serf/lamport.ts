@@ -22,8 +22,9 @@ export class LamportClock {
 
   /**
    * Advances the clock past `seen`, the Lamport time of a message from another node.
-   * @returns false if `seen` is higher than an honest cluster could have counted, even at one step per
-   *   millisecond. The clock is then unchanged, and the caller must ignore the message.
+   * @returns false if `seen` is implausibly high, which means that the cluster couldn't have reached it
+   *   even by advancing the clock once every millisecond. The clock is then unchanged, and the caller
+   *   must ignore the message.
    */
   witness(seen: LTime): boolean {
     if (seen < this.#time) return true

@@ -16,8 +16,8 @@ export type SerfAlert =
       readonly rival: string
     }
   /**
-   * A member's Lamport clock is so high that no honest cluster could have reached it. Stock Serf agents
-   * accept any Lamport time, and keep it.
+   * A member's Lamport clock is so high that it can only come from a forged or corrupt message. Muster
+   * refuses such times, but HashiCorp's Serf accepts any Lamport time and keeps it.
    */
   | { readonly code: 'clock-poisoned'; readonly member: string }
   /** A node encrypts its messages with a key that this node does not have. */

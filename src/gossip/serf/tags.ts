@@ -57,8 +57,8 @@ function toMeta(tags: Tags): Uint8Array {
 
 /**
  * Decodes the tags in a member's Meta field. If the field is malformed, the result has no tags at all.
- * Serf keeps the tags that precede the error, but an incomplete set of tags could describe the wrong
- * endpoint.
+ * HashiCorp's Serf keeps the tags that precede the error, but Muster doesn't, because an incomplete set
+ * of tags could describe the wrong endpoint.
  */
 export function decodeTags(meta: Uint8Array): { readonly tags: Tags; readonly isValid: boolean } {
   if (meta[0] !== TAGS_MAGIC) return { tags: { role: Buffer.from(meta).toString() }, isValid: true }

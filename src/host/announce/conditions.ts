@@ -18,8 +18,9 @@ interface HostConditionsDeps {
  */
 const STOPPING_MS_MAX = 200_000
 /**
- * The `starting` condition ends once no service has been starting for `settle` ms, by which time the
- * services' clients on other hosts have recovered too. It never lasts longer than `max` ms.
+ * How long the host announces that it is `starting`. The condition ends `settle` ms after the last
+ * service has finished starting, which gives the services' clients on other hosts time to recover too.
+ * It never lasts longer than `max` ms.
  */
 const STARTING_CONDITION_MS = { settle: 40_000, max: 150_000 }
 /**
@@ -51,9 +52,9 @@ export class HostConditions {
   }
 
   /**
-   * Announces that this host is stopping and is expected to come back. Does nothing unless the host is
-   * a load balancer or has a deploy in its record, because other hosts may come and go, for example
-   * with autoscaling.
+   * Announces that this host is stopping and is expected to come back. Only a load balancer or a host
+   * that has had a deploy announces this. Other hosts may be gone for good, for example after
+   * autoscaling removed them.
    */
   announceStop(): void {
     const { tags, clock, marker } = this.#deps

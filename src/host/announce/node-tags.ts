@@ -36,8 +36,8 @@ import {
 } from '../../cluster/tags/tags.ts'
 
 /**
- * The number of bytes of the tag size limit that Muster reserves for its own tags, on a host that has
- * services to announce.
+ * All of a member's tags share one size limit. On a host that has services to announce, this many bytes
+ * of that limit are reserved for Muster's own tags.
  */
 const RESERVED_BYTES = 96
 /**
@@ -316,8 +316,9 @@ export class NodeTags {
     )
     const running = services.flatMap((status): OwnEndpoint[] => {
       const { endpoint, difference, instance } = status
-      // Skip a service that was removed and no longer runs, because its empty pool entry would make the
-      // pool's last server wait for it.
+      // Skip a service that was removed from the configuration and no longer runs. Otherwise this host
+      // would still announce the pool, and the pool's last server would postpone stopping to wait for a
+      // server that never comes back.
       if (endpoint === undefined || (difference === 'gone' && instance === undefined)) return []
       // Take the weight from the current configuration, because a weight change doesn't restart the
       // service.
@@ -342,8 +343,9 @@ export class NodeTags {
   }
 
   /**
-   * Builds the record's `coming` section: the pools whose requests should wait because a server that
-   * owns data is about to start. Such a server can't start until its old instance has stopped.
+   * Builds the record's `coming` section, which lists the pools whose requests the load balancers
+   * should hold because a server is about to start. Only services that own data are listed, because
+   * their new instance can't start until the old one has stopped.
    */
   #buildComingSection(services: readonly ServiceStatus[]): Map<string, true> {
     const coming = services.filter(
@@ -363,9 +365,10 @@ export class NodeTags {
   }
 
   /**
-   * Returns `base` with the record added as tags. If the record only contains pools and the `pool.*`
-   * tags fit, those tags are enough. Otherwise, the record's tag is added, and the `pool.*` tags are
-   * only included if they leave most of the free space to the record's tag.
+   * Returns the tags in `base`, plus the tags that announce this host's record. If the record contains
+   * nothing but pools, one `pool.*` tag for each pool is enough, provided that they fit. Otherwise, the
+   * record goes into a single tag, `RECORD_TAG`, and the `pool.*` tags are only added if they leave
+   * most of the free space for it.
    */
   #addRecordTags(base: Tags): Tags {
     const { lines, record } = this.record
@@ -419,8 +422,8 @@ export function assertTagsFit(ownTags: Tags, services: readonly ServiceSpec[]): 
 }
 
 /**
- * Returns true if a service is expected to become ready soon. That is the case from when its old
- * instance is stopped for replacement, or from its first start, until the new instance is ready or has
+ * Returns true if a service is expected to become ready soon, because it is starting for the first time
+ * or its old instance is being replaced. The expectation ends once the new instance is ready or has
  * failed once.
  */
 function isExpectedSoon({ state, difference, failure, wasReady, reason }: ServiceStatus): boolean {

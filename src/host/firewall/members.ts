@@ -13,12 +13,13 @@ export interface KnownMember {
 /**
  * Returns the members that may connect through the firewall.
  *
- * All current members are included, whatever their status. HAProxy and the services keep running on a
- * failed member. On a member that has left, HAProxy still finishes its requests, and after a reboot it
- * connects to its servers before the agent has joined.
+ * All current members are included, whatever their status. A failed member may still be running HAProxy
+ * and its services. A member that has left may still be finishing requests, and after a reboot its
+ * HAProxy connects to servers before its agent has rejoined.
  *
- * Members that a previous agent saved are kept until their `forgetAtMs`, even if they are absent. This
- * node may not have joined yet, and joining doesn't tell it about failed members.
+ * Members that a previous agent saved are kept until their `forgetAtMs`, even if they aren't in
+ * `members`. That is because this node may not have joined the cluster yet, and even a join doesn't
+ * tell it about failed members.
  */
 export function listAllowedMembers(
   previous: readonly KnownMember[],

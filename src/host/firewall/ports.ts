@@ -21,8 +21,8 @@ export interface PortRules {
    */
   readonly reserved: readonly OwnedPort[]
   /**
-   * The reserved ports whose server is ready, and is therefore known to be the process that listens on
-   * the port.
+   * The ports in `reserved` whose server is ready. On these ports, the listening process is known to be
+   * that server.
    */
   readonly readyPorts?: readonly number[]
   readonly hasContainers: boolean
@@ -66,8 +66,8 @@ export function computePortRules(
 
 /**
  * Returns the applications' sockets whose ports can be blocked. A port is left out if it is public or
- * another program also uses it, so that an application can't get such a port blocked by listening on it
- * at a different address.
+ * if a program other than an application also uses it. Otherwise, a malicious application could make
+ * that program unreachable by listening on the same port at a different address.
  */
 export function listSocketsToBlock(
   sockets: readonly OwnedPort[],

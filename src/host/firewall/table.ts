@@ -23,17 +23,19 @@ const FAMILIES = [
 
 /**
  * An nftables expression that matches if a local socket will receive the packet. Without this
- * condition, forged packets to unused ports could fill the `heard` set.
+ * condition, an attacker could send forged packets to unused ports to fill the `heard` set, which
+ * tracks the untrusted hosts that contacted a local UDP port.
  */
 const HAS_SOCKET = 'socket transparent 0'
 
 /**
  * An nftables expression that matches outgoing UDP packets that may be responses. It excludes DNS
- * queries and Linux's ephemeral ports.
+ * queries and packets from Linux's ephemeral ports.
  *
- * Entries in the `heard` set outlive their socket. Without the exclusion, an application could receive
- * a datagram on every ephemeral port, and so block the requests of the next program that uses one of
- * those ports.
+ * The exclusion is needed because the `heard` set remembers that an untrusted host contacted a port
+ * even after the port's socket is closed. A malicious application could arrange to receive a datagram
+ * on every ephemeral port. The requests of the next program that uses one of those ports would then be
+ * mistaken for responses and blocked.
  */
 const MAY_BE_RESPONSE = 'udp sport < 32768 udp dport != 53'
 
@@ -56,8 +58,9 @@ const SETS = {
 }
 
 /**
- * Declares the set of local UDP ports that contacted an untrusted host while the `asked` set was full.
- * It is large enough for every port, plus entries that have expired.
+ * Declares the `clients` set, the fallback for when the `asked` set is full. It holds the local UDP
+ * ports that sent a request to an untrusted host, so that the responses are still let in. It has room
+ * for every port, plus entries that have expired.
  */
 const CLIENTS = `set clients { type inet_service; size 131072; flags dynamic, timeout; timeout ${SETS.asked.timeout}; }`
 
@@ -124,18 +127,22 @@ export function parseMetadataCounters(listing: string): string {
  * - The `first` chain blocks the known ports. It runs before Docker's DNAT (priority -100), so a
  *   published port still looks like a port of this host. `fib daddr oifname` matches packets that a
  *   neighboring host routes directly to a container.
- * - The kernel only knows which user owns a packet when the packet is outgoing. The `answer` chain
- *   therefore stops an application's first response to an untrusted host, and `incoming` then rejects
- *   connections to that TCP port unless it is public. Otherwise, a flood would trigger SYN cookies,
- *   which have no owner.
+ * - Any other port of an application is recognized by its user, which the kernel only knows for
+ *   outgoing packets. The `answer` chain therefore stops the application's first response to an
+ *   untrusted host.
+ * - The `incoming` chain then rejects further connections to that TCP port, unless it is public.
+ *   Without this step, a flood of connections would make the kernel respond with SYN cookies, which
+ *   belong to no user and would get past `answer`.
  * - A response never causes a UDP port to be blocked, because any user can send from a port that
  *   another user has bound.
- * - Since a SYN cookie has no owner, the `owner` chain only lets it through if the port's server is
- *   ready. A process that hijacked the port could trigger SYN cookies too.
+ * - The `owner` chain allows only a server's own user to accept connections on the server's port. A
+ *   process that hijacked the port could evade that check by triggering SYN cookies, so they are only
+ *   let through while the real server is ready.
  * - Only handshakes are rejected, so established connections stay open. A fragment that is too short to
  *   contain the TCP flags counts as a SYN.
- * - The `asked` and `heard` sets replace conntrack for UDP, and survive a change of the rules.
- *   Conntrack is only used with containers, because Docker has already enabled it then.
+ * - For UDP, the `asked` and `heard` sets record which side sent the first packet. They replace
+ *   conntrack, and survive a change of the rules. Conntrack is only used with containers, because
+ *   Docker has already enabled it then.
  * - Connections are reset rather than dropped, so that a new load balancer can retry immediately
  *   instead of waiting for a second.
  * @param allowed the trusted addresses and networks

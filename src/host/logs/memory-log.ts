@@ -27,8 +27,8 @@ export class MemoryLog implements LogSource {
     const passed = this.#lines.splice(0, Number(after) - this.#begin)
     this.#begin += passed.length
     for (const { text } of passed) this.#characters -= text.length + 1
-    // `more` makes the reader call again immediately, which frees the lines that it has read. That is
-    // only worthwhile if the buffer is filling up.
+    // Setting `more` makes the reader call again immediately, and that call frees the lines that it has
+    // just read. The extra call is only worthwhile if the buffer is filling up.
     const more = this.#characters > CHARACTERS_MAX / 16
     return { lines: [...this.#lines], next: String(end), more }
   }

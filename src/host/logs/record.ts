@@ -10,8 +10,8 @@ export interface LogRecord extends LogLine {
   /** The name of the node. */
   readonly host: string
   /**
-   * The kind of log that the record comes from. A `gap` record instead reports that lines were lost,
-   * and how many bytes they had.
+   * The kind of log that the record comes from. The value `gap` marks a record that reports lost lines
+   * instead of containing a line.
    */
   readonly dataset: 'service' | 'access' | 'history' | 'agent' | 'gap'
   /**

@@ -15,7 +15,8 @@ const SIMPLE_FILE_COMMAND =
 
 /**
  * Returns the paths that a step with `as_root` depends on. The service's user must not be able to write
- * to these paths, because it could otherwise plant a script there, or a link to any other file.
+ * to these paths. Otherwise, a compromised service could gain root access by planting a script there,
+ * or a link to any other file.
  */
 export function listRootStepPaths(command: Command): string[] {
   const [program, ...others] = findCommandPaths(command, '/')

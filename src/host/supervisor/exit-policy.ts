@@ -13,8 +13,8 @@ interface ExitSettings {
 }
 
 /**
- * The exit statuses and signals that count as a success. This is systemd's list without SIGPIPE.
- * Services under systemd ignore SIGPIPE, so that signal never terminates them there.
+ * The exit statuses and signals that count as a success. systemd's list also includes SIGPIPE, but that
+ * signal never terminates a service under systemd, because services there ignore it by default.
  */
 const SUCCESS: ExitList = [0, 'SIGHUP', 'SIGINT', 'SIGTERM']
 
@@ -47,7 +47,8 @@ export function isFinalExit(settings: ExitSettings, reason: ServiceReason): bool
 
 function matchesExitList(exits: ExitList, reason: ServiceReason): boolean {
   if (reason.code === 'killed') return exits.includes(reason.signal)
-  // If the command put itself into the background, it was killed, so its exit status doesn't count.
+  // Ignore the exit status if the command left processes in the background. Muster has killed those
+  // processes, so a status of 0 doesn't mean that they finished their work.
   if (reason.code !== 'exited' || reason.background !== undefined) return false
   return reason.status !== undefined && exits.includes(reason.status)
 }

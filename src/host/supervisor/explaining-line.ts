@@ -21,9 +21,9 @@ const INFO_OR_DEBUG =
 /** Matches an HTTP request in a line of an access log. */
 const REQUEST = /\b(?:GET|POST|PUT|PATCH|DELETE|HEAD) \//
 /**
- * Matches a log level such as `ERROR`, which a logger's lines have and exceptions don't. The difference
- * matters because a logger prints the cause before the resulting error, whereas an exception prints the
- * cause after it.
+ * Matches a log level such as `ERROR`, which shows that a line comes from a logger and not from an
+ * exception. This decides where to look for the cause: a logger prints the cause before the resulting
+ * error, whereas an exception prints the cause after it.
  */
 const LOGGED_ERROR =
   /\b(?:ERROR|FATAL|CRITICAL|SEVERE|ERR|FTL)\b|\[(?:error|crit|emerg)\]|\b(?:level|lvl)=/
@@ -43,8 +43,8 @@ const SENT_SIGNAL_STATUSES = [129, 130, 137, 143]
 const SENT_SIGNAL = /\b(?:Killed|Terminated|Hangup)\b/
 
 /**
- * The maximum number of logged requests that the search for an error goes back. If a program served
- * that many requests after an error, the error isn't what made it exit.
+ * The search for an error reads the output backward, and stops after this many logged requests. If a
+ * program served that many requests after an error, the error isn't what made it exit.
  */
 const REQUESTS_MAX = 20
 /**

@@ -103,8 +103,8 @@ export class StopTimes {
 
   /**
    * Ends the grace period, so that the drain takes at most `stop.drain`.
-   * @returns true if the urgency was `unasked`, in which case the stop may still be using a longer
-   *   timeout than `stop.timeout`
+   * @returns true if Muster was stopping the replica on its own initiative (urgency `unasked`). Such a
+   *   stop may still be using a longer timeout than `stop.timeout`.
    */
   endGracePeriod(): boolean {
     this.#gracePeriod?.abort()

@@ -36,8 +36,8 @@ const RECENT_MS = 600_000
  */
 const RECENT_WEIGHT = 4
 /**
- * The factor applied to the growth of a service that stores data. It is below 1 because restarting such
- * a service is more costly.
+ * When choosing an instance to kill, the memory growth of a service that stores data is multiplied by
+ * this factor. It is below 1 because restarting such a service is more costly.
  */
 const DATA_WEIGHT = 0.5
 

@@ -10,8 +10,8 @@ export type MemoryVerdict = 'fits' | 'near-limit' | 'too-large'
 
 const NEAR_SHARE = 0.9
 /**
- * Above this share of the limit, fast growth also triggers a replacement. Below it, growth may be only
- * the application's warm-up.
+ * An instance that uses more than this fraction of its memory limit is also replaced if it is growing
+ * fast. Below this fraction, fast growth may be only the application's warm-up.
  */
 const HIGH_SHARE = 0.75
 /** An instance counts as new for this time after its first sample. */
@@ -27,14 +27,16 @@ const LEAD_MS = 10_000
  */
 const PERIOD_MS = 2_000
 /**
- * Defines when the size of a `too-large` instance counts as stable. Either condition is enough:
+ * Defines when an instance that started out near its memory limit (`too-large`) counts as having
+ * stopped growing. Either condition is enough:
  * - The instance grew by less than 1 % of its limit (`share`) in the last 3 s (`ms`).
  * - The instance's first sample is 60 s old (`msMax`).
  */
 const SETTLED = { share: 0.01, ms: 3_000, msMax: 60_000 }
 /**
- * A `too-large` instance counts as leaking once it exceeds its stable size by this fraction of its
- * limit or of its stable size, whichever is larger.
+ * An instance that started out near its memory limit (`too-large`) counts as leaking if it grows again
+ * after its size has settled. The growth must reach this fraction of the limit or of the settled size,
+ * whichever is larger.
  */
 const LEAK_SHARE = 0.25
 
@@ -52,8 +54,8 @@ export class MemoryTrend {
   #settledBytes: number | undefined
 
   /**
-   * @param isAdopted true if a previous agent started the instance, in which case it doesn't count as
-   *   new
+   * @param isAdopted true if a previous agent started the instance. The instance has then been running
+   *   for a while, so its first samples aren't treated as its size right after starting.
    */
   constructor(isAdopted: boolean) {
     if (isAdopted) this.#newUntilMs = Number.NEGATIVE_INFINITY

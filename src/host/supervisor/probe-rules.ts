@@ -70,7 +70,8 @@ export class ProbeExplainer {
       const problem = `its process listens on port ${ports.join(', ')}, not on port ${port}`
       return { problem, advice: { code: 'ready-other-port' } }
     }
-    // The process may have opened the port just after the probe.
+    // Only blame the address if the previous check also found the port open. Otherwise, the process may
+    // simply have opened the port just after the probe was refused.
     if (before?.ports.includes(port) !== true) return undefined
     const problem = `its process listens on port ${port}, but not on the address ${ip}`
     return { problem, advice: { code: 'ready-other-address' } }

@@ -9,7 +9,8 @@ type Instance = ManagedService & { readonly status: Pick<ServiceStatus, 'differe
 
 const PAUSE = { minMs: 30_000, maxMs: 1_800_000 }
 /**
- * The backoff is reset if the replica isn't replaced again for this long after its last pause ended.
+ * The pause between replacements of a replica returns to its minimum if this much time passes after the
+ * last pause without another replacement.
  */
 const FORGET_MS = 1_800_000
 
@@ -53,8 +54,9 @@ export function mayDrainLong(
 }
 
 /**
- * Returns true if the instance's successor counts as a new configuration. Returns false if the instance
- * is only being replaced because it is unhealthy, in which case no newer image is pulled.
+ * Returns true if the instance is being replaced to apply a configuration change or a requested
+ * restart. Returns false if it is only being replaced because it is unhealthy, in which case no newer
+ * image is pulled.
  */
 export function successorHasNewConfig(
   { spec, mustRestart, replaceCause }: ManagedService,

@@ -38,9 +38,10 @@ export function isBroken(
 const RUNAWAY_FACTOR = 1.25
 
 /**
- * True if an instance has grown to `RUNAWAY_FACTOR` its memory limit while it is being replaced. It must
- * then be killed at once, as the kernel would kill a container. If the instance was already above its
- * limit when the replacement began, its size at that time counts as the limit.
+ * Returns true if an instance that is being replaced for its memory use has grown to `RUNAWAY_FACTOR`
+ * times its limit. It must then be killed at once, as the kernel would kill a container. If the
+ * instance was already above its limit when the replacement began, its size at that time counts as the
+ * limit.
  */
 export function isRunaway(
   cause: ReplaceCause | undefined,
@@ -50,8 +51,8 @@ export function isRunaway(
 }
 
 /**
- * Returns how long an instance lasted (`ageMs`) if that is less than `REPEAT_WINDOW_MS` and the previous
- * instance was replaced for using too much memory. Otherwise returns undefined.
+ * Returns the instance's age (`ageMs`) if it reached its memory limit soon after its predecessor did,
+ * which means within `REPEAT_WINDOW_MS`. Otherwise returns undefined.
  * @param replaced why the previous instance was replaced
  */
 export function computeShortLifetimeMs(

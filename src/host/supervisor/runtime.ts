@@ -101,7 +101,7 @@ export interface Runtime {
    */
   signal(signal: NodeJS.Signals, to: 'main' | 'all'): boolean
   /**
-   * Runs the service's `runFinishCommand` command after the service has exited. Never rejects.
+   * Runs the service's `finish` command after the service has exited. Never rejects.
    * @param signal kills the command when aborted
    * @returns the command's exit status, or undefined if it was killed or didn't start
    */

@@ -4,7 +4,10 @@ import { messageOf } from '../../base/tools/index.ts'
 
 const SCHEDULE_RULE = 'must be a cron expression with five fields, such as "0 3 * * *", or @daily'
 const HOUR_MS = 3_600_000
-/** No time zone changes its offset twice within this time. */
+/**
+ * How far to look before and after a local time to detect a clock change. One day is safe, because no
+ * time zone changes its offset twice within a day.
+ */
 const DAY_MS = 86_400_000
 /** An arbitrary fixed date, used to validate schedules and time zones. */
 const ANY_DAY_MS = Date.UTC(2026, 0, 1)

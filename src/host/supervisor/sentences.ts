@@ -48,8 +48,8 @@ export type ServiceAlert =
       readonly holder: string
     }
   /**
-   * A configuration change is waiting for the `unready` services to become ready. The `outdated`
-   * services keep running until then.
+   * A configuration change is waiting for the services in `unready` to become ready. Until then, the
+   * services in `outdated`, which the change will replace or stop, keep running.
    */
   | {
       readonly code: 'change-waits'

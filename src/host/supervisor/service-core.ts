@@ -34,8 +34,9 @@ interface StopOptions {
   /** The `stop` settings to use. Default: the settings with which the service was started. */
   readonly settings?: ServiceSpec['stop']
   /**
-   * True if the instance is known to be hung or failing. If it then has to be killed at the timeout,
-   * Muster doesn't report that `stop.timeout` is too short. Default: false.
+   * True if the instance is known to be hung or failing. Such an instance is expected to ignore its
+   * stop signal, so having to kill it isn't reported as a sign that `stop.timeout` is too short.
+   * Default: false.
    */
   readonly mayHang?: boolean
 }
@@ -198,8 +199,8 @@ export class ServiceCore {
     if (problem === undefined) return this.#enterState('ready', undefined)
     if (this.#failedProbe?.problem !== problem) this.#problemSinceMs = nowMs
     const lastingMs = advice?.code === 'ready-server-error' ? LASTING_ERROR_MS : LASTING_MS
-    // Listening on another port is never a lasting problem, because some programs open a metrics or
-    // debugger port long before their main port.
+    // Keep waiting for a process that listens only on other ports, rather than marking the problem as
+    // lasting. Some programs open a metrics or debugger port long before their main port.
     const isLasting =
       advice?.code !== 'ready-other-port' &&
       this.#spec.ready.timeout === undefined &&
@@ -352,9 +353,9 @@ export class ServiceCore {
   }
 
   /**
-   * Returns true if a job exited with an unknown status, and so may have succeeded. Muster doesn't
-   * restart such a job, but leaves the decision to an operator. A service with a port is a server
-   * rather than a job, so the result is always false for it.
+   * Returns true if a service that runs to completion (a job) exited with an unknown status. The job
+   * may have succeeded, so Muster leaves it to an operator to decide whether to run it again. A service
+   * with a port is a server, and never counts as a job.
    */
   #jobMayHaveSucceeded(reason: ServiceReason): boolean {
     const { restart, port, hasAutoPort, containerPort } = this.#spec

@@ -23,9 +23,9 @@ function escapeForShlex(part: string): string {
 }
 
 /**
- * Converts `"text"` to `'text'`, because `shlex` reads double quotes differently from shells and
- * Compose. `shlex` keeps the backslash of `\$`. It also drops the backslashes that come before the
- * quotes in the same word.
+ * Converts `"text"` to `'text'`, because `shlex` handles double quotes differently from shells and
+ * Compose in two ways: it keeps the backslash in `"\$"`, and it drops backslashes that appear earlier
+ * in the same word, before the opening quote.
  */
 function toSingleQuoted(doubleQuoted: string): string {
   const text = doubleQuoted.slice(1, -1).replace(/\\([$`"\\])|\\\n/g, '$1')

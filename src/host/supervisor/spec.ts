@@ -20,8 +20,9 @@ import {
 } from '../volumes/index.ts'
 
 /**
- * The part of Muster that a service belongs to: `configuration` for the services of `muster.yaml`, or
- * the name of a component, such as `balancer`. Only the services of `configuration` are drained.
+ * Identifies the part of Muster that asked for a service to run. It is `configuration` for the services
+ * in `muster.yaml`, and otherwise the name of a component, such as `balancer`. Only the services from
+ * `muster.yaml` are drained before they stop.
  */
 export type Owner = string
 
@@ -95,8 +96,8 @@ export type ServiceSpec = Omit<ServiceSettings, 'port' | 'scale'> & {
    */
   readonly keepWhenChanged?: boolean
   /**
-   * The PID of a running process to adopt as ready if neither the service's record nor its lock file
-   * identifies a process.
+   * The PID of a process that is already running this service. If neither the service's record nor its
+   * lock file identifies a process, the agent takes over this process and treats it as ready.
    */
   readonly runningPid?: number
   /**
@@ -327,8 +328,8 @@ export type BeforeStep = NonNullable<ServiceSpec['before']>[number]
 
 /**
  * Returns the spec for running one of a service's `before` steps. A step with `as_root` gets neither
- * the service's working directory nor its environment variables, because the application can often
- * modify them.
+ * the service's working directory nor its environment variables. The application can often modify
+ * those, and could use them to influence a command that runs as root.
  */
 export function buildBeforeStepSpec(spec: ServiceSpec, { command, as_root }: BeforeStep): ServiceSpec {
   const { name, ignore_sigpipe } = spec
@@ -422,9 +423,9 @@ export function buildArgv({ command }: Pick<ServiceSpec, 'command'>): readonly [
 export function canStartBeforeOldStops(spec: ServiceSpec): boolean {
   const { image, port, hasAutoPort, ownsData, scale } = spec
   if (ownsData === true || hasFixedPort(spec)) return false
-  // A process may listen on a port even if `port` isn't set, so two instances could conflict. That
-  // isn't a concern for containers, which have their own network, or for workers with `scale`, which
-  // run side by side anyway.
+  // Two instances of a process could conflict even if `port` isn't set, because the process may still
+  // listen on a port. Containers can't conflict, because each has its own network. Workers with `scale`
+  // are also safe if several of their replicas may already share a host.
   const hasNoPort = image !== undefined || (scale !== undefined && scale.max_per_host !== 1)
   return hasAutoPort === true || (hasNoPort && port === undefined)
 }

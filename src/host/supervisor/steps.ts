@@ -17,7 +17,8 @@ export interface ManagedService {
   /** True if the running instance has been ready, so it may get requests. */
   readonly wasReady: boolean
   /**
-   * True for a service that a configuration change has added or replaced, until it is ready.
+   * True if a configuration change has added or replaced this service, and the new instance has not
+   * become ready yet.
    */
   readonly hasNewConfig: boolean
   /** True if an operator has requested a restart. */
@@ -106,8 +107,8 @@ export function planNextSteps(
     return mustStop ? [wait, { kind: 'stop', key: writer.key }] : [wait]
   })
   const waiting = startSteps.filter(({ kind }) => kind === 'wait-for-port').map(({ key }) => key)
-  // Leave out services that are waiting for a port. Otherwise, the outdated service on that port would
-  // wait for them to become ready, and would never stop.
+  // Leave out new services that are waiting for an outdated service to release their port. The outdated
+  // service only stops once `unready` is empty, so the two would otherwise wait for each other forever.
   const unready = current
     .filter(({ key, hasNewConfig }) => hasNewConfig && !waiting.includes(key))
     .filter(({ state }) => state !== 'ready')
@@ -116,14 +117,16 @@ export function planNextSteps(
   // The supervisor replaces a service by removing it and adding it again, so a missing service means
   // that a replacement is in progress.
   const isOneMissing = wanted.some(({ name }) => !managed.some(({ spec }) => spec.name === name))
-  // An outdated service that isn't in `withTraffic` is either already stopping, or is stopped or
-  // removed by a step below. An unhealthy instance whose successor runs alongside it is ignored, so
-  // that its long drain doesn't delay other services.
+  // Check whether an outdated service is on its way out. That is true of every outdated service without
+  // traffic, because it is either stopping already or about to be stopped or removed below. Don't count
+  // an unhealthy instance whose successor runs alongside it, because its long drain would delay other
+  // services.
   const isOneStopping = outdated
     .filter(({ replaceCause, spec }) => replaceCause === undefined || !canStartBeforeOldStops(spec))
     .some(service => !withTraffic.includes(service) && service.isSurplus !== true)
   const isStepRunning = unready.length > 0 || isOneStopping || isOneMissing
-  // Replace services whose new image could not be pulled last, so that they don't delay the others.
+  // If a service's new image could not be pulled, replace that service last, so that it doesn't delay
+  // the others.
   const changed = withTraffic
     .filter(service => differenceOf(service) === 'changed')
     .toSorted(

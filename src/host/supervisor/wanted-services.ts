@@ -15,8 +15,9 @@ import { type Difference, findDifference } from './steps.ts'
  */
 export class WantedServices {
   /**
-   * Becomes true when a service with `scale` is added to or removed from the configuration. Removed
-   * services then keep running, because their successors may start on other hosts.
+   * While true, services that were removed from the configuration keep running. It is set when a
+   * service with `scale` is added or removed, because the replacements for the removed services may
+   * then start on other hosts, where this supervisor can't see them.
    */
   keepsRemoved = false
   readonly #configured = new Map<Owner, readonly ServiceSpec[]>()
@@ -25,8 +26,8 @@ export class WantedServices {
   /** The names of the wanted replicas of all services with `scale`. */
   readonly #replicas = new Set<string>()
   /**
-   * The replicas that a previous agent recorded. They are adopted if they are still running, but are
-   * not started otherwise.
+   * The replicas that a previous agent recorded. This agent takes over those that are still running,
+   * but doesn't restart those that have exited.
    */
   readonly #recordedReplicas = new Set<string>()
 

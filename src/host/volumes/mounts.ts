@@ -126,8 +126,9 @@ export function addExecToServerCommand(words: readonly string[]): readonly strin
 }
 
 /**
- * Returns SHA-256 digests of a database's credential variables, keyed by variable name. Changing these
- * environment variables has no effect on a database that already exists.
+ * Returns SHA-256 digests of the environment variables that hold a database's credentials, keyed by
+ * variable name. The digests reveal when these variables change, which matters because a database that
+ * already exists ignores such a change.
  * @param secrets the contents of the container's secret files, keyed by path. They are needed because
  *   the images also read a variable `NAME` from the file given in `NAME_FILE`.
  */

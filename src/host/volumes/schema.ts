@@ -79,8 +79,8 @@ export type MovedFiles = z.output<typeof MovedFiles>
 /** A commit that has started, but hasn't been finalized or undone yet. */
 export const PendingCommit = z.object({
   /**
-   * The number of the deploy that stopped the application. The commit is final once a later deploy has
-   * recorded it.
+   * The number of the deploy that stopped the application so that its volumes could be replaced. The
+   * commit is final once a deploy with a higher number has recorded the application's volumes.
    */
   stop: z.int(),
   /** The ID of the release that the new contents are for. */

@@ -85,7 +85,8 @@ export async function collectExecutedIds(
         `${sameLinesText(known, ledger)} and were counted as one ledger; pass each ledger only once`,
       )
     else notes.push(`${known.source} and ${source} are the same ledger, so it is counted only once`)
-    // Keep the longer copy, because the server was still writing to the ledger.
+    // The same ledger was read twice. Keep the longer copy, because the server may have added lines
+    // between the two reads.
     if (ledger.lines.length > known.lines.length) ledgers[index] = ledger
   }
   const ids = ledgers

@@ -39,7 +39,10 @@ export class Load implements AsyncDisposable {
   readonly #paces: readonly (readonly [Kind, Pace])[]
   readonly #http: HttpClients
   readonly #sockets: SocketClients | undefined
-  /** This process's total stall time at the moment each request was sent, keyed by sequence number. */
+  /**
+   * For each request, how long this process had stalled in total when the request was sent. The key is
+   * the request's sequence number.
+   */
   readonly #stalledAtStartMs = new Map<number, number>()
   readonly #stopping = new AbortController()
   #stopped: Promise<unknown> | undefined
@@ -96,9 +99,9 @@ export class Load implements AsyncDisposable {
   }
 
   /**
-   * Marks the start of a kill. Call this before killing or freezing a server, and `recordKillEnd`
-   * afterwards. POSTs that are in flight between the two calls may be counted as `unknown`, as may
-   * WebSocket messages to `server`.
+   * Call this before killing or freezing a server, and call `recordKillEnd` afterwards. If a POST or a
+   * WebSocket message to `server` is in flight between the two calls and fails, it may be counted as
+   * `unknown` instead of lost.
    */
   recordKillStart(server?: string): void {
     this.#log.recordKillStart(server)

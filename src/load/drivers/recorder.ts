@@ -14,8 +14,9 @@ export interface RequestRecorder {
 }
 
 /**
- * Returns the outcome for an error status. With 502 or 504 the request may have been executed, because
- * a proxy sends those after forwarding the request, whereas it sends 503 if it didn't forward it.
+ * Returns the outcome for an error status. A request that got 502 or 504 may have been executed,
+ * because a proxy sends those statuses after forwarding the request. A proxy that didn't forward the
+ * request sends 503.
  */
 export function errorOutcome(status: number, server: string | undefined): BadOutcome {
   return {

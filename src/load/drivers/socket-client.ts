@@ -171,7 +171,8 @@ export class SocketClient {
     for (const message of this.#pending.splice(0, index))
       this.#fail(message, 'a later message was echoed first')
     const { sequence, sentAtMs } = this.#pending.shift() as PendingMessage
-    // The server responded after the kill, so it survived.
+    // The server has echoed a message that was sent after the attempt to kill it, so this connection
+    // survived.
     if (sentAtMs > this.#killEndedAtMs) this.#atKill = false
     this.#echoed.add(id)
     this.#deps.recorder.finish(sequence, { kind: 'good', server: this.#server })
@@ -181,8 +182,9 @@ export class SocketClient {
   #handleUnexpectedEcho(id: string): void {
     const sequence = Number(id.slice(id.lastIndexOf('-') + 1))
     if (this.#echoed.has(id)) this.#deps.recorder.recordDoubleEcho(sequence)
-    // A late echo can be ignored, because its message was already recorded as lost. Anything else that
-    // the server sends means that the connection is unreliable.
+    // Abort the connection if the server sent something that isn't one of this run's request IDs. A
+    // valid ID is just a late echo, which can be ignored because its message was already recorded as
+    // lost.
     else if (!Number.isSafeInteger(sequence) || this.#deps.recorder.idOf(sequence) !== id) this.abort()
   }
 

@@ -70,9 +70,9 @@ export function computePoolMetrics(name: string): TrafficMetrics | undefined {
 }
 
 /**
- * The number of failed requests in the charts' time range, shared by all views so that they agree. The
- * number comes from several sources that update at different times, so the highest value is used. One
- * source is the headline's count for the last 5 minutes, which lie within every range.
+ * The number of failed requests in the charts' time range. All views use this value so that they agree.
+ * It is the highest of several counts, because those counts update at different times. The headline's
+ * count for the last 5 minutes is one of them, because every time range includes those minutes.
  */
 export const failedInRange = computed(() => {
   const { recent } = sample.value ?? {}
@@ -92,9 +92,9 @@ export function isFailing(id: string): boolean {
 }
 
 /**
- * Returns a summary such as `2 of 3 in rotation`. A pool with `scale` gets `8 in rotation, 3 out`
- * instead, because its servers include replicas that are stopping or have been replaced, so a total
- * would contradict the number of replicas.
+ * Returns a summary such as `2 of 3 in rotation`. For a pool with `scale`, it returns
+ * `8 in rotation, 3 out` instead. Such a pool's servers include replicas that are stopping or have been
+ * replaced, so the total would not match the number of replicas.
  */
 export function formatInRotationCount(pools: readonly ReportPool[]): string {
   const servers = pools.flatMap(pool => pool.servers)

@@ -70,8 +70,9 @@ export const charts = signal<{ readonly response?: MetricHistory; readonly error
  */
 export const failures = signal<{ readonly response?: FailureList; readonly error?: string }>({})
 /**
- * Maps each server whose most recent requests failed to the time of that sample. Looking only at the
- * current one-second sample would make a failing server appear healthy whenever it gets no requests.
+ * For each server whose most recent requests failed, the time of the traffic sample that contained
+ * those failures. Without this, a failing server would appear healthy during every second in which it
+ * gets no requests.
  */
 export const lastFailedMs = signal<ReadonlyMap<string, number>>(new Map())
 /** The details of the open application, or the error that occurred while loading them. */

@@ -144,8 +144,8 @@ export class Application {
   }
 
   /**
-   * The release of the last completed deploy. Undefined unless that release's settings are active and
-   * its workers are allowed to run.
+   * The release of the last completed deploy. Undefined while that release isn't active yet, or while
+   * its workers aren't allowed to run because this host may have missed a deploy.
    */
   get currentRelease(): string | undefined {
     const { complete, hasWorkers } = this.#active ?? {}
@@ -191,8 +191,9 @@ export class Application {
         number === deploy.number && release !== deploy.release
       if (deploy.number <= (complete[0]?.number ?? 0) || offers.some(isRival))
         throw new RefusedError(`another deploy of ${this.name} started before this one could`)
-      // The deploy number is a timestamp that is derived from the clocks and states of all hosts.
-      // Validate it, because any host could report a false value.
+      // The deploy number is a timestamp in seconds, which `muster deploy` derives from the clocks and
+      // states that all hosts report. Check that it is plausible, because a compromised host could
+      // report a time far in the future.
       if (!isPlausibleTime(deploy.number * 1_000, this.#deps.clock.wallMs()))
         throw new RefusedError(
           `the deploy's timestamp (${deploy.number}) is too far ahead of this host's clock`,
@@ -281,9 +282,10 @@ export class Application {
       const offer = inCluster && this.#findOffer(inCluster)
       if (offer !== undefined) await this.#completeDeploy(offer)
       const [localDeploy] = this.#saved.complete
-      // Restore the shared state's entry if it is behind this host, which happens after a key change,
-      // or if a member deleted or lowered the entry. Ignore errors, because a member could fill up the
-      // shared state, and that must not stop this host from running the right release.
+      // If the shared state shows an older deploy than this host has completed, correct the entry. That
+      // happens after a key change, or if a member deleted or lowered the entry. Ignore write errors,
+      // because a malicious member could fill up the shared state, and that must not stop this host
+      // from running the right release.
       if (localDeploy !== undefined && localDeploy.number > (inCluster?.number ?? 0))
         await setCompleteInCluster({ number: localDeploy.number, release: localDeploy.release }).catch(
           () => undefined,
@@ -377,9 +379,9 @@ export class Application {
   }
 
   /**
-   * Returns true if this host may run the application's workers. A newer deploy in the shared state
-   * isn't enough to stop them, because that entry can be forged. Another member must also announce the
-   * deploy as complete.
+   * Returns true if this host may run the application's workers, which must stop if the host has missed
+   * a deploy. Because the shared state can be forged, a newer deploy in it only counts as missed if
+   * another member also announces that deploy as complete.
    */
   #mayRunWorkers(): boolean {
     const { clock, knowsCluster, numbersOfOthers, completeInCluster } = this.#deps
@@ -394,10 +396,11 @@ export class Application {
   }
 
   /**
-   * Announces this host's deploy numbers to the cluster. A host that is catching up keeps announcing
-   * its old number until its old servers are out of rotation, because those servers would otherwise get
-   * requests. A host that is rolling back waits in the same way, because the load balancers must know
-   * that two releases are serving.
+   * Announces this host's deploy numbers to the cluster, but delays the announcement in two cases until
+   * the replaced servers are out of rotation:
+   * - The host is catching up on a missed deploy. With the new number, its outdated servers would get
+   *   requests.
+   * - The host is rolling back. The load balancers must know that two releases are still serving.
    */
   #announceDeployNumbers(): void {
     const { completeInCluster, hasOldServers, announce } = this.#deps
@@ -419,9 +422,9 @@ export class Application {
 }
 
 /**
- * Returns true if completing the deploy changes the release that the databases run from. That is also
- * true for a rollback after the application was removed, because there are no running databases to
- * keep.
+ * Returns true if completing the deploy changes the release that the databases run from. A rollback
+ * normally keeps the running databases, but it can't if the application was removed before, because no
+ * databases are running then.
  */
 export function changesDatabaseRelease(
   deploy: Deploy,
@@ -431,11 +434,12 @@ export function changesDatabaseRelease(
 }
 
 /**
- * Returns the history of completed deploys to keep below `deploy`, without any earlier deploy of the
- * same release.
+ * Returns the completed deploys that follow `deploy` in the history (newest first), without any earlier
+ * deploy of the same release.
  *
- * A rollback marks all deploys after its target with `isLeft`, so that the next rollback goes further
- * back. Returning to a release that has this mark undoes a rollback, and marks nothing.
+ * If `deploy` is a rollback, the deploys that it undoes are marked with `isLeft`, so that the next
+ * rollback skips them and goes further back. If the target release itself has that mark, `deploy` is
+ * undoing a rollback, so no deploys are marked.
  */
 export function computeEarlierDeploys(deploy: Deploy, complete: readonly Deploy[]): Deploy[] {
   const isTarget = ({ release }: Deploy) => releaseNameOf(release) === releaseNameOf(deploy.release)

@@ -8,8 +8,8 @@ import type { DeclaredService, Release } from './schema.ts'
 import { listDataPaths, isContainer, resolvePathInCode, listWritableMounts } from './volume-usage.ts'
 
 /**
- * A placeholder for a replica or service name that stands for all of an application's processes,
- * because they share their files.
+ * Stands for all of an application's processes (as opposed to its containers) where a replica or
+ * service name is expected. The processes are treated as one because they share their files.
  */
 export const PROCESSES = ''
 

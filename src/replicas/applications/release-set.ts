@@ -12,8 +12,8 @@ export interface ReleaseSet {
   /** The ID of the release of the last completed deploy. Undefined during the first deploy. */
   readonly complete?: string | undefined
   /**
-   * The release that is being tested under a lease. It runs the services that have switched by `stage`,
-   * plus the services listed in `tries`.
+   * The release that is being tested under a lease. Only some services run from it: those that the
+   * deploy has switched over up to and including `stage`, and those listed in `tries`.
    */
   readonly tried?:
     | {
@@ -43,9 +43,10 @@ const NO_RELEASE: Release = { databases: [], settings: { services: {} } }
 /**
  * Computes the settings for a release set.
  *
- * So that a deploy in progress can always be rolled back, it adds no domains, and only removes the
- * services that it replaces on a volume. It doesn't change scheduled services either. In the deploy's
- * last stage, a domain can move to another pool while the old pool still has its servers.
+ * A deploy that is still in progress must be easy to roll back, so its changes are limited. It adds no
+ * domains and doesn't change scheduled services. It only removes a service if another service takes
+ * over that service's volume. In the deploy's last stage, a domain can move to another pool while the
+ * old pool still has its servers.
  * @param read returns the release with the given ID
  */
 export function computeReleaseSetSettings(releaseSet: ReleaseSet, read: ReadRelease): Settings {
@@ -117,8 +118,9 @@ export function resolveReleases(
 }
 
 /**
- * Returns `release` with the databases of `newer`, and without the services that those databases
- * replace. A database is left out if its data has since moved to another host.
+ * Returns `release` combined with the database services of `newer`. If one of those databases has taken
+ * over a volume from a service of `release`, that service is removed. A database is left out if
+ * `release` has a later generation of its data on another host.
  */
 export function withDatabases(release: Release, newer: Release): Release {
   const services = { ...release.settings.services }
@@ -199,8 +201,8 @@ export function hasReachedStage(stage: Stage | undefined, wanted: Stage): boolea
 /**
  * Returns the deploy stage in which a service switches to the new release. Databases and new services
  * with a pulled image, such as a cache, switch first because the migration may need them. Workers
- * switch last, because there is no traffic to judge them by, although one host tests each worker
- * earlier.
+ * switch last, because they get no requests by which the canary check could judge them. Before that,
+ * each worker is tested on a single host.
  */
 function chooseSwitchStage(name: string, next: Release, old: Release): Stage {
   const service = next.settings.services[name] ?? {}
@@ -236,8 +238,8 @@ function sharesVolume(a: Service, b: Service): boolean {
 }
 
 /**
- * Returns true if the second release has one of the service's volumes on another host, with a higher
- * generation than in the first release.
+ * Returns true if one of the service's volumes moved between the first release and the second, which
+ * means that the second release has it on another host and with a higher generation.
  */
 function hasDataMoved(
   service: string,
@@ -299,12 +301,13 @@ function isScheduled({ schedule }: Service): boolean {
 }
 
 /**
- * Keeps a service's old `scale` setting if the new release switches between per-host replicas and
- * replicas that are shared across hosts. All hosts must make that switch together, in the `all` stage,
- * because a host that switched alone would start all the shared replicas itself.
+ * Keeps a service's old `scale` setting if the new release changes it from a replica count per host to
+ * a total across all hosts, or the reverse. All hosts must make that change together, in the `all`
+ * stage, because a host that changed to a total on its own would start all of the replicas itself.
  *
- * The old setting isn't kept if the port changes, because it may not work with the new port, or if the
- * maximum is 0, because nothing would be tested.
+ * The new setting is used right away if the port changes, because the old setting may not work with the
+ * new port. It is also used if either setting has a maximum of 0 replicas, because nothing would be
+ * tested.
  */
 function withPreviousScaleMode(service: Service, old: Service | undefined): Service {
   const max = sharedMaxOf(service)
@@ -316,7 +319,7 @@ function withPreviousScaleMode(service: Service, old: Service | undefined): Serv
 }
 
 /**
- * Returns the maximum number of replicas that are shared across the hosts. Returns undefined if the
+ * Returns the service's maximum number of replicas in total across all hosts. Returns undefined if the
  * number of replicas is set per host.
  */
 function sharedMaxOf({ scale }: Service): number | undefined {
@@ -371,8 +374,8 @@ function mergeBalancerSettings(
       }
     }
   }
-  // A failover hook diverts clients from wherever they currently connect, so it isn't enabled until the
-  // deploy is complete.
+  // Leave out a new failover hook until the deploy is complete, because the hook would divert clients
+  // from wherever they currently connect.
   const { failover, address: _, ...withoutFailover } = next
   const hasHook = (failover as { hook?: unknown } | undefined)?.hook !== undefined
   return { ...(hasHook ? withoutFailover : next), ...old, pools }

@@ -26,7 +26,10 @@ export const ApplicationHost = z.object({
 })
 export type ApplicationHost = Infer<typeof ApplicationHost>
 
-/** The number of uploads and downloads on the instances that a deploy has replaced on one host. */
+/**
+ * Counts the uploads and downloads that one host's old instances were still serving after a deploy
+ * replaced those instances.
+ */
 export const OldTransfers = z.object({
   moving: integer,
   cutOff: integer,

@@ -86,8 +86,8 @@ export const APPLICATION_ROUTES = {
       release,
       job: z.string().regex(/^[\w.-]{1,128}$/), // the host that runs the deploy job
       stage: z.enum([...STAGES, 'complete', 'closed']), // `closed` makes the host roll back
-      // The services that this host tests on behalf of all hosts. It switches them right away, and runs
-      // at least one replica of each.
+      // The services whose new version is tested on this host before the other hosts get it. This host
+      // switches them to the new release right away, and runs at least one replica of each.
       tries: z
         .string()
         .transform(names => names.split(',').filter(name => name !== ''))

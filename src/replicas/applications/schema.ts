@@ -179,8 +179,8 @@ const asWritten = <T>() => z.custom<T>(value => typeof value === 'object' && val
 export const Origin = z.object({
   salt: z.string(),
   /**
-   * The salt for the names of the files in `secrets`. It is kept even after a clean start, because new
-   * file names would change a database's settings.
+   * The salt for the names of the files in `secrets`. Unlike `salt`, it is always carried over from
+   * earlier releases, because new file names would change a database's settings.
    */
   fileSalt: z.string().optional(),
   /** The digest of the source code as it is in the repository. */
@@ -249,8 +249,9 @@ export const Volume = z.object({
     .min(1)
     .max(2 ** 40),
   /**
-   * The consent token of the restore or import that just filled the volume. The deploy that then starts
-   * the application removes it.
+   * Set if a restore or an import has just filled the volume. The value is the token with which the
+   * operator consented to that operation. The deploy that then starts the application removes this
+   * field.
    */
   filledBy: z.string().optional(),
   users: z.array(
@@ -329,8 +330,9 @@ export const Release = z.object({
   /** The addresses of the hosts that the application designates as load balancers. */
   balancers: z.array(z.string()).optional(),
   /**
-   * The services and settings that are missing because another application's deploy copied this release
-   * to the host. Only a deploy of this application can add them.
+   * The services and settings that are missing from this copy of the release. A copy can be incomplete
+   * if it reached the host during another application's deploy. Only a deploy of this application can
+   * add the missing parts.
    */
   lacks: z.array(z.string().max(100)).max(200).optional(),
   /** The services that run a pulled image and write to a volume. */
@@ -397,8 +399,8 @@ export function applicationsDirectory(stateDir: string): string {
 
 /**
  * Returns the path of the marker file that exists while an application's workers may run. The file is
- * gone after a reboot or after the agent was stopped. The workers then wait until the agent knows that
- * it hasn't missed a deploy.
+ * gone after a reboot or after the agent was stopped. Without it, the workers only start once the agent
+ * knows that this host hasn't missed a deploy.
  */
 export function workersMarkerPath(runDir: string, application: string): string {
   return `${runDir}/${application}.workers`

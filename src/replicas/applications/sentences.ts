@@ -5,8 +5,8 @@ export type ApplicationAlert =
   /** The cluster completed a deploy that this host missed. */
   | { readonly code: 'release-outdated'; readonly application: string; readonly release: string }
   /**
-   * Another host has a newer generation of a volume. The code is `fenced` if a restore first stopped
-   * the services that write to the volume on this host.
+   * Another host has a newer generation of one of this host's volumes. The code is `fenced` if a
+   * restore has stopped this host's services that write to the volume, and `copies-differ` otherwise.
    */
   | { readonly code: 'fenced' | 'copies-differ'; readonly application: string }
   /** The release that should run cannot be activated. */

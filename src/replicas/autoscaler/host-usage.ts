@@ -132,8 +132,8 @@ export class HostUsage {
       return { status, pids, limit: pids[0] === undefined ? undefined : readCpuLimit(pids[0]) }
     })
     const replicas = limited.map(({ status, pids, limit }) => {
-      // Only use a CPU limit that applies to this replica alone. A limit that several replicas share is
-      // effectively the size of their host, and shows up as CPU wait time.
+      // Only use a CPU limit that applies to this replica alone. If several replicas share a limit,
+      // they compete for CPU as they would on a small host, which is already measured as CPU wait time.
       const hasOwnLimit = limited.filter(other => other.limit?.cgroup === limit?.cgroup).length === 1
       const cores = status.spec.cpus ?? (hasOwnLimit ? limit?.cores : undefined) ?? 1
       return [idOf(status), { pids, cores, times: readCpuTimes(pids) }] as const

@@ -7,9 +7,9 @@ import type { ServiceSpec } from '../../host/supervisor/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 
 /**
- * How long this node watches the other members after `scale` was removed from one of its services or
- * pools. If all of them remove `scale` within this time, the count that was set with `muster scale` is
- * deleted.
+ * After `scale` is removed from one of this node's services or pools, the node watches the other
+ * members for this long. If all of them also remove `scale` within this time, the count that was set
+ * with `muster scale` is deleted.
  */
 const REMOVAL_MS = 60_000
 
@@ -87,8 +87,9 @@ export class Overrides {
     const { serf } = this.#deps
     const others = serf.members().filter(member => member.name !== serf.local().name)
     return others.map(toPeer).some(({ locals, balancer }) => {
-      // A load balancer also announces a desired count for a service's pool, but only as long as some
-      // host still scales the service.
+      // A load balancer announces a desired count for a pool that has its own `scale`. It also does so
+      // for a service's pool, but only while some host scales that service. Either way, the name is
+      // still scaled.
       return locals.has(name) || balancer?.wanted.has(name) === true
     })
   }

@@ -30,8 +30,8 @@ export function computePoolCounts(
     inFlight,
     excess: Math.max(0, inFlight - queued - waiting - working),
     queued,
-    // Count the connections of old HAProxy workers as tunnels. Old workers get no new requests, so
-    // whatever stays open for long is a tunnel or a stream.
+    // Count the connections that old HAProxy workers still hold after a reload as tunnels. Those
+    // workers get no new requests, so any connection that stays open for long is a tunnel or a stream.
     tunnels: tunnels + pool.openInOldWorkers,
   }
 }

@@ -43,7 +43,7 @@ export class PoolScaler {
   #isCrowded = false
   /** The last response of each host. */
   readonly #usages = new Map<string, { readonly usage: ReplicaUsage; readonly at: number }>()
-  /** The members whose replica count `adoptReplicaCounts` has already adopted. */
+  /** The members whose replica count `adoptReplicaCounts` has already used as a starting point. */
   #adoptedMembers: ReadonlySet<string> = new Set()
   /**
    * The second in which the pool started to scale up from zero replicas. Reset to undefined as soon as
@@ -99,9 +99,10 @@ export class PoolScaler {
   }
 
   /**
-   * Adopts each member's replica count as if the traffic had recently needed it, so that a newly
-   * started load balancer doesn't remove any replicas. Each member's count is only adopted once,
-   * because the load balancers would otherwise keep each other's counts high forever.
+   * Raises this load balancer's desired count to the count that each member announces, as if the
+   * traffic had recently needed that many replicas. This keeps a newly started load balancer from
+   * removing replicas. Each member's count is only used once, because the load balancers would
+   * otherwise keep each other's counts high forever.
    * @param numbers the replica counts, keyed by member name
    */
   adoptReplicaCounts(numbers: ReadonlyMap<string, number>): void {

@@ -99,7 +99,7 @@ export function replicasSentence({
 /**
  * Computes the replicas of one service.
  * @param members the hosts of the service
- * @param sources its `members` are only the load balancers
+ * @param sources the other inputs. Here, `sources.members` contains only the load balancers.
  */
 function buildServiceReplicas(
   name: string,

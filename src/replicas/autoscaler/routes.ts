@@ -7,7 +7,9 @@ export const AUTOSCALER_ROUTES = {
   /** Returns this node's part of `GET /v1/scale`. */
   'GET /internal/own-scale': {
     rights: ['socket', 'cluster'],
-    isCommand: false, // the handler leaves out log lines
+    // Any member may call this, because the handler omits log lines unless
+    // `cluster.allow_commands_from` allows the caller.
+    isCommand: false,
     response: async () => (await responses()).OwnScale,
     hasSentences: true,
     responseBytesMax: 128 * KIB,

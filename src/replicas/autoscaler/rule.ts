@@ -87,8 +87,9 @@ const ROUNDING = 1e-9
 const FULL_SHARE = 0.9
 const IDLE_SHARE = 0.7
 /**
- * The limits of a `Trial`. A trial can at most double the replicas, and it counts as a success once the
- * replicas and the good responses have both grown by 50 %.
+ * The limits of a `Trial`, which adds replicas during an overload to see whether that helps. A trial
+ * can at most double the replicas. It succeeds once the number of replicas and the rate of good
+ * responses have both grown by 50 %.
  */
 const TRIAL = { growthMax: 2, gainMin: 1.5 }
 /**
@@ -98,7 +99,7 @@ const TRIAL = { growthMax: 2, gainMin: 1.5 }
 const RECOVERY_SECONDS = 15
 const WAIT_SECONDS = 10
 /**
- * Limits scaling up to 4 times the number of serving replicas, although 8 replicas are always allowed.
+ * Limits a single increase to 4 times the number of serving replicas, or to 8 replicas if that is more.
  * Without this limit, a two-second burst could start `max` machines.
  */
 const RISE = { timesMax: 4, always: 8 }
@@ -120,8 +121,8 @@ interface Trial {
   good: number
   seconds: number
   /**
-   * The number of seconds during which the replicas were doubled without a sufficient increase in good
-   * responses.
+   * How many seconds the trial has run with twice the replicas, but without a sufficient increase in
+   * good responses.
    */
   secondsInVain: number
 }
@@ -262,8 +263,8 @@ export class ScalingRule {
     const cpu = totalCpuLoad(second)
     if (this.#cost.open / good <= RATE_SECONDS || cpu >= FULL_SHARE * Math.max(1, second.ready))
       return need
-    // Streams rarely finish, so their cost per request appears to be unlimited. Because all of them are
-    // still open, the current load already shows how many replicas they need.
+    // The requests are long-lived streams. Few of them finish, so the cost per finished request looks
+    // unlimited. Cap the need at the current load, which already includes all of the open streams.
     return Math.min(
       need,
       HEADROOM_FACTOR * Math.max(cpu, second.inFlight / (concurrency ?? Number.POSITIVE_INFINITY)),
@@ -272,8 +273,9 @@ export class ScalingRule {
 
   #computeNeed(mean: Sample, second: PoolSecond, settings: RuleSettings, isFull: boolean): number {
     const byCost = this.#computeNeedFromCost(mean, second, settings)
-    // An upper bound for the estimate: the replicas can handle at least their current throughput. The
-    // bound matters in light traffic, where the measured cost is mostly the replicas' idle load.
+    // The replicas can handle at least their current throughput, which gives an upper bound for how
+    // many are needed. The bound matters in light traffic, where `byCost` is too high because it mostly
+    // measures the replicas' idle load.
     const byResponses =
       mean.good > 0
         ? (HEADROOM_FACTOR * Math.max(1, mean.ready) * mean.arrived) / mean.good
@@ -304,8 +306,9 @@ export class ScalingRule {
     else if (this.#waitSeconds < WAIT_SECONDS) this.#pileStart = undefined
     if (second.ready > 0 && (second.queued ?? 0) > 0) return true
     const isLimitKnown = concurrency !== undefined || mean.busy >= FULL_SHARE * mean.ready
-    // Event streams pile up too, so a pile-up alone is weak evidence. It only counts for a pool that
-    // can scale, where it explains why the replica count isn't rising.
+    // A growing number of open requests is weak evidence of queuing, because event streams cause that
+    // too. It is only accepted as evidence for a pool that can scale, where the resulting alert
+    // explains why the replica count isn't rising.
     return isCrowded && (isLimitKnown || (min < max && this.#pileStart !== undefined))
   }
 

@@ -70,7 +70,7 @@ export type ScalingAlert =
   | WorkloadAlert
   | OrchestratorAlert
   /**
-   * The pool has more than one `scale` setting.
+   * The pool has more than one `scale` setting, so only one of them is used.
    * - If `first` names a service, all `services` get the same replica count as that service.
    * - If `first` is undefined, they get the count from the pool's own `scale`.
    */

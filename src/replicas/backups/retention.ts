@@ -63,8 +63,9 @@ export function findExpiredSnapshots(policy: Policy, snapshots: readonly Snapsho
     const kept = (Object.keys(policy) as (keyof Policy)[]).flatMap(period =>
       lastOfEach(period).slice(0, policy[period]),
     )
-    // A compromised host could send junk snapshots until the space budget is used up. For pulled
-    // copies, therefore, always keep snapshots from two earlier days as well.
+    // A compromised host could send junk snapshots until the space budget is used up and its good
+    // snapshots are deleted. For snapshots that were pulled from another host, therefore, always keep
+    // the last one from each of two earlier days as well.
     const days = lastOfEach('daily')
     if (all.some(({ original }) => original))
       kept.push(...days.slice(0, 3), days.length < 3 ? all.at(-1) : undefined)
@@ -74,8 +75,9 @@ export function findExpiredSnapshots(policy: Policy, snapshots: readonly Snapsho
 
 /**
  * Deletes one application's snapshots until they fit into its space budget. The budget doesn't depend
- * on free space, so another program that fills the disk can't cause snapshots to be deleted. Other
- * applications' backups can't either, because every application is guaranteed an equal share.
+ * on free space, so another program that fills the disk can't cause snapshots to be deleted. Every
+ * application is also guaranteed an equal share of the total budget, however large the other
+ * applications' backups are.
  * @param others The backups of the other applications on this host.
  */
 export async function pruneToBudget(

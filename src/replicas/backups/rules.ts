@@ -58,14 +58,14 @@ export function isDue(last: Run | undefined, intervalMs: number, nowMs: number):
   const { startMs, durationMs, failures } = last
   const usualMs = intervalMs === DAY_MS ? DAY_MS - ((startMs - NIGHT_MS) % DAY_MS) : intervalMs
   const pauseMs = failures > 0 ? Math.min(usualMs, RETRY_MS * 2 ** (failures - 1)) : usualMs
-  // After a failure, limit the extra delay, so that a run that hung for an hour doesn't block backups
-  // for a day.
+  // A slow run delays the next one in proportion to its duration (see `TIME_SHARE`). After a failure,
+  // limit that delay, so that a run that hung for an hour doesn't block backups for a day.
   const restMs = Math.min(durationMs / TIME_SHARE, failures > 0 ? durationMs + HOUR_MS : Infinity)
   return nowMs >= startMs + Math.max(pauseMs, restMs)
 }
 
 /**
- * Returns true if a backup is overdue by more than two intervals plus a grace period. The interval is
+ * Returns true if the last backup is older than two intervals plus a grace period. The interval is
  * stretched for a slow task.
  * @param sinceMs The time of the last copy or, if there is none, the earliest time at which one could
  *   have been made.

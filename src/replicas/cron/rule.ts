@@ -6,13 +6,14 @@ import type { RunReport } from '../../cluster/api/index.ts'
 import type { EntryOf } from '../../cluster/tags/index.ts'
 
 /**
- * A service's hosts take turns to start a due run. Each host waits this much longer than the previous
- * host, and doesn't start if it hears of a run in the meantime.
+ * A service's hosts try to start a due run one after another, so that normally only the first one does.
+ * Each host waits this much longer than the host before it, and doesn't start the run if it hears that
+ * another host has.
  */
 export const TURN_MS = 5_000
 /**
- * The maximum number of turns that a host waits. This limits how long a member can delay a run by
- * announcing fake hosts.
+ * A host waits at most this many times `TURN_MS` before it starts a due run. This limits how long a
+ * malicious member can delay a run by announcing fake hosts.
  */
 const TURNS_MAX = 6
 /**
@@ -70,7 +71,10 @@ export interface Decision {
   readonly memory: ScheduleState
   /** The earliest scheduled time that hasn't been run or skipped yet. It can be in the past. */
   readonly dueMs: number | undefined
-  /** The time at which it is this host's turn to start the run that is due at `dueMs`. */
+  /**
+   * The time at which this host starts the run that is due at `dueMs`, unless another host has started
+   * it by then.
+   */
   readonly turnMs: number | undefined
   readonly mustStart: boolean
 }
@@ -132,8 +136,8 @@ export function findLastRun(
 
 /**
  * Returns the run that this host should write to the shared state, or undefined if the entry is up to
- * date. If the entry claims that this host has a run in progress that doesn't exist, the result marks
- * that run as failed.
+ * date. If the entry wrongly says that a run is still in progress on this host, returns that run marked
+ * as failed.
  */
 export function findRunToPublish(
   { self, wallMs, entry }: Omit<ScheduleView, 'hosts'>,

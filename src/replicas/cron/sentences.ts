@@ -27,7 +27,7 @@ export const SCHEDULE_ALERTS: AlertTypes<ScheduleAlert> = {
   'run-failed': {
     ...SERVICE_ALERT_FIELDS,
     severity: 'warning',
-    forMs: NORMAL_START_MS, // A host appears to be lost while its agent restarts.
+    forMs: NORMAL_START_MS, // Wait before alerting, because a host looks lost while its agent restarts.
     summary: ({ service, kind }) =>
       say`A run of ${service} ${kind === 'failed' ? 'failed' : 'was missed'}`,
     description: ({ service, kind, atMs, host, result, line }) =>

@@ -80,9 +80,9 @@ export type PlacementEffect =
       readonly cause: ReplicaCause
     }
   /**
-   * Asks nodes directly for their current local replicas. Pass each response to `Placement.answered`. A
-   * node that doesn't have the service responds with `emptyLocalReplicas()`, which shows that it is
-   * alive.
+   * Asks nodes directly for their current local replicas. Pass each response to
+   * `Placement.handleResponse`. A node that doesn't have the service responds with
+   * `emptyLocalReplicas()`, which shows that it is alive.
    */
   | {
       readonly kind: 'ask'

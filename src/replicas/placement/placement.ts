@@ -22,7 +22,7 @@ const SAVED_HOSTS_MS = 600_000
 export interface PlacementDecision {
   readonly effects: PlacementEffect[]
   /**
-   * The local replicas to announce, keyed by service name. They must be announced before any `addDueProbes`
+   * The local replicas to announce, keyed by service name. They must be announced before any `ask`
    * effect is carried out.
    */
   readonly locals: Map<string, LocalReplicas>
@@ -50,7 +50,8 @@ export class Placement {
     this.#bootedAtMs = nowMs
     this.#saved = new Map(saved?.services.map(service => [service.name, service]))
     for (const [name, service] of this.#saved) this.#services.set(name, new ServicePlacement(service))
-    // A restart counts as a recovery, but the very first start doesn't.
+    // A restart of the agent counts as a recovery when detecting a flapping host, but the very first
+    // start doesn't.
     const returnsMsAgo = saved === undefined ? [] : [...saved.returnsMsAgo, 0]
     for (const msAgo of returnsMsAgo) this.#returns.add(nowMs - msAgo)
   }
@@ -81,7 +82,7 @@ export class Placement {
     return { effects: pass.effects, locals, nextAtMs: pass.nextAtMs }
   }
 
-  /** Receives a host's response to the `addDueProbes` effect with this id. */
+  /** Receives a host's response to the `ask` effect with this id. */
   handleResponse(id: number, host: string, local: LocalReplicas, nowMs: number): void {
     this.#liveness.recordResponse(host, nowMs)
     for (const service of this.#services.values()) service.handleResponse(id, host, local)
@@ -167,8 +168,9 @@ export class Placement {
 }
 
 /**
- * Returns true if a load balancer is on this host's side of a network partition. That load balancer
- * can't reach the missing hosts, so it needs this host's replicas.
+ * Returns true if, during a network partition, this host can still reach a load balancer or is one
+ * itself. That load balancer is cut off from the same hosts as this host, so it needs this host's
+ * replicas.
  */
 function isBalancerInSamePartition({ pool }: OwnService, { peers, balancer }: PlacementInput): boolean {
   if (pool === undefined) return false

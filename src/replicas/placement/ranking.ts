@@ -47,8 +47,10 @@ export function countReplicas(
 }
 
 /**
- * Distributes `count` starts, and returns how many each host gets. Hosts are preferred in this order:
- * stable hosts, fewest replicas of the service, fewest other replicas, rendezvous hash.
+ * Distributes `count` replica starts over the hosts, and returns how many each host gets. Stable hosts
+ * come first. Ties go to the host with the fewest replicas of the service, then to the one with the
+ * fewest other replicas, and are finally broken by rendezvous hash.
+ *
  * Capacity is not checked here. A host that runs out of capacity announces that, and the remaining
  * starts are distributed again.
  */
@@ -69,10 +71,13 @@ export function distributeStarts(
 }
 
 /**
- * Distributes `count` drains, and returns how many each host gets. Hosts are chosen in this order:
- * drained, outdated and unstable hosts, most replicas of the service, most other replicas, rendezvous
+ * Chooses `count` replicas to drain, and returns how many are on each host. Drained hosts give up their
+ * replicas first, then outdated hosts, then unstable hosts. Ties go to the host with the most replicas
+ * of the service, then to the one with the most other replicas, and are finally broken by rendezvous
  * hash.
- * One exception: an unstable host keeps one replica if all replicas would otherwise be on a single host.
+ *
+ * As an exception, an unstable host keeps one replica if all replicas would otherwise be on a single
+ * host.
  */
 export function distributeDrains(
   service: string,

@@ -40,8 +40,9 @@ const URGENT_CALM_MS = 300
  */
 const URGENT_MOVES_MAX = 3
 /**
- * A host that was out of memory waits this long before it announces capacity for a single replica.
- * Otherwise the announcement would flap, because free memory changes all the time.
+ * After being out of memory, a host that has room for only one more replica waits this long before it
+ * announces that capacity. Otherwise the announcement would flap, because free memory changes all the
+ * time.
  */
 const MEMORY_CALM_MS = 30_000
 /**
@@ -109,8 +110,9 @@ export class ServicePlacement {
     const local = this.#buildLocalReplicas(own, replicas, situation, startsMax)
     const view = this.#buildView(own, local, situation)
     const { pass } = view
-    // Announce the local replicas as they will be after the effects. Otherwise, a replica that is about
-    // to be drained would be announced as serving and unmarked, and other hosts could rely on it.
+    // Announce the local replicas as they will be after this pass's starts and stops. Otherwise, a
+    // replica that is about to be drained would be announced as serving normally, and other hosts could
+    // rely on it when they drain their own.
     const next = { ...local }
     const start = (count: number, cause: ReplicaCause) => {
       for (let i = 0; i < Math.min(count, own.capacity, startsMax); i++) {
@@ -135,8 +137,8 @@ export class ServicePlacement {
     if (situation.isSettling) return next
 
     this.#isMoving &&= local.starting > 0 && computeEvictionRank(local) === 0
-    // If more replicas are starting than the cluster needs, the ones that aren't ready first are
-    // stopped.
+    // If more replicas are starting than the cluster needs, they race: once enough of them are ready,
+    // the rest are stopped.
     const startsNeeded = Math.max(0, countMissingReplicas(view) + Number(this.#isMoving))
     // Don't stop a replica that a deploy is replacing. Once that replica serves again, any surplus is
     // drained as usual.
@@ -150,8 +152,9 @@ export class ServicePlacement {
       this.#isMoving = true
       start(1, { code: 'rebalance' })
     }
-    // Other hosts veto a move to a flapping host, because a host that lost its saved state doesn't know
-    // that it is flapping.
+    // If a replica is about to move to a flapping host, veto the move from here. The flapping host
+    // can't be relied on to refuse, because it doesn't know that it is flapping if it has lost its
+    // saved state.
     const vetoesMove =
       local.vetoesMove ||
       (receiver !== undefined &&
@@ -313,9 +316,9 @@ function countMissingReplicas({ hosts, self, desired }: PlacementView): number {
 
 /**
  * Returns how many failed replicas this host should stop. A failed replica normally stays until its
- * replacement serves, because the supervisor keeps restarting it and it may serve between crashes. If
- * the replacement fails too, both are stopped before the next replica starts, so that failed replicas
- * don't pile up.
+ * replacement is serving, because the supervisor keeps restarting it, and it may still serve requests
+ * between crashes. If the replacement fails too, both are stopped before another replica starts, so
+ * that failed replicas don't pile up.
  */
 function countFailedReplicasToStop(view: PlacementView): number {
   const { hosts, self } = view

@@ -16,7 +16,8 @@ import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 const MARK_DELAY_MS = 1_000
 const ASK_AGAIN_MS = 500
 /**
- * After this many unanswered queries, which take 10 s, a host's last announcement is used as its response.
+ * If a host hasn't answered this many queries (10 s in total), the replicas that it last announced are
+ * used in place of its response.
  */
 const ASKS_MAX = 20
 /**
@@ -26,7 +27,10 @@ const ASKS_MAX = 20
 const ASK_AGAIN_LATE_MS = 2_000
 
 interface QueryRound {
-  /** The ids of the latest queries. All of them were sent after the replicas were marked. */
+  /**
+   * The ids of the latest queries. All of them were sent after this host marked the replicas that it
+   * wants to drain.
+   */
   ids: number[]
   asks: number
   nextAskAtMs: number
@@ -48,8 +52,8 @@ export class Surplus {
     const { service, hosts, desired, self, pass } = view
     const count =
       distributeDrains(service, hosts, countReplicas(hosts, 'serving') - desired).get(self.name) ?? 0
-    // Start a new round of queries if more replicas are marked, because responses only cover the marks
-    // that existed when the query was sent.
+    // Start a new round of queries if the number of replicas to drain has grown, because a response
+    // only confirms the drains that this host had announced when it sent the query.
     if (count === 0 || count > this.#due.count) this.#round = undefined
     this.#due = { count, sinceMs: count > this.#due.count ? pass.nowMs : this.#due.sinceMs }
     if (count === 0 || !pass.hasReached(this.#due.sinceMs + MARK_DELAY_MS)) return 0

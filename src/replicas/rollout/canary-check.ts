@@ -55,8 +55,9 @@ const CONCURRENT_TEST_REQUESTS_MAX = 8
  */
 const OLD_RESPONSE_MS = 2_000
 /**
- * How many times in a row a page must fail on a new server and work on an old one. A page that fails at
- * random in both releases does that in at most 1 of 1,000 comparisons.
+ * How many times in a row a page must fail on a new server and work on an old one before the release is
+ * blamed. If a page fails at random in both releases, that happens by chance in at most 1 of 1,000
+ * comparisons.
  */
 const ROUNDS = 5
 /** How many failed client requests Muster replays, per client and per deploy. */
@@ -218,8 +219,8 @@ export class CanaryCheck {
     const ofDomains = this.#domains.flatMap(({ pool, oldPool = pool }) => [pool, oldPool])
     const pools = [...new Set([...this.#rates.keys(), ...ofDomains])].join()
     const balancers = pools === '' ? [] : aliveBalancers(hosts)
-    // Take this list before reading the traffic, so that a host only counts as switched for requests
-    // that were read after it finished.
+    // Note which hosts have finished switching before reading the traffic. Otherwise, a host that
+    // finishes during the read would have its old servers' requests attributed to the new release.
     const done = this.#hosts.filter(({ servers }) => servers === 'done')
     const read = async (balancer: string) => {
       const request = { pools, after: this.#positions.get(balancer) }
@@ -318,8 +319,8 @@ export class CanaryCheck {
         this.#pendingReplays.delete(repeating)
         if (!isError({ status }) || oldStatus === undefined) return
         if (oldStatus >= 500) rates.markBrokenOnOldServer(visit)
-        // A 4xx from the old server suggests that the page is new. One client's bad request for a new
-        // page must not fail the release.
+        // Only fail the release if the page works on the old server. A 4xx there suggests that the page
+        // is new, and then the error may just come from one client's bad request.
         else if (oldStatus < 400) {
           const errors = describeErrors(rates.errors())
           this.#fail(pool, `${describeDifference(visit.page, comparison)}. Live traffic had ${errors}`)
@@ -337,8 +338,8 @@ export class CanaryCheck {
     page: TestRequest,
     { pool, oldPool }: Pick<Domain, 'pool' | 'oldPool'>,
   ): Promise<Comparison> {
-    // The servers of an unchanged pool belong to both releases. They are only tested once all hosts
-    // have started switching.
+    // A pool that this deploy doesn't change has no new servers. Test its existing ("old") servers
+    // instead, but only once all hosts have started switching.
     const isLast = this.#hosts.every(({ servers }) => servers !== 'not-begun')
     const version = !this.#rates.has(pool) && isLast ? 'old' : 'new'
     for (let round = 1; ; round++) {

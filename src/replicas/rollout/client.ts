@@ -41,8 +41,8 @@ export function createAskViaSocket(socket: string, node: string | undefined): De
 }
 
 /**
- * Waiting times out if the agent doesn't respond, or a rollout stays in one of the `WAITING` states,
- * for this long.
+ * `waitForRollout` gives up if the agent doesn't respond for this long, or if the rollout stays in one
+ * of the `WAITING` states for this long.
  */
 const STALL_TIMEOUT_MS = 60_000
 /**

@@ -106,8 +106,9 @@ export class ErrorRates {
     const newErrors: Visit[] = []
     const restOfSite = new Set([fresh, ...others].flatMap(all => [...all.keys()]))
     for (const [page, all] of groupBy(this.errors(), visit => visit.page)) {
-      // Muster's test request has no query string or cookie. Its failure on an old server therefore
-      // proves nothing if the page worked for real clients.
+      // Normally, ignore errors for URLs that also failed when Muster replayed them on an old server.
+      // But a replay has no query string or cookie, so its failure proves nothing if real clients got
+      // the page from the old servers without errors.
       const good = others.flatMap(other => other.get(page) ?? []).filter(visit => !isError(visit))
       const hasWorked = countClients(good) > 1
       const errors = all.filter(visit => hasWorked || !this.#brokenUrls.has(urlOf(visit)))
@@ -139,8 +140,9 @@ export function urlOf({ host = '', path = '' }: Pick<Visit, 'host' | 'path'>): s
 }
 
 /**
- * Returns the fraction of clients that got an error. One affected client isn't counted, because an
- * attacker could cause errors on the old servers to hide a bad release.
+ * Returns the fraction of clients that got an error, with one affected client subtracted. Otherwise, a
+ * single attacker could cause errors on the old servers to make a bad release look no worse than the
+ * old one.
  */
 function computeErrorShare(visits: readonly Visit[]): number {
   return Math.max(0, countClients(visits.filter(isError)) - 1) / Math.max(1, countClients(visits))

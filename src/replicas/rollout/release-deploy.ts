@@ -39,7 +39,7 @@ interface Host {
   /** Aborts when contact with the host is lost, or when the deploy fails or finishes. */
   readonly signal: AbortSignal
   stage: Stage
-  /** The services whose new version this host tests on behalf of all hosts. */
+  /** The services whose new version is tested on this host before the other hosts get it. */
   tries: readonly string[]
   servers: CanaryHost['servers']
   services: LeaseReport['services']
@@ -67,8 +67,9 @@ type RequestedStage = RequestOf<'POST /internal/lease'>['stage']
 
 const RENEW_MS = LEASE_MS / 10
 /**
- * How long a host may fail to respond before it counts as lost. The job measures this by counting
- * renewals, so that a pause of its own host isn't mistaken for another host's failure.
+ * How long a host may fail to respond before it counts as lost. The job counts unanswered lease
+ * renewals instead of reading the clock, so that it doesn't blame the other hosts if its own host was
+ * paused.
  */
 const SILENCE_MS = 6 * RENEW_MS
 /** The timeout for one step. Without it, a step that hangs would block all later deploys. */
@@ -182,8 +183,8 @@ export class ReleaseDeploy {
       await this.#advance(hosts, stage)
       if (stage === 'workers') trials = Promise.all(hosts.map(host => this.#finishWorkerTrials(host)))
       await this.#canaryCheck?.testDomains()
-      // Changed workers share the servers' canary check. They only get a separate one if no server has
-      // changed.
+      // Don't run a separate canary check for workers, because the servers' canary check covers them
+      // too. Workers only get their own check if no server has changed.
       const isWatched =
         stage === 'servers' || this.#hosts.every(host => !listChangedServices(host, 'servers')[0])
       if (this.#seenRunning.size > seenBefore && isWatched) await this.#waitForCanaryCheck(hosts)
@@ -210,8 +211,9 @@ export class ReleaseDeploy {
   }
 
   /**
-   * Waits for the second half of the trial period of a host's workers. A failure aborts the deploy
-   * immediately.
+   * Waits until the workers that a host is testing have run for their whole trial period. The deploy
+   * continues after the first half of that period, so this runs in the background. A failure aborts the
+   * deploy immediately.
    */
   async #finishWorkerTrials(host: Host): Promise<void> {
     await this.#waitForServices(host, this.#listServicesToTest(host, 'all'), { isHalfEnough: false })
@@ -232,11 +234,12 @@ export class ReleaseDeploy {
   /**
    * Groups the hosts in the order in which they switch to the new release.
    * - Workers are tested first, so that no client sees a release whose worker crashes on startup. In a
-   *   rollback, the servers come first instead, because the release has run before and the servers are
-   *   urgent.
+   *   rollback, the servers come first instead, because the release has run before and restoring the
+   *   site is urgent.
    * - One host switches its servers alone as the canary, unless no old servers are running.
-   * - A renamed server that has data stops when its host switches. That host therefore switches first,
-   *   together with the load balancers that move the server's domains.
+   * - If a service with a volume was renamed, its old server has to stop as soon as its host switches.
+   *   That host therefore switches first, together with the load balancers, which move the domains to
+   *   the new server.
    */
   #planSwitchOrder(): Group[] {
     const workers = this.#hosts.filter(host => this.#listServicesToTest(host, 'all').length > 0)
@@ -262,9 +265,10 @@ export class ReleaseDeploy {
   }
 
   /**
-   * Lists the changed services that `host` tests on behalf of all hosts. A service is tested on the
-   * first host that runs it, or else on the first host that has it. A worker is tested on the host with
-   * the fewest replicas, because the replicas process real jobs.
+   * Lists the changed services whose new version is tested on `host` before the other hosts get it. A
+   * service is tested on the first host that runs a replica of it, or else on the first host that has
+   * it. A worker is tested on the host that runs the fewest replicas of it, because the untested
+   * replicas process real jobs.
    */
   #listServicesToTest(host: Host, ...stages: readonly Stage[]): Host['services'] {
     return listChangedServices(host, ...stages).filter(({ name, stage }) => {
@@ -527,8 +531,8 @@ export class ReleaseDeploy {
   }
 
   /**
-   * Closes all leases, and waits until the previous release serves again. All hosts are told at once,
-   * because the disruption budget makes them take turns.
+   * Closes all leases, and waits until the previous release serves again. It is safe to tell all hosts
+   * at once, because the disruption budget keeps too many servers from stopping at the same time.
    */
   async #rollBack(): Promise<void> {
     const { record, agentStop } = this.#deps

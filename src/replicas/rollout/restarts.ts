@@ -115,7 +115,7 @@ export class Restarts {
 function mayStartMissingReplica(local: LocalReplicas, others: readonly LocalReplicas[]): boolean {
   const staying = [local, ...others].filter(({ isDrained, isOutdated }) => !isDrained && !isOutdated)
   const counted = staying.reduce((sum, { serving, starting }) => sum + serving + starting, 0)
-  // Don't require capacity. A host with neither capacity nor an unschedulable reason is still checking
-  // whether Docker has the image.
+  // Don't check `capacity` here. While this host is still checking whether Docker has the image, it has
+  // no capacity and no unschedulable reason, but it may soon be able to start a replica.
   return counted < local.desired && local.unschedulable === undefined && !local.isDrained
 }

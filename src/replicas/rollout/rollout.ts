@@ -42,8 +42,8 @@ export async function buildRolloutReport(name: string, deps: RolloutDeps): Promi
   if (finalReport !== undefined) return finalReport
   const { state, reason, spec, since } = successor
   // A service without a port counts as ready as soon as it runs, but it must also survive its startup.
-  // Nothing signals when startup is over, so a trial lasts until the restart policy considers the run
-  // stable (`restart.stable`).
+  // Nothing signals when startup is over, so a deploy that is testing such a service waits until the
+  // restart policy considers it stable (`restart.stable`).
   const hasNoCheck = toProbeTarget(spec) === undefined && !reportsOwnReadiness(spec)
   const startupMs = hasNoCheck && deps.isTried ? spec.restart.stable : STARTUP_MS
   const forMs = deps.clock.wallMs() - since

@@ -36,7 +36,9 @@ export const DEPLOY_ROUTES = {
   /** Returns the progress of a deploy. Only the agent that started the deploy has this information. */
   'GET /internal/deploy': {
     rights: ['socket', 'cluster'],
-    isCommand: true, // The response includes the migration's output.
+    // The response includes the migration's output, so only members in `cluster.allow_commands_from`
+    // may call this.
+    isCommand: true,
     query: z.object({
       service: params.text, // The application's name.
       id: params.optionalText, // Defaults to the application's newest deploy.
@@ -110,7 +112,9 @@ export const DEPLOY_ROUTES = {
    */
   'GET /internal/pool-traffic': {
     rights: ['socket', 'cluster'],
-    isCommand: true, // The response includes parts of the access log.
+    // The response includes parts of the access log, so only members in `cluster.allow_commands_from`
+    // may call this.
+    isCommand: true,
     isForBalancers: true,
     // `pools` is comma-separated. Without `after`, recent requests are returned.
     query: z.object({ pools: params.text, after }),

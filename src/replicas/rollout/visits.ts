@@ -8,8 +8,8 @@ import { HOST_NAME, PATH } from './constants.ts'
 import type { Visit } from './responses.ts'
 
 /**
- * The number of pages that are tracked separately for each client. Errors are tracked up to twice this
- * number, so that successful requests can't crowd them out.
+ * The number of pages that are tracked separately for each client. For failed requests, the limit is
+ * twice as high, so that successful requests can't crowd them out.
  */
 const PAGES_MAX = 16
 /** The placeholder for a client's remaining pages once `PAGES_MAX` is reached. */

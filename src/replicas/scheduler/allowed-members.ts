@@ -32,9 +32,10 @@ export class AllowedMembers implements Cluster {
   }
 
   /**
-   * Returns all members, without the services that they aren't allowed to run. An excluded member could
-   * claim a different pool or no pool for its replicas, so the service's real pool is checked as well.
-   * The real pool is taken from this host's record, or else from an allowed member's record.
+   * Returns all members, without the services that they aren't allowed to run. A malicious member could
+   * try to evade a pool's `allow_servers` by announcing its replicas under a different pool or no pool,
+   * so the service's real pool is checked as well. The real pool is taken from this host's record, or
+   * else from an allowed member's record.
    */
   members(): SerfMember[] {
     const members = this.#serf.members()

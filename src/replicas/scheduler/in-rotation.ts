@@ -11,8 +11,8 @@ import { toMemberName } from '../../balancer/pool/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 
 /**
- * The longest time that a drain waits for a load balancer that doesn't respond. A drain waits just as
- * long for a host that doesn't respond.
+ * The longest time that a drain is delayed by a load balancer that doesn't respond. Placement uses the
+ * same limit for a host that doesn't respond.
  */
 const SILENT_MS_MAX = 10_000
 const RESPONSE_MS_MAX = 1_000
@@ -55,9 +55,9 @@ export class RotationCounter {
   /**
    * Asks the load balancers which servers of a pool are in rotation. Ignores load balancers that send
    * no traffic to this host, because a drain here doesn't affect them. Never rejects.
-   * @returns A function that returns the lowest number of a host's servers that any load balancer has
-   *   in rotation. It returns Infinity if all load balancers are ignored, and 0 while a load balancer
-   *   has been unresponsive for less than `SILENT_MS_MAX`.
+   * @returns A function that counts a host's servers in rotation. If the load balancers disagree, it
+   *   returns the lowest count. It returns Infinity if all load balancers are ignored. If a load
+   *   balancer stops responding, it returns 0 for up to `SILENT_MS_MAX`, which delays the drain.
    */
   async fetchServerCounts(pool: string): Promise<(host: string) => number> {
     const { clock, serf, peers } = this.#deps

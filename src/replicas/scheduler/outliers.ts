@@ -27,8 +27,8 @@ interface OutlierDeps {
 const RESPONSE_MS_MAX = 1_000
 const ASK_PAUSE_MS = 2_000
 /**
- * The upper limit for a drain time that is based on a load balancer's timeout. The limit is needed
- * because any member can claim to be a load balancer.
+ * The upper limit for a drain time that is based on the timeout that a load balancer reports. A
+ * malicious member could otherwise pose as a load balancer and report a huge timeout.
  */
 const DRAIN_MS_MAX = 3_600_000
 
@@ -101,12 +101,13 @@ async function replaceIfConfirmed(
   )
   const { cause, isEjected, timeoutMs = 0 } = findConfirmingOpinion([...responses.values()]) ?? {}
   if (cause === undefined) return
-  // If the server wasn't ejected, no other server is doing better, so the cause may be a database. Keep
-  // the instance if it still passes its readiness check.
+  // A load balancer only ejects a server if others in the pool do better. If this one wasn't ejected,
+  // the cause may be shared, such as a database, so keep the instance if it still passes its readiness
+  // check.
   if (!isEjected && (await supervisor.respondsToReadyProbe(instance.id))) return
   // A server that wasn't ejected hasn't responded for `timeouts.server`, so draining it would be
-  // pointless. An ejected server gets at least `stop.drain`, because any member can send an opinion and
-  // must not be able to shorten the drain.
+  // pointless. An ejected server drains for at least `stop.drain`, so that a malicious member can't cut
+  // the drain short by reporting a low timeout.
   supervisor.replace(instance.id, {
     code: cause,
     drainMs: isEjected ? Math.max(spec.stop.drain, Math.min(timeoutMs, DRAIN_MS_MAX)) : 0,

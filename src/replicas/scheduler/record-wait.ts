@@ -8,8 +8,8 @@ import type { SerfMember } from '../../gossip/serf/index.ts'
 const WAIT = { msMax: 10_000, share: 0.2 }
 
 /**
- * Delays replica starts while an alive member's record is stale, because that member may already be
- * running the replicas.
+ * Delays replica starts while the latest record of an alive member hasn't fully arrived, because that
+ * member may already be running the replicas.
  */
 export class RecordWait {
   #leftMs = WAIT.msMax

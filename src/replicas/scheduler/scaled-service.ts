@@ -56,8 +56,9 @@ export class ScaledService {
   /** The memory usage of the largest replica at the last measurement. */
   #measuredBytes: number | undefined
   /**
-   * The size of the largest replica on the other hosts, according to their records. It stands in for
-   * `#measuredBytes` until this host has measured a replica itself.
+   * The memory usage of the largest replica on any other host that is serving the service, as announced
+   * in those hosts' records. It stands in for `#measuredBytes` until this host has measured a replica
+   * itself.
    */
   #peerReplicaBytes: number | undefined
   readonly #deps: ServiceDeps
@@ -100,8 +101,8 @@ export class ScaledService {
   factsToAnnounce({
     isDrained,
   }: LocalReplicas): Pick<LocalReplicas, 'megabytes' | 'stopping' | 'concurrency'> {
-    // Only count stopping replicas while the host is drained. Nothing else waits for them, and every
-    // change to the record causes gossip.
+    // Only announce stopping replicas while the host is drained, because only a host drain waits for
+    // them, and every change to the record causes gossip.
     const stopping = isDrained ? this.instances().filter(({ isSurplus }) => isSurplus).length : 0
     return {
       megabytes: Math.ceil((this.#measuredBytes ?? 0) / MIB),

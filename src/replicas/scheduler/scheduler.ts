@@ -65,8 +65,8 @@ interface SchedulerDeps {
 
 /**
  * Asks a host for its current local replicas of a service. The request is the service's name. It is
- * sent as a Serf query because a host counts as dead after a short silence, and a TLS handshake could
- * take too long.
+ * sent as a gossip query instead of an API request, because a host that doesn't answer quickly counts
+ * as dead, and the API's TLS handshake could take too long.
  */
 const LOCAL_REPLICAS_CALL: Call<string, LocalReplicas> = {
   name: 'local-replicas',
@@ -93,8 +93,9 @@ const SLEEP_MS = 3_000
  */
 const PAUSE_FACTOR = 6
 /**
- * With at least `servicesMin` services, a pass is slow and is delayed by `delayMs`. The event that
- * triggered the pass may first have to take a server out of rotation.
+ * With at least `servicesMin` services, a pass is slow enough to hold up other work. It is therefore
+ * delayed by `delayMs`, so that urgent reactions to the same event, such as taking a server out of
+ * rotation, can run first.
  */
 const LONG_PASS = { servicesMin: 10, delayMs: 50 }
 const MEASURE_MS = 30_000
@@ -383,8 +384,8 @@ export class Scheduler {
       .filter(({ name }) => name !== self)
       .map(toPeer)
     const count = (wanted: Peer['status']) => peers.filter(({ status }) => status === wanted).length
-    // Require at least two failed members, because with only one it is impossible to tell which side
-    // was cut off.
+    // This host only counts as cut off if at least two other members have failed. If just one has,
+    // there is no way to tell whether that member or this host lost its connection.
     const isAlone = count('alive') === 0 && count('failed') > 1
     if (this.#hasSlept() || (this.#isAlone && !isAlone))
       this.#placement.resetAfterAbsence(clock.nowMs())
@@ -468,9 +469,9 @@ export class Scheduler {
     const onResponse = (host: string, local: LocalReplicas) => {
       const { pool, marked = 0 } = this.#locals.get(service) ?? {}
       if (pool === undefined || marked === 0) return deliverResponse(host, local)
-      // A drain may only rely on replicas that are in rotation, and counting them takes time. In the
-      // meantime, report zero serving replicas, so that placement immediately learns that the host is
-      // alive.
+      // Before this host drains a replica, it must know how many of the other host's replicas are in
+      // rotation, and asking the load balancers takes time. Until they answer, pass on the response
+      // with zero serving replicas, so that placement immediately learns that the other host is alive.
       deliverResponse(host, { ...local, serving: 0 })
       counted ??= this.#rotationCounter.fetchServerCounts(pool)
       void counted.then(countOf =>
@@ -481,8 +482,9 @@ export class Scheduler {
   }
 
   #handleReplicasQuery(service: string): Promise<LocalReplicas> | undefined {
-    // Respond even without the service, because hosts also probe load balancers. They treat a load
-    // balancer that doesn't respond as dead, and ignore which servers it reports as up.
+    // Respond even if this node doesn't have the service, because hosts also use this query to probe
+    // load balancers. They would treat a load balancer that doesn't respond as dead, and ignore its
+    // reports about which servers are up.
     if (!this.#services.has(service)) return Promise.resolve(emptyLocalReplicas())
     if (this.#isWoken) this.#pass()
     const local = this.#locals.get(service)

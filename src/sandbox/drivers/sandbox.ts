@@ -182,7 +182,7 @@ export class Sandbox implements AsyncDisposable {
 
   /**
    * Starts another server that its agent doesn't supervise. The server is announced only through the
-   * agent's tags, as with a plain Serf agent.
+   * agent's tags, as it would be with HashiCorp's Serf.
    */
   async addPlainServer(): Promise<SandboxServer> {
     const { host, name } = await this.#allocateServerHost()
@@ -218,8 +218,9 @@ export class Sandbox implements AsyncDisposable {
   }
 
   /**
-   * Writes the template file. Once HAProxy uses the new template, responses carry `generation` in the
-   * `x-generation` header.
+   * Writes the template file. Once HAProxy uses the new template, responses carry the number
+   * `generation` in the `x-generation` header, so that a client can tell which version of the template
+   * is active.
    * @param flaw Text to append to the template, to make it invalid on purpose.
    */
   writeTemplate(generation: number, flaw = ''): void {
@@ -483,7 +484,10 @@ export class Sandbox implements AsyncDisposable {
     return { web: { slots: SLOTS, check: { http: '/' }, timeouts: { queue: `${this.#queueMs}ms` } } }
   }
 
-  /** Returns the tags with which a plain Serf agent announces a web server. */
+  /**
+   * Returns the tags that announce a web server in the same way as on a host that runs HashiCorp's
+   * Serf.
+   */
   #plainTags(weight: number): Record<string, string> {
     return { role: 'backend', port: String(this.ports.web), weight: String(weight) }
   }

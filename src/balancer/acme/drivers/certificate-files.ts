@@ -15,8 +15,8 @@ import { parseLeafCertificate, readCertificate } from '../certificate.ts'
 import { type Limits, limitsSchema, type SavedLimits } from '../limits.ts'
 
 /**
- * Serializes all writes in this process, so that the empty files that `createInitialFiles` creates can't
- * overwrite newer ones.
+ * Serializes all writes in this process, so that `createInitialFiles` can't overwrite a file that was
+ * just saved with an empty one.
  */
 const writes = new JobQueue()
 /** Matches a secret of at least 16 bytes in Base64. */
@@ -159,8 +159,8 @@ export class CertificateFiles {
   }
 
   /**
-   * Removes files that another process changed or deleted from the cache, so that the next save repairs
-   * them.
+   * Finds the files that another process changed or deleted, and drops their cache entries, so that the
+   * next save writes those files again.
    */
   async forgetChangedFiles(): Promise<void> {
     const check = async ([path, { stamp }]: [string, SavedFile]) =>

@@ -107,8 +107,9 @@ type UpdateHaproxy = (texts: HaproxyTexts) => Promise<void>
 const PASS_INTERVAL_MS_MIN = 1_000
 const PASS_INTERVAL_MS_MAX = 30_000
 /**
- * The maximum number of concurrent self-checks. A self-check that gets no response takes 3 to 6
- * seconds.
+ * The maximum number of concurrent self-checks. In a self-check, the load balancer requests a test
+ * challenge from a domain, as the certificate authority would. If there is no response, this takes 3 to
+ * 6 seconds.
  */
 const SELF_CHECKS_MAX = 64
 /**
@@ -166,8 +167,8 @@ export class Certificates {
   readonly #recorded = new Set<string>()
   #silent: readonly string[] = []
   /**
-   * The IDs of the certificates in the other load balancers' last responses. They aren't requested
-   * again, even if they weren't copied.
+   * The IDs of the certificates in the other load balancers' last responses. These certificates aren't
+   * requested again, even if this load balancer decided not to copy them.
    */
   #seenCertificateIds: readonly string[] = []
   #limits: Limits
@@ -405,9 +406,9 @@ export class Certificates {
     const next = queue.find(state => this.#isOrderDue(state))
     this.#startSelfChecks(queue, next?.isLikelyToFail !== false, account, signal)
     if (next === undefined) return
-    // Abort the order for a domain that is likely to fail if a working domain is waiting, because the
-    // certificate authority can take a minute to give up on a misconfigured domain. A later attempt
-    // resumes the aborted order.
+    // If the running order is likely to fail and the next domain's order is likely to succeed, abort
+    // the running order, because the certificate authority can take a minute to give up on a
+    // misconfigured domain. A later attempt resumes the aborted order.
     if (this.#ordering?.isLikelyToFail && !next.isLikelyToFail && next.host !== this.#ordering.host)
       this.#ordering.stop.abort()
     if (this.#ordering !== undefined || !this.#mayOrder(next)) return
@@ -464,8 +465,9 @@ export class Certificates {
     for (const state of this.#states.values()) state.clampFutureTimes(clock.wallMs())
     this.#silent = asked.map(({ name }) => name).filter(name => !others.has(name))
     this.#haveAllResponded = this.#silent.length === 0 && !isJoining
-    // Don't restart the wait while an order is due. Any member can claim to be a load balancer, and
-    // could otherwise delay the order forever by repeatedly appearing and disappearing.
+    // Orders wait a limited time for a load balancer that doesn't respond. Don't reset that timer while
+    // an order is due, because a malicious member that claims to be a load balancer could otherwise
+    // delay the order forever by repeatedly appearing and disappearing.
     if (!this.#haveAllResponded) this.#silentSinceMs ??= clock.nowMs()
     else if (!this.#wantedStates().some(state => this.#isDueAndPastBackoff(state)))
       this.#silentSinceMs = undefined
@@ -565,7 +567,8 @@ export class Certificates {
       const saved = await files.readSecret()
       const known = this.#sharedSecret() ?? saved
       const secret = known ?? randomBytes(32).toString('base64')
-      // Save a new secret first, so that its account can't be lost.
+      // Save a newly generated secret before using it, because the account that is derived from it
+      // would otherwise be lost in a crash.
       if (known === undefined) await files.saveSecret(secret)
       account = deriveAcmeAccount(secret)
       const isOutdated = ({ certificate, authority }: HostState) =>
@@ -589,7 +592,8 @@ export class Certificates {
     updateHaproxy: UpdateHaproxy,
   ): Promise<OrderProblem | undefined> {
     const states = this.#wantedStates()
-    // Copied now, because an order can complete during the update.
+    // Take a copy of the list before updating HAProxy, because an order can complete during the update
+    // and change a domain's certificate.
     const newest = states.map(({ certificate }) => certificate)
     try {
       await updateHaproxy(this.#deps.files.buildHaproxyTexts(thumbprint, states))
@@ -615,7 +619,8 @@ export class Certificates {
   /**
    * Starts self-checks for the domains that have waited longest for one. The pass doesn't wait for the
    * results, because checking a misconfigured domain is slow.
-   * @param isUrgent True if no domain that passed its self-check is ready to be ordered.
+   * @param isUrgent True if the next order is waiting for self-checks, because none of the domains that
+   *   are due has passed one.
    */
   #startSelfChecks(
     queue: readonly HostState[],
@@ -626,7 +631,8 @@ export class Certificates {
     const { clock } = this.#deps
     const check = async (state: HostState) => {
       this.#selfChecking.add(state)
-      // The certificate authority validates a wildcard through DNS.
+      // A wildcard domain needs no HTTP self-check, because the certificate authority validates it
+      // through DNS.
       const isWildcard = state.host.startsWith('*.')
       // Wrap the signal, because Node prints a warning if one signal has more than ten listeners.
       const result = isWildcard

@@ -92,7 +92,7 @@ function adoptServer(
  */
 function adoptSavedServer({ table, layout, nowMs }: AdoptionContext, saved: unknown): void {
   const { pool, name, ip, port, weight, targetState } = (saved ?? {}) as TemplateServer // validated below
-  if (targetState === 'maint') return // an untrusted peer may have taken over the server's address
+  if (targetState === 'maint') return // the server's address may now belong to an untrusted host
   const server = { pool, name, ip, port, weight }
   const areStrings = [pool, name, ip].every(value => typeof value === 'string')
   if (

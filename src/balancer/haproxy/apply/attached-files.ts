@@ -70,8 +70,8 @@ export class AttachedFiles {
   ): Promise<Pick<Observation, 'attachments' | 'wantedAttachments'>> {
     const nowMs = this.#clock.nowMs()
     const { workerPid } = this.#control
-    // A new HAProxy worker reads the expired certificates from their files again, so it has lost their
-    // replacements.
+    // In the running HAProxy, Muster replaces the user's expired certificates with ACME certificates. A
+    // new worker process reads the user's files again, so these replacements are lost.
     const hasLostReplacements = workerPid !== this.#checkedWorkerPid && this.#hasExpired(this.#loaded)
     this.#checkedWorkerPid = workerPid
     const isDue = rereadsFiles || hasLostReplacements || nowMs >= this.#nextCheckMs
@@ -185,8 +185,8 @@ export class AttachedFiles {
 
   async #withReplacements(files: Attachments): Promise<Attachments> {
     const list = this.#orderedList()
-    // A certificate can only be replaced through a runtime command with a payload, because a reload
-    // would read the user's file again.
+    // An expired certificate can only be replaced if HAProxy accepts the new one as the payload of a
+    // runtime command. A reload wouldn't work, because it would read the user's expired file again.
     if (list === undefined || !this.#control.takesPayload || !this.#hasExpired(files)) return files
     this.#ordered ??= await readListedCertificates(list)
     return replaceExpiredCertificates(files, this.#ordered, this.#clock.wallMs())

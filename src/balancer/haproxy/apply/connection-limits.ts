@@ -16,8 +16,8 @@ export interface ServerTraffic extends Traffic {
   readonly downs: number
   /**
    * The server's counters, with one entry for each HAProxy backend that contains the server. `open`
-   * counts all sessions, including `long` (tunnels and streams) and `uploads`, which aren't waiting for
-   * a response.
+   * counts all sessions. This includes two kinds that aren't waiting for a response: tunnels and
+   * streams (`long`), and `uploads`.
    */
   readonly backends: readonly {
     readonly backend: string
@@ -124,15 +124,16 @@ export class ConnectionLimits {
       const queued = pools.get(pool)?.queued ?? 0
       for (const { backend, server, open, long, uploads, maxconn = HIGH_MAXCONN } of backends) {
         const key = `${backend}/${server}`
-        // The previous agent may have left a limit in place.
+        // If HAProxy already has a limit that this agent didn't send, record it as sent, because the
+        // previous agent may have left it in place.
         if (maxconn < HIGH_MAXCONN && !this.#sent.has(key)) this.#sent.set(key, maxconn)
         const overflow = updateOverflowLimit(overflows.get(key), traffic, queued, spanMs)
         if (overflow !== undefined) this.#overflows.set(key, overflow)
         if (this.#computeLimit(key, settings[pool]) === undefined) continue
         const count = Math.min(open, long + uploads)
         const growth = Math.max(0, count - (workerless.get(key)?.count ?? 0))
-        // If sessions that need no worker use up the whole limit, the queued requests are probably of
-        // the same kind.
+        // If sessions that need no worker, such as WebSockets, use up the whole limit, assume that the
+        // queued requests will become such sessions too.
         const isBlocked = count >= (this.#sent.get(key) ?? Number.POSITIVE_INFINITY)
         this.#workerless.set(key, { count, expected: growth + (isBlocked ? queued : 0) })
       }
@@ -248,7 +249,7 @@ function updateOverflowLimit(
 ): Overflow | undefined {
   const { downs, retries, responses, meanMs } = traffic
   if (downs > 0 && retries >= LATE_CONNECTIONS_MIN && isBusy(traffic)) {
-    const working = (responses * meanMs) / spanMs // Little's law
+    const working = (responses * meanMs) / spanMs // the mean number of requests in progress (Little's law)
     const slots = Math.min(1.5 * working + 2, 0.75 * (before?.slots ?? Number.POSITIVE_INFINITY))
     return { slots: Math.ceil(slots), bestRate: before?.bestRate ?? 0, ageMs: 0, calmMs: 0 }
   }

@@ -113,7 +113,8 @@ export class Decisions {
       timeoutMs: PROBE_TIMEOUT_MS,
       isNeeded: key => this.table.needsProbe(key),
       onResult: (key, { problem }) => {
-        // If already stale, a new decision is coming anyway.
+        // If `#isStale` is already set, a new decision is pending, so there is no need to request
+        // another.
         if (!this.table.recordProbe(key, problem === undefined) || this.#isStale) return
         this.#isStale = true
         wake()
@@ -146,9 +147,9 @@ export class Decisions {
   }
 
   /**
-   * Marks static servers as removed once their member has left, so that HAProxy's health checks control
-   * them again. A static server is one with a fixed line in the user's template. It stays drained while
-   * its member is stopping.
+   * Marks a static server (one with a fixed line in the user's template) as removed once its member has
+   * left. Such a server stays drained while its member is stopping, and marking it as removed hands it
+   * back to HAProxy's health checks.
    */
   #freeStaticServers(servers: readonly WantedServer[]): void {
     const staticServers = this.#layout.staticServers()
@@ -251,7 +252,7 @@ export class Decisions {
     this.#layout.assignSlots(decided.servers)
     this.#reportDetections(this.#layout.filterByConfiguredPools(decided.servers), pools)
     this.#updateProbes()
-    // Includes the servers that earlier decisions removed.
+    // Also return the servers that earlier decisions removed, because HAProxy may still have them.
     return { ...decided, removed: [...this.#removed.values()] }
   }
 
@@ -421,7 +422,8 @@ export class Decisions {
       const { wanted, observed } = this.table.byKey(key) ?? {}
       const settings = this.#layout.config.pools[wanted?.pool ?? '']
       if (wanted === undefined || settings === undefined) continue
-      // A template can give the server another port.
+      // Prefer the address that HAProxy uses, because a template can give the server a different port
+      // from the one that was announced.
       targets.set(key, [buildLivenessProbe(settings, observed?.port ? observed : wanted)])
     }
     this.#livenessProber.setTargets(targets)
@@ -487,8 +489,9 @@ interface ProbedServer {
 interface ProbeOwner {
   readonly timeoutMs: number
   /**
-   * Returns true if the server still needs a probe. Without this check, 5,000 new servers would be
-   * probed again every second, and that load would delay the decision about them.
+   * Returns true if the server still needs a probe. Without this check, servers that have already
+   * passed would be probed again every second. With 5,000 new servers, that load would delay the
+   * decision to put them in rotation.
    */
   isNeeded(key: string): boolean
   onResult(key: string, result: ProbeResult): void

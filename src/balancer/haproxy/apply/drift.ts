@@ -51,8 +51,9 @@ const CONFIGURATION = "HAProxy's configuration"
  */
 const RESTORES_IN_A_ROW = 3
 /**
- * The count of consecutive restores of a server or file is reset after this long without a restore.
- * Once Muster has paused restoring that server or file, `PAUSE.maxMs` applies instead.
+ * The count of consecutive restores of a server or file is reset after this long without a restore. If
+ * Muster has already had to pause restoring that server or file, the count is only reset after
+ * `PAUSE.maxMs`.
  */
 const RESET_AFTER_MS = 60_000
 /**

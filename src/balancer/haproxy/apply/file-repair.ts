@@ -52,7 +52,8 @@ export class FileRepair {
     const isEdited = fileOnDisk !== undefined && fileOnDisk !== ownFile
     if ((!isStartOverdue && !isEdited) || nowMs < this.#nextCheckMs) return this.#refusal
     this.#nextCheckMs = nowMs + CHECK_SPACING_MS
-    // Skip an edited file with which HAProxy did not start, even if `haproxy -c` would accept it.
+    // If HAProxy has already failed to start with an edited file, don't try that file again, even if
+    // `haproxy -c` would accept it.
     const candidates = isEdited && isStartOverdue ? [] : [() => fileOnDisk]
     this.#refusal = await this.#installFirstAcceptedFile(
       [...candidates, () => ownFile, renderFile],

@@ -1,7 +1,8 @@
 /**
  * Detects a client whose many requests slow a pool down for everyone (docs/decisions/0064). HAProxy's
- * rules can't distinguish such a client from the client of an API that is inherently slow. Muster can,
- * because during a flood its own probe has to wait too.
+ * rules can't distinguish such a client from a normal client of a slow API, because both have many open
+ * requests. Muster tells them apart by probing a server: only during a flood does the probe have to
+ * wait too.
  */
 import { type Clock, parseHostPort, probe, sumOf } from '../../../base/tools/index.ts'
 import { type BalancerConfig, buildLivenessProbe } from '../config/config.ts'
@@ -12,8 +13,8 @@ import type { ConnectionSample, ServerTraffic } from './connection-limits.ts'
 
 const PROBE_MS = 2_000
 /**
- * The delay after each check for floods. An application with many long-polling requests gets probed at
- * this interval.
+ * The delay after each check for floods. Many open long-polling requests look like a flood, so an
+ * application that has them is probed at this interval.
  */
 const PAUSE_MS = 3_000
 

@@ -305,8 +305,9 @@ export class Reconciler {
     const loaded = control.loaded.filter(({ title }) => titles.has(title))
     const backends = loaded.map(({ title }) => sectionName(title))
     const observed = { loaded, ...(await control.observe(decisions.needsStatistics, backends)) }
-    // A server in the `.unsafe` backend tracks its counterpart in the main backend, so a command for
-    // that counterpart changes both.
+    // Returns true if someone other than Muster changed the server. A server in the `.unsafe` backend
+    // tracks its counterpart in the main backend, so a command that Muster sent for the counterpart
+    // explains a change to either of them.
     const isForeign = (key: string) =>
       !this.#commanded.has(key.replace('.unsafe/', '/')) &&
       hasServerChanged(key, this.#lastObserved, observed)
@@ -359,7 +360,8 @@ export class Reconciler {
     const decided = this.#decide(observed)
     // Wait until this node joins the cluster, which triggers the next pass.
     if (decided === undefined) return NEVER
-    // Before a new server serves its first page.
+    // Renew the affinity entries before applying the plan, so that a new server already has its entries
+    // when it serves its first page.
     if (observed.workerPid !== undefined) await this.#renewAffinity()
     const planned = planChange(
       observed,
@@ -401,8 +403,9 @@ export class Reconciler {
   }
 
   /**
-   * Renews the affinity entries of pools that are being deployed, so that a page's later requests reach
-   * the server that served the page. The entries expire on their own, so no receipts are issued.
+   * Renews the entries in HAProxy's affinity table for the pools that are being deployed to. These
+   * entries send a page's later requests to the server that served the page. They expire on their own,
+   * so no receipts are issued.
    */
   async #renewAffinity(): Promise<void> {
     const { deployingPools, table } = this.decisions
@@ -518,9 +521,9 @@ export class Reconciler {
     const last = this.#lastCompleted
     const isSame = last?.text === text && listServerChanges(last.servers, servers).length === 0
     const isNothingNew = isSame && removed.length === 0
-    // A new worker doesn't know about earlier runtime commands, so its servers can differ even if
-    // nobody changed them. However, if the plan needs a reload, someone else must have loaded a
-    // different configuration.
+    // A new HAProxy worker doesn't know about earlier runtime commands, so a difference in its servers
+    // doesn't show that someone changed them. However, if undoing the difference needs a reload,
+    // someone else must have loaded a different configuration.
     const isAltered = isNothingNew && (!hasNewWorker || plan.kind === 'reload')
     const what = isAltered ? 'changed outside Muster' : 'HAProxy was started or reloaded outside Muster'
     const causes = isNothingNew ? [{ what }] : this.#receipts.causesOfDecision
@@ -623,7 +626,7 @@ export class Reconciler {
         )
       this.problem = problem
     }
-    this.wake() // to observe the new worker, or to change servers in the old configuration
+    this.wake() // the next pass observes the new worker or, after a failure, updates the old worker's servers
   }
 
   #markCompleted({ text, servers }: Change): void {
@@ -662,8 +665,8 @@ export class Reconciler {
 
   /**
    * Returns true if a change alters HAProxy's configuration file. Muster marks servers that are down as
-   * `disabled`, but a difference in these marks alone doesn't count. The change's `file` is the content
-   * with the marks, and its `text` is the content without them.
+   * `disabled` in that file, but a difference in these marks alone doesn't count. To ignore them, this
+   * compares the change's `text`, which is its `file` without the marks.
    */
   #changesFile({ text, file }: Change, observed: Observation): boolean {
     if (observed.file === file) return false
@@ -825,7 +828,8 @@ export class Reconciler {
   }
 
   async #planConfig(config: CompiledConfig, isDown: boolean, reloadReasons: readonly string[] = []) {
-    // Force a full pass, because deciding below clears the list of changed pools.
+    // Make the next pass cover all pools. A partial pass relies on the list of changed pools, which the
+    // call to `#decide` below clears.
     this.#nextFullPassMs = Number.NEGATIVE_INFINITY
     const observed = isDown
       ? { ...NO_HAPROXY, file: await this.#deps.control.readFile() }

@@ -1,6 +1,7 @@
 /**
- * Raises the limit on a client's share of a pool, as long as the pool's servers respond to probes
- * quickly (docs/decisions/0064).
+ * Lets a client send more requests to a pool, as long as the pool's servers respond to probes quickly
+ * (docs/decisions/0064). Each client may only have a limited number of unanswered requests in a pool,
+ * called its share. Renewing the share resets the count of those requests.
  */
 import {
   type Address,
@@ -18,8 +19,8 @@ import type { ConnectionSample } from './connection-limits.ts'
 import { countPendingRequests } from './floods.ts'
 
 /**
- * A pool is watched for `WATCH_MS`, which lasts until the next sample. In that time, its shares are
- * checked every `PAUSE_MS`.
+ * A pool is watched for `WATCH_MS`, which is the time until the next traffic sample. During that time,
+ * the agent checks every `PAUSE_MS` whether a client is close to its limit of unanswered requests.
  */
 const WATCH_MS = 1_000
 const PAUSE_MS = 50
@@ -31,7 +32,10 @@ interface ShareRenewerDeps {
 
 export class ShareRenewer {
   readonly #deps: ShareRenewerDeps
-  /** The pools in which shares are growing. */
+  /**
+   * The pools in which clients are close to their limit of unanswered requests, each with the server to
+   * probe and the time at which the agent stops watching the pool.
+   */
   readonly #watched = new Map<string, { readonly target: ProbeTarget; readonly untilMs: number }>()
 
   constructor(deps: ShareRenewerDeps) {
@@ -39,8 +43,8 @@ export class ShareRenewer {
   }
 
   /**
-   * Starts watching the pools in which clients have used up their shares. HAProxy is only queried while
-   * there are open requests.
+   * Starts watching the pools in which a client has used at least half of its share, which is its limit
+   * of unanswered requests. HAProxy is only queried while there are open requests.
    * @throws RuntimeSocketError
    */
   async watchPoolsWithUsedShares(

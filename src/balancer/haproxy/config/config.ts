@@ -83,8 +83,9 @@ export interface WorkerUser {
 
 /**
  * How many times a failed connection attempt is retried. These retries are safe, because the server
- * never saw the request. `leastconn` prefers a dead server until HAProxy takes it out of rotation after
- * three failures, so 30 retries cover ten servers that die at the same time.
+ * never saw the request. A dead server has no connections, so `leastconn` keeps choosing it until three
+ * failures take it out of rotation. With 30 retries, a request therefore survives ten servers dying at
+ * the same time.
  */
 const CONNECT_RETRIES = 30
 
@@ -99,7 +100,8 @@ export function computeRetries({ retries, mode }: PoolSettings): number {
 /** Returns the values of `retry-on` for a backend whose requests may be retried `retriesMax` times. */
 export function buildRetryOn({ hold }: PoolSettings, retriesMax: number): string {
   const afterDeath = retriesMax === 0 ? '' : ' empty-response'
-  // The request queue responds with 425 once a server is up again.
+  // The request queue responds to a waiting request with 425 once a server is up again, so that HAProxy
+  // retries the request on that server.
   const afterWait = hold.time === 0 ? '' : ' 425'
   return `conn-failure${afterDeath}${afterWait}`
 }
@@ -112,14 +114,16 @@ export function buildRetryOn({ hold }: PoolSettings, retriesMax: number): string
  * that another thread is moving, and queues the request. Only servers with a `maxconn` take requests
  * from the queue, so without one, about 1 in 2,000 requests got a 503.
  *
- * Because `slowstart` initially lowers any `maxconn` to 1, a pool with `slowstart` uses `random(2)`
- * instead, which picks the less busy of two random servers.
+ * A pool with `slowstart` can't use this workaround, because `slowstart` initially lowers any `maxconn`
+ * to 1. Such a pool uses the algorithm `random(2)` instead of `leastconn`, which picks the less busy of
+ * two random servers.
  */
 export const HIGH_MAXCONN = 49_000
 
 /**
- * The `maxconn` of the backup server `muster_queue`. HAProxy only adds it to `be_conn_free` while no
- * other server is up, so a very high `be_conn_free` means that only the queue is up.
+ * The `maxconn` of `muster_queue`, the `backup` server at which requests wait while a pool has no
+ * server. HAProxy only includes this number in a backend's free connections (`be_conn_free`) while no
+ * other server is up. A very high `be_conn_free` therefore shows that only the queue is up.
  */
 export const QUEUE_MAXCONN = 2_000_000_000
 export const ONLY_QUEUE_CONNECTIONS = QUEUE_MAXCONN / 2
@@ -279,8 +283,8 @@ export const LIMITED_TABLE = 'muster-limited'
  */
 export const REFUSED_TABLE = 'muster-refused'
 /**
- * The stick table that is used during a deploy to send a page's requests to the server that served the
- * page.
+ * The stick table that is used during a deploy to send a web page's requests for scripts and data to
+ * the server that served the page.
  */
 export const AFFINITY_TABLE = 'muster-affinity'
 

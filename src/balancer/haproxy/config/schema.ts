@@ -173,7 +173,7 @@ const pool = settings({
       BALANCE,
       'must be leastconn, roundrobin, static-rr, random, first, source, uri, url_param NAME, hdr(NAME), hash EXPRESSION or rdp-cookie',
     )
-    .default('leastconn') // a server that hangs gets the fewest requests
+    .default('leastconn') // open requests pile up on a server that hangs, so it gets few new ones
     .describe("The load balancing algorithm, as in HAProxy's `balance` directive."),
   mode: mode
     .optional()

@@ -70,8 +70,8 @@ export async function limitBlockingClients(
   const entries = parseClientTable(
     await haproxy.command(`show table ${TURNS_TABLE} data.conn_cur gt 0`),
   )
-  // A session is only certain to be counted in the stick table if it was open both before and after the
-  // table was read.
+  // Read the sessions again, and keep only those that were open both before and after the stick table
+  // was read. Only these sessions are certain to be included in the table's counts.
   const ids = new Set(earlier.map(({ id }) => id))
   const sessions = (await readSessions()).filter(({ id }) => ids.has(id))
   const freed = []
@@ -142,8 +142,9 @@ function findBlockingClient(
   isProxy: (ip: string) => boolean,
 ): Blocker | undefined {
   const longCount = sessions.filter(({ kind }) => kind !== undefined).length
-  // Slow sessions must make up at least half of the long-running sessions. A server that handles many
-  // other long sessions isn't short of workers, so it must be silent for another reason.
+  // A client counts as blocking only if its slow sessions are at least half of all long-running
+  // sessions. If the server handles many other long sessions, it isn't short of workers, so it must
+  // have stopped responding for another reason.
   const blocks = (slowCount: number) => slowCount >= SLOW_MIN && 2 * slowCount >= longCount
   const suspects = [...groupBy(entries, ({ address: key }) => parseClientKey(key).address)]
     .sort(([, a], [, b]) => countOpenRequests(b) - countOpenRequests(a))
@@ -156,8 +157,9 @@ function findBlockingClient(
     )
     const slow = direct.filter(isSlow)
     if (blocks(slow.length)) return { sessions: direct, keys: chooseKeysToLimit(own, slow) }
-    // Sessions from a proxy don't reveal the client. Only attribute to this client the slow sessions
-    // that the other clients' open requests can't account for.
+    // A session from a proxy doesn't reveal its client. So assume that every open request of the other
+    // clients is one of the proxies' slow sessions, and attribute only the remaining slow sessions to
+    // this client.
     const others = entries.filter(entry => !own.includes(entry))
     const uploadCount = proxied.filter(isUpload).length - countOpenRequests(others.filter(hasUploadKey))
     if (blocks(Math.max(uploadCount, proxied.length - countOpenRequests(others))))

@@ -71,7 +71,8 @@ async function readReference({ kind, path }: Reference): Promise<[string, Attach
     const status = await file.stat()
     if (status.isDirectory()) return kind === 'certificate' ? await readDirectory(path) : []
     if (!status.isFile()) return []
-    // Files of kind `other` are only updated by a reload.
+    // If the path can't be used in a runtime command, treat the file as `other`, which means that only
+    // a reload updates it.
     const usableKind = fitsInCommand(path) ? kind : 'other'
     return [[path, parseAttachment(usableKind, await readLimitedText(file))]]
   } catch {

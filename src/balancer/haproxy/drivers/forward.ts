@@ -103,7 +103,8 @@ function relayResponse(
   response: ServerResponse,
   onEnd: () => void,
 ): boolean {
-  // HAProxy would retry a 425, and only reach the `RequestQueue` again.
+  // Replace the server's 425 with a 503. HAProxy would retry the request after a 425, and the retry
+  // would only end up in the `RequestQueue` again.
   const makesHaproxyRetry = serverResponse.statusCode === 425
   const status = makesHaproxyRetry ? 503 : (serverResponse.statusCode ?? 502)
   const headers = [...listEndToEndHeaders(serverResponse, []), 'connection', 'close']

@@ -103,7 +103,10 @@ export class HaproxyControl {
   #lastStates:
     | { readonly text: string; readonly servers: ReadonlyMap<string, ObservedServer> }
     | undefined
-  /** The `readBinaryId` of the binary that the worker runs. Empty if that binary no longer exists. */
+  /**
+   * Identifies the binary that the worker runs (see `readBinaryId`). Empty if that binary no longer
+   * exists.
+   */
   #binaryId: string | undefined
   /** The entries that were last copied from HAProxy's configuration file to the map files. */
   #mapEntries: string | undefined
@@ -228,8 +231,8 @@ export class HaproxyControl {
   }
 
   /**
-   * Sets a `PoolMark` for these pools in the current worker. Safe to call concurrently with other
-   * methods.
+   * Sets a flag, such as `starting` or `lifo`, for each of these pools in the current worker. Safe to
+   * call concurrently with other methods.
    * @throws RuntimeSocketError
    */
   async markPools(mark: PoolMark, pools: readonly string[]): Promise<void> {
@@ -250,8 +253,8 @@ export class HaproxyControl {
   }
 
   /**
-   * Lists the clients that have used up their share of a pool. Safe to call concurrently with other
-   * methods.
+   * Lists the clients that have used at least half of their share, which is the number of unanswered
+   * requests that a client may have in a pool. Safe to call concurrently with other methods.
    * @throws RuntimeSocketError
    */
   listUsedShares(): Promise<Share[]> {
@@ -259,8 +262,8 @@ export class HaproxyControl {
   }
 
   /**
-   * Renews clients' shares of a pool in the current worker. Safe to call concurrently with other
-   * methods.
+   * Resets these clients' counts of unanswered requests in the current worker, so that they can send
+   * more requests to the pool. Safe to call concurrently with other methods.
    * @throws RuntimeSocketError
    */
   renewShares(pool: string, shares: readonly Share[], proxies: readonly string[]): Promise<boolean> {
@@ -345,7 +348,8 @@ export class HaproxyControl {
     const workers = await limitOldWorkers(this.#paths.master, max, this.#clock).catch(() => undefined)
     if (workers === undefined) return
     this.oldWorkers = workers.remaining
-    // No check is needed until the next reload, after which `#setWorker` resets this time.
+    // If no old workers remain, stop checking until the next reload, when `#setWorker` resets this
+    // time.
     if (workers.remaining.length === 0) this.#nextWorkerCheckMs = Number.POSITIVE_INFINITY
     for (const { pid, sessions } of workers.ended)
       this.#log.warn(

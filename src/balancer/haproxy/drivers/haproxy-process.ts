@@ -304,8 +304,9 @@ const SETTLING_MS = 120_000
 
 /**
  * Chooses which old workers to stop in order to limit memory use, starting with those that have the
- * fewest connections. Recently replaced workers are counted against `max` separately. They soon exit by
- * themselves, so a series of reloads must not push out an older worker that still has WebSockets.
+ * fewest connections. The limit `max` applies separately to recently replaced workers and to older
+ * ones. Otherwise, a series of reloads could stop an older worker that still has WebSockets, just to
+ * make room for workers that will soon exit by themselves.
  * @param workers sorted with the oldest last
  * @param currentAgeMs the age of the active worker
  */
@@ -314,8 +315,9 @@ export function chooseSurplusWorkers(
   currentAgeMs: number,
   max: number,
 ): OldWorker[] {
-  // A worker was replaced no later than when the next worker started, so that worker's age is a lower
-  // bound for the time since the replacement.
+  // A worker counts as settled if it was replaced at least `SETTLING_MS` ago. The age of the next newer
+  // worker is a lower bound for that time, because the replacement happened no later than that worker's
+  // start.
   const isSettled = (index: number) => (workers[index - 1]?.ageMs ?? currentAgeMs) >= SETTLING_MS
   return [true, false].flatMap(settled =>
     workers

@@ -169,12 +169,13 @@ export function readNotableClients(
     const info = await session.command('show info')
     const used = parseInfoNumber(info, 'CurrConns') ?? 0
     const max = parseInfoNumber(info, 'Maxconn') ?? 0
-    // Allow a 5% margin, because the per-address limit can hold the number of connections just below
-    // `NEARLY_FULL`.
+    // Report HAProxy as full from 5% below `NEARLY_FULL`, because the limit on each address's
+    // connections can hold the total just below that threshold.
     if (max === 0 || used < max * NEARLY_FULL * 0.95) return { full: undefined, ...known }
     const large = parseClientTable(await show(`conn_cur gt ${Math.floor(max / 20)}`))
     const [largest] = large.sort((a, b) => b.connections - a.connections)
-    // A custom template can set a different `maxconn`.
+    // Only blame the open file limit if HAProxy's `maxconn` equals the number of connections that the
+    // limit allows. A custom template can set a different `maxconn`.
     const filesMax = fileLimit?.allowed === max ? fileLimit.filesMax : undefined
     return { full: { used, max, largest, filesMax }, ...known }
   })

@@ -52,8 +52,8 @@ export interface QueuedPool {
 }
 
 /**
- * A safety margin for how late a busy agent can be, typically because a server is starting on the same
- * host.
+ * How long before HAProxy's `timeout server` the queue responds to a request. The margin is needed
+ * because a busy agent can be late, typically while a server is starting on the same host.
  */
 const BUSY_AGENT_MARGIN_MS = 2_000
 
@@ -427,7 +427,9 @@ class PoolQueue {
     const address = addresses[this.#nextServer++ % addresses.length]
     const isTunnel = held.request.headers.upgrade !== undefined
     if (forwardLimits === undefined || address === undefined || isTunnel) {
-      // A request without a PID may have come from the current worker, which can retry it after a 425.
+      // The queue can't forward this request. If it carries a PID, a retry by HAProxy wouldn't reach
+      // the new servers, so respond with 503. A request without a PID may have come from the current
+      // worker, which can retry it after a 425.
       const hasPid = !Number.isNaN(held.workerPid)
       this.#respond(held, hasPid ? 503 : 425)
     } else if (held.request.readableEnded) void this.#forward(held, address, forwardLimits)

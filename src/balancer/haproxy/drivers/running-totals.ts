@@ -41,8 +41,8 @@ const TIMEOUT_MS = 1_000
  */
 const LAST_REQUESTS_MS = 250
 /**
- * How many of the newest old workers are read for every sample. The remaining old workers are read in
- * rotation, one per sample, which is enough because they only have long-running streams left.
+ * How many of the most recently replaced workers are read for every sample. Any older workers take
+ * turns, one per sample, which is enough because they only have long-running streams left.
  */
 const OLD_WORKERS_READ = 2
 const WORKERS_KEPT = 16
@@ -117,7 +117,8 @@ export class RunningTotals {
     const { admin } = this.#sockets
     const session = admin && (await openRuntimeSession(admin, this.#options).catch(() => undefined))
     if (!session) {
-      // Read now, because a session through the master socket can't keep the worker alive.
+      // Without the admin socket, read the counters before the reload. The worker may be gone
+      // afterward, because a session through the master socket can't keep it alive.
       await this.read().catch(() => undefined)
       return await reload()
     }
@@ -169,7 +170,8 @@ export class RunningTotals {
       const response = askMaster(this.#sockets.master, `@!${pid} ${SHOW_BACKENDS}`, this.#options)
       const backends = parseBackendCounters(await response.catch(() => ''))
       this.#oldWorkerCounters.set(pid, backends)
-      // Skip workers that were never read while active, because their counts predate this agent.
+      // Skip a worker that this agent never read while it was the active worker, because its counts
+      // include requests from before the agent started.
       if (this.#workers.has(pid)) this.#add(pid, backends)
     }
     this.#isReadingOld = false

@@ -17,7 +17,7 @@ import type { RuntimeSession } from './runtime-socket.ts'
 
 export interface Share extends PoolClient {
   readonly key: string
-  /** The number of requests that count against the share. */
+  /** The number of the client's requests that count against its limit of unanswered requests. */
   readonly used: number
 }
 
@@ -27,8 +27,9 @@ const UPLOAD_BYTES_PER_S_MIN = 32_000
 const UPLOADS_MAX = 200
 
 /**
- * Lists the shares that are at least half used, so that they can be renewed before a request has to
- * wait. A client that was limited for flooding is listed as soon as it uses any of its share.
+ * Lists the clients that have used at least half of their share (their limit of unanswered requests),
+ * so that the share can be renewed before a request has to wait. A client that was limited for flooding
+ * is listed as soon as it uses any of its share.
  */
 export async function listUsedShares(haproxy: RuntimeSession): Promise<Share[]> {
   const show = async (table: string) => parseTableRows(await haproxy.command(`show table ${table}`))
@@ -43,11 +44,11 @@ export async function listUsedShares(haproxy: RuntimeSession): Promise<Share[]> 
 }
 
 /**
- * Renews shares by resetting their request counts, unless HAProxy's queue shows that the servers are at
- * capacity. Trickling uploads keep counting, because a successful probe only proves that one worker is
- * free, and such an upload would tie that worker up.
+ * Resets these clients' counts of unanswered requests, unless HAProxy's queue shows that the servers
+ * are at capacity. Very slow uploads stay in the count, because a successful probe only proves that one
+ * worker is free, and another such upload would tie that worker up.
  * @param proxies the trusted proxies' networks. An upload from a proxy could belong to any client.
- * @returns false if no share was renewed
+ * @returns false if no count was reset
  */
 export async function renewShares(
   haproxy: RuntimeSession,

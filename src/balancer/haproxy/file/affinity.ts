@@ -1,7 +1,7 @@
 /**
- * Provides affinity during a deploy, so that a page's requests for scripts and data go to the server
- * that served the page. A different release wouldn't serve the page's scripts even if it had the files,
- * because Next.js only lists them at startup.
+ * Provides affinity during a deploy, so that a web page's requests for scripts and data go to the
+ * server that served the page. A server from a different release wouldn't serve those scripts even if
+ * it had the files, because Next.js only serves the files that it found at startup.
  *
  * A cookie identifies the server by an ID that every load balancer derives from the server's address.
  * For each server, the agent keeps two entries in a stick table: one maps the slot to the ID, and the
@@ -26,9 +26,9 @@ const COOKIE_AGE_S = 3_600
  * Returns the affinity rules for both backends of an application's pool. A pool with sticky sessions
  * doesn't need them.
  *
- * Page loads are balanced as usual, so that the canary gets its share of the traffic. Because all pages
- * in a browser share the cookie, a frame, a prefetch or a form submission must not move it to another
- * server.
+ * Page loads ignore the affinity cookie and are balanced as usual, so that the canary gets its share of
+ * the traffic. Frames, prefetches and form submissions follow the cookie. If they were balanced too,
+ * they could change the cookie, which all open pages in the browser share.
  */
 export function affinityLines(pool: string, { sticky }: PoolSettings): string[] {
   if (getApplicationPrefix(pool) === '' || sticky !== null) return []

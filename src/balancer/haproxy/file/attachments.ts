@@ -38,8 +38,8 @@ export interface Certificate {
    */
   readonly domains?: readonly string[]
   /**
-   * If this certificate is a substitute for an expired one, the expired certificate that is actually in
-   * the file.
+   * Set if the file contains an expired certificate, and HAProxy gets this certificate as a substitute.
+   * The value is the expired certificate.
    */
   readonly replaces?: Certificate
   /**

@@ -9,7 +9,8 @@
  */
 
 /**
- * A runtime command that lists the real weight of every server that the Lua script has ever avoided.
+ * A runtime command that lists the real weights of the servers whose weight the Lua script has ever set
+ * to 0 in order to steer a retry away from their host.
  */
 export const SHOW_AVOIDED = 'show muster-avoided'
 /**
@@ -25,8 +26,8 @@ export const CLEAR_AVOIDED = 'clear muster-avoided'
  */
 const AVOID_MS_MAX = 1_000
 /**
- * Once a host has been avoided for `AVOID_MS_MAX`, it isn't avoided again for this long. This stops a
- * client from keeping the host out of rotation by sending requests that fail.
+ * Once a host has been avoided for `AVOID_MS_MAX`, it isn't avoided again for this long. Otherwise, a
+ * malicious client could keep the host out of rotation by sending requests that fail.
  */
 const COOLDOWN_MS = 30_000
 const EXPIRY_INTERVAL_MS = 250
@@ -48,7 +49,8 @@ export const RESTORE_LINES = [
  *
  * Normally only the second retry is steered to another host, because watching a first attempt in Lua
  * adds about 70% to HAProxy's CPU time for a GET. In a pool this small, however, a request that crashes
- * the application would then reach all three servers.
+ * the application would then reach all three servers, so the condition makes Lua watch the first
+ * attempt too.
  *
  * The rule can't be a `tcp-response` rule, because in that phase a condition on `date` waits for the
  * response.

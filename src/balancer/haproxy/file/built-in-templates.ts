@@ -376,10 +376,10 @@ const QUEUE_SERVER = `
  * `option http-server-close` isn't used because it sends `Connection: close`. A server that rejects an
  * upload would then reset the connection, and its response would be lost.
  *
- * `observe` has no effect on a server that uses `track`, so `triedServersExpression` marks dead servers as
- * down instead. It is set as the connection's name, because that is the only expression that HAProxy
- * evaluates for every attempt. The expression yields no value, so TLS sends no SNI. HAProxy 3 evaluates
- * `sni` twice per attempt.
+ * HAProxy's `observe` can't mark a dead server as down here, because it has no effect on a server that
+ * uses `track`. `triedServersExpression` does that instead. It is used as the connection's name (`sni`
+ * or `pool-conn-name`), because that is the only expression that HAProxy evaluates for every attempt.
+ * The expression yields no value, so TLS sends no SNI. HAProxy 3 evaluates `sni` twice per attempt.
  */
 const UNSAFE = `
     retry-on {{retryOnUnsafe}}

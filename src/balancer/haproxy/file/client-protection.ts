@@ -99,8 +99,8 @@ export function ambiguousRequestLines(
     'http-request deny deny_status 405 if METH_CONNECT',
     `http-request return status 204 hdr Cache-Control no-store hdr Muster-Probe ok if { path_beg ${PROBE_PATH} }`,
     `http-request deny deny_status 400 if !{ req.fhdr(host) -m reg '${HOST}' } { req.fhdr(host) -m found }`,
-    // Prevent an upgrade to HTTP/2, after which the server would receive requests that bypass all
-    // rules.
+    // Remove a request to upgrade to HTTP/2, because after the upgrade a malicious client could send
+    // the server requests that bypass all of HAProxy's rules.
     'http-request del-header upgrade if { req.hdr(upgrade) -i -m beg h2 }',
     // Remove a trailing dot from the host, because `example.org.` and `example.org` are the same
     // domain.
@@ -108,8 +108,8 @@ export function ambiguousRequestLines(
     ...(hasPathRules
       ? [`http-request deny deny_status 400 if { path -i -m reg '${DOT_SEGMENT}' }`]
       : []),
-    // These routes match against the URL-decoded path. A path with an invalid escape can't be decoded
-    // and would bypass them, so refuse it.
+    // Routes with a Traefik-style path or with access restrictions match against the URL-decoded path.
+    // A path with an invalid escape can't be decoded and would bypass those routes, so refuse it.
     ...(frontend.routes.some(
       ({ path, pool }) => path && (/[*$]$/.test(path) || hasAccessRestrictions(pools[pool])),
     )
@@ -191,8 +191,8 @@ const DIRECT_LINES = [NEW_ID, DELETE_HEADERS, `${SET_PROTO} %[ssl_fc,iif(https,h
  */
 function trustedProxyLines(hops: number): string[] {
   const lines = [
-    // Replace everything up to the last quote. A quote sent by the client would hide the comma before
-    // the address that the proxy appended.
+    // In `X-Forwarded-For`, replace everything up to the last quote. Otherwise, a malicious client
+    // could send a quote to hide the comma before its real address, which the proxy appends.
     String.raw`http-request replace-header x-forwarded-for '^.*"(.*)' 'unknown\1'`,
     // Copy the ID into a variable before validating it. A test on the header itself would pass if any
     // one of several such headers were valid.
@@ -214,10 +214,11 @@ function trustedProxyLines(hops: number): string[] {
 }
 
 /**
- * Returns the line that responds to a trusted proxy's health check, unless a pool would receive that
- * request. A health check is recognized by a `Host` that is an IP address or missing, and by having no
- * `X-Forwarded-For`. The response doesn't depend on any pool's health, because one failed application
- * must not make the proxy stop using the load balancer for the other applications.
+ * Returns the line with which HAProxy itself responds to a trusted proxy's health check. There is no
+ * such line if the frontend would route that request to a pool. A health check is recognized by a
+ * `Host` that is an IP address or missing, and by having no `X-Forwarded-For`. The response doesn't
+ * depend on any pool's health, because one failed application must not make the proxy stop using the
+ * load balancer for the other applications.
  */
 function healthCheckLines({ pool, routes }: FrontendSettings, config: BalancerConfig): string[] {
   const matchesIpAddress = ({ host }: FrontendSettings['routes'][number]) =>

@@ -40,7 +40,7 @@ export interface Section {
    * `defaults (2)`.
    */
   readonly title: string
-  /** The section's lines, excluding those in `servers` but including those in `conditionalServers`. */
+  /** The section's lines, except for the `server` lines outside any `.if`, which are in `servers`. */
   readonly lines: readonly string[]
   /** The servers of a `backend` or `listen` section, which runtime commands can change. */
   readonly servers: readonly ServerLine[]
@@ -382,7 +382,8 @@ function applyServerOptions(
     backup: inherited.backup && backup,
     disabled: inherited.disabled || disabled,
     checked: inherited.checked && checked,
-    // If in doubt, assume that the server reports its own weight through an agent check.
+    // HAProxy may or may not apply a line inside an `.if`, so assume that the server has an
+    // `agent-check` if it would have one in either case.
     agentChecked: inherited.agentChecked || agentChecked,
   }
 }

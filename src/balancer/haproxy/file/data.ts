@@ -238,9 +238,9 @@ function frontendData(
  * The response consists of the token from the path, a dot, and the account's thumbprint.
  *
  * For a wildcard such as `*.shop.test`, HAProxy responds to the challenges for all subdomains.
- * Otherwise, any server in a pool could respond to them and obtain certificates for those subdomains.
- * Challenges for other domains are passed on to the servers, because certbot may be waiting for them
- * there.
+ * Otherwise, a malicious server in a pool could respond to them and obtain certificates for those
+ * subdomains. Challenges for other domains are passed on to the servers, because certbot may be waiting
+ * for them there.
  */
 function challengeLines(config: BalancerConfig): string[] {
   const { acme } = config
@@ -324,13 +324,13 @@ function pathAclTests(path: string): string[] {
 }
 
 /**
- * Returns the frontend that stands in for the request queue while the agent restarts. It responds with
- * 425 after a delay, which makes HAProxy's `retries` last for at least 7.5 s instead of being used up
- * immediately.
+ * Returns the tarpit, a frontend that stands in for the request queue while the agent restarts. It
+ * responds with 425 after a delay, so that HAProxy takes at least 7.5 s to use up a request's
+ * `retries`.
  *
- * The backlog must be large, because a stopping agent hands back all its requests at once. However,
- * each request needs a second connection to reach the tarpit, so if waiting requests took up all of
- * `maxconn`, the tarpit couldn't accept any of them.
+ * The backlog must be large, because a stopping agent hands all its waiting requests back to HAProxy at
+ * once. It is still only half of `maxconn`, because each request needs a second connection to reach the
+ * tarpit. If waiting requests took up all of `maxconn`, the tarpit couldn't accept any of them.
  */
 function tarpitLines(config: BalancerConfig, maxconn: number): string[] {
   const owner = config.workerUser === undefined ? '' : ' user haproxy'
@@ -420,8 +420,8 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
      */
     ...chooseStickTableKey(sticky),
     /**
-     * Lines that send a page's requests to the server that served the page, during a deploy. They
-     * require `slots` and `settings.tableLines`.
+     * Lines that apply during a deploy, and send a web page's requests for scripts and data to the
+     * server that served the page. They require `slots` and `settings.tableLines`.
      */
     affinityLines: affinityLines(name, pool),
     /**
@@ -447,7 +447,10 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
      */
     watchLines: retryLimitLines(name, attempts),
     watchLinesUnsafe: retryLimitLines(name, unsafeAttempts),
-    /** True if the `watchLinesUnsafe` rules also watch a request's first attempt. */
+    /**
+     * True if requests with unsafe methods get no retries. The `watchLinesUnsafe` rules then check the
+     * outcome of a request's first attempt too.
+     */
     isUnsafeWatched: unsafeAttempts === 0,
     h2: pool.protocol === 'h2',
     /**
@@ -606,8 +609,8 @@ const HASHED_IDS = 2 ** 20
  *
  * If the pool has a stick table, each load balancer gets a separate range of IDs. Load balancers share
  * the table's entries, each of which holds a server's address and ID, and HAProxy falls back to the ID
- * if that address no longer exists. If all load balancers used the same IDs, a single server would
- * therefore get all the clients of a removed server.
+ * if that address no longer exists. If all load balancers used the same IDs, all the clients of a
+ * removed server would therefore go to whichever server has that ID on this load balancer.
  */
 function firstSlotId({ node }: BalancerConfig, { sticky }: PoolSettings): number {
   const first = 100 // ID 99 belongs to the request queue's server
@@ -661,8 +664,9 @@ function serverData(name: string, id: number, server: ServerOrFreeSlot) {
     /** Either ` disabled` or an empty string. This renders faster than an `{{#if}}` on every line. */
     disabledOption: server.targetState === 'maint' ? ' disabled' : '',
     /**
-     * The member's name as a comment, such as ` # web-2`. Empty for a free slot. Also empty for a server
-     * in maintenance, so that a restarted agent does not adopt it.
+     * The member's name as a comment, such as ` # web-2`, from which a restarted agent learns the
+     * slot's server. Empty for a free slot. Also empty for a server in maintenance, so that a restarted
+     * agent treats its slot as free.
      */
     comment: server.name === '' || server.targetState === 'maint' ? '' : ` # ${server.name}`,
   }

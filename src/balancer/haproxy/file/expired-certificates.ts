@@ -1,8 +1,8 @@
 /**
  * Keeps HAProxy from serving an expired certificate when a valid one is available. HAProxy chooses a
  * certificate by its domains, key type and position, even if it has expired. So if a user's certificate
- * and an ACME certificate cover the same domain, the expired one must not be loaded. The functions in
- * this file do no I/O.
+ * and an ACME certificate cover the same domain and one of them has expired, the expired one must not
+ * be loaded. The functions in this file do no I/O.
  */
 import type { Attachment, Attachments, Certificate } from './attachments.ts'
 

@@ -16,8 +16,9 @@ export function luaLines(config: BalancerConfig): string[] {
 
 /**
  * A condition that is true if HAProxy received the whole request before it connected to the server.
- * Other requests have to be watched in Lua, because HAProxy 2.6 treats a request as a tunnel if its
- * client stalls while a rule is waiting.
+ * Only for such a request can an ordinary rule wait for the response. For other requests, Lua has to do
+ * the waiting, because HAProxy 2.6 treats a request as a tunnel if its client stalls while a rule is
+ * waiting.
  */
 const IS_FULLY_BUFFERED = '{ var(txn.muster_whole) -m found }'
 
@@ -65,7 +66,10 @@ export const UPLOAD_TIMEOUT_MS = 62_000
  */
 const UPLOAD_BYTES_PER_MS = 4
 
-/** After this many failed connections, a request marks servers as down, as `error-limit` does. */
+/**
+ * Once this many of a request's connection attempts have failed, the Lua script marks dead servers as
+ * down, as HAProxy's `error-limit` does.
+ */
 const FAILURES_MAX = 3
 
 /**

@@ -8,9 +8,8 @@ import {
 import { sectionName, type Section, type ServerLine, type Structure } from './config-structure.ts'
 
 /**
- * Something that a custom template lacks. This is either a line without which requests are lost when a
- * server crashes or HAProxy reloads, or (`unused`) any reference to certain settings that the user
- * configured.
+ * A problem with a custom template. Either the template lacks a line without which requests are lost
+ * when a server crashes or HAProxy reloads, or it ignores settings that the user configured (`unused`).
  */
 export interface MissingSetting {
   readonly setting:

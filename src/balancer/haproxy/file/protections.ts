@@ -136,8 +136,9 @@ function pathVariantAclTest(start: string, path: string): string {
 }
 
 /**
- * Returns the lines that reject ambiguous paths. For example, `//admin/login` is routed to the pool for
- * `/login`, but the server may interpret it as `/admin/login`, which has different protections.
+ * Returns the lines that reject ambiguous paths, which an attacker could use to bypass protections. For
+ * example, `//admin/login` is routed to the pool for `/login`, but the server may interpret it as
+ * `/admin/login`, which has different protections.
  */
 function ambiguousPathLines(name: string, { frontends }: BalancerConfig): string[] {
   const routes = Object.values(frontends).flatMap(frontend => frontend.routes)
@@ -266,9 +267,9 @@ function maintenanceLines(name: string, { error_page }: PoolSettings, config: Ba
 
 /**
  * Returns the lines for `max_request_body`. HAProxy can't measure a body while it forwards it, so a
- * request without `Content-Length` has to fit into the buffer. In HTTP/2, any request can have such a
- * body, even a GET. Only `has_eom` shows that the body is complete. Free space in the buffer doesn't,
- * because rules may have deleted large headers.
+ * request without `Content-Length` has to fit into the buffer. In HTTP/2, any request can have a body
+ * without `Content-Length`, even a GET. The lines use `has_eom` to test whether the body is complete.
+ * Free space in the buffer wouldn't prove that, because earlier rules may have deleted large headers.
  */
 function bodySizeLimitLines({ max_request_body: bytesMax }: PoolSettings): string[] {
   if (bytesMax === null) return []

@@ -18,8 +18,9 @@ import { NEARLY_FULL, CLIENT_KEY } from './client-protection.ts'
 
 /**
  * How many unanswered requests one client may have per server before its further requests have to wait.
- * With `WAITED_FACTOR`, a client can have up to 8 uploads, which leaves half of a 16-thread worker
- * free. The HTTP/2 limit is 100 because a browser sends at most that many requests at once.
+ * Requests that have already waited may exceed these limits by `WAITED_FACTOR`, so a client can have up
+ * to 8 uploads, which leaves half of a 16-thread worker free. The HTTP/2 limit is 100 because a browser
+ * sends at most that many requests at once.
  */
 export const UNANSWERED_LIMITS = { requests: 32, uploads: 6, http2Uploads: 100, afterFlood: 4 }
 /** The minimum number of open requests at which a client can count as flooding a pool. */
@@ -45,9 +46,9 @@ export const QUICK_RESPONSE_MS = 1_000
  */
 const PRIORITY_PENALTY_MS = 2_000
 /**
- * Once per interval of this many seconds, one new request and one waiting request of a client are let
- * through as probes, despite the limit. A quick response to them resets the client's count even if no
- * agent is running.
+ * Once per interval of this many seconds, a client that is at its limit may still send one new request
+ * and one waiting request, to test whether the servers respond quickly. A quick response resets the
+ * client's count of unanswered requests, even if no agent is running.
  */
 const PROBE_INTERVAL_S = 2
 /**

@@ -88,8 +88,8 @@ async function parseTemplate(text: string, path: string, isBuiltIn: boolean): Pr
   const handlebars = (await import('handlebars')).default.create()
   if (isBuiltIn) reuseUnchangedItems(handlebars)
   assertNotGoTemplate(text, path)
-  // Avoid `parse`, because it strips whitespace, which `compile` does itself. `compile` modifies the
-  // tree, so it gets a copy.
+  // Use `parseWithoutProcessing`, because `parse` would strip whitespace that `compile` strips again.
+  // `compile` gets a copy of the tree, because it modifies the tree.
   const tree = callHandlebars(path, () => handlebars.parseWithoutProcessing(text))
   const options = { noEscape: true, knownHelpersOnly: true }
   const template = handlebars.compile<TemplateData>(structuredClone(tree), options)

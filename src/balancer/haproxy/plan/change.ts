@@ -46,7 +46,8 @@ const COMPARED_FIELDS = ['ip', 'port', 'weight', 'admin', 'isUp'] as const
 export function isSameHaproxy(before: Observation | undefined, now: Observation): boolean {
   if (before === undefined || before.workerPid !== now.workerPid || before.file !== now.file)
     return false
-  if (now.wantedAttachments.size > 0) return false // Only `plan` can compare attachments.
+  // Maps, ACLs and certificates aren't compared here, so assume that they changed.
+  if (now.wantedAttachments.size > 0) return false
   if (before.servers === now.servers) return true
   if (before.servers.size !== now.servers.size) return false
   for (const [key, server] of now.servers) {
@@ -206,7 +207,8 @@ function buildTargets(structure: Structure, findServer: ServerFinder): Map<strin
   }
   const conditional = structure.flatMap(({ conditionalServers }) => conditionalServers)
   for (const [key, lines] of groupBy(conditional, line => line.key)) {
-    if (targets.has(key)) continue // An unconditional line for the server takes precedence.
+    // A line outside any `.if` takes precedence over the server's lines inside one.
+    if (targets.has(key)) continue
     const findInBackend = findServer(backendOf(key))
     const target = mergeConditionalTargets(lines.map(line => buildTarget(line, findInBackend(line))))
     if (target !== undefined) targets.set(key, target)
@@ -215,8 +217,9 @@ function buildTargets(structure: Structure, findServer: ServerFinder): Map<strin
 }
 
 /**
- * Returns the target for a server that appears only inside `.if` blocks. The target sets the server's
- * state but none of its settings, because only HAProxy knows which of the lines is active.
+ * Returns the desired state of a server that appears only inside `.if` blocks. The result sets the
+ * server's administrative state but none of its settings, because only HAProxy knows which of the lines
+ * is active.
  * @returns undefined if the lines describe different servers, a free slot, or a server that the user
  *   manages.
  */
@@ -254,7 +257,8 @@ function buildTarget(line: ServerLine, server: ServerOnLine): ServerTarget {
     }
   const { targetState } = server.decision
   const isEntering = targetState === 'entering'
-  // In the `drain` state, a new server gets health checks but no traffic.
+  // Put a new server that hasn't passed a probe into the `drain` state, in which it gets health checks
+  // but no traffic.
   const state = isEntering ? 'drain' : targetState
   const startsDown = !server.isProven || server.checksFail
   const admin = isTracking ? undefined : state
@@ -262,7 +266,8 @@ function buildTarget(line: ServerLine, server: ServerOnLine): ServerTarget {
     const { wanted } = server // `line` can't be used here, because it still describes a free slot.
     return { ip: wanted.ip, port: wanted.port, weight: server.weight, maxconn, admin, startsDown }
   }
-  // While draining, the line's `weight` is 0, which must not be sent to HAProxy.
+  // The configuration file gives a draining server a `weight` of 0. The running HAProxy uses the
+  // `drain` state instead, so leave the server's weight unchanged there.
   const isDraining = targetState === 'drain'
   return {
     ip,
@@ -290,7 +295,8 @@ function addTargetsForRemovedServers(
   if (removed.length === 0) return
   const toAddressKeys = ({ endpoint, wanted }: Server) => [endpoint, `${wanted.pool} ${wanted.ip}`]
   const endpoints = new Set(removed.flatMap(toAddressKeys))
-  // Withdrawn servers may still be shutting down.
+  // A server is `withdrawn` if its member is alive but no longer announces it. Such a server may still
+  // be shutting down.
   const withdrawn = removed.filter(({ liveness }) => liveness === 'withdrawn')
   const stopping = new Set(withdrawn.flatMap(toAddressKeys))
   const lines = serverLines(loaded)

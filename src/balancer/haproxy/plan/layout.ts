@@ -82,12 +82,12 @@ export class Layout {
   }
 
   /**
-   * Returns true if this agent should probe the pool's new servers itself when their member runs plain
-   * Serf instead of Muster.
+   * Returns true if this agent should probe the pool's new servers itself when their member runs
+   * HashiCorp's Serf instead of Muster.
    */
   shouldProbePlainSerfMembers(pool: string): boolean {
-    // Without slots, a server is added by a reload, after which HAProxy treats it as up before checking
-    // it.
+    // Without slots, adding a server takes a reload, and the new worker treats the server as up before
+    // its first health check.
     const haproxyChecksBeforeTraffic = this.usesSlots
     const isProbeAsStrictAsCheck =
       !this.hasUserTemplate && isProbeAsStrictAsHealthCheck(this.config.pools[pool])

@@ -189,8 +189,8 @@ function planCookieKeyChanges(loaded: Structure, wanted: Structure): RuntimeComm
 /**
  * Finds the servers that are down and must be marked `disabled` in the configuration file. Otherwise a
  * new HAProxy worker would assume that they are up, and `leastconn` would even prefer them because they
- * have no connections. After the reload, Muster enables these servers and marks them as down. Backends
- * in which no other server is up are skipped.
+ * have no connections. After the reload, Muster enables these servers and marks them as down. A server
+ * is only listed if another server in its backend is up.
  * @returns Server keys such as `web/slot1`, in the order of the file.
  */
 export function serversToDisableInFile(running: Running, wanted: Wanted): string[] {
@@ -232,7 +232,8 @@ function planCommandsAfterReload(running: Running, wanted: Wanted): RuntimeComma
   const phases: Phases = { out: [], settings: [], states: [] }
   const healthCommands: RuntimeCommand[] = []
   const down = findDownServers(running, wanted)
-  // These servers are disabled because they are down.
+  // Muster marked these servers as `disabled` in the file only because they are down, so they have to
+  // be enabled again.
   const disabledByMuster = new Set(serversToDisableInFile(running, wanted))
   for (const [server, line] of serverLines(wanted.config)) {
     const target = wanted.servers.get(server)

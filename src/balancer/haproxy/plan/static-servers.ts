@@ -39,7 +39,8 @@ export class StaticServers {
   /** @throws TemplateError */
   constructor(render: Render, config: BalancerConfig) {
     this.#render = render
-    // Sample members reveal which lines the template generates for members.
+    // Render the template with fictitious members. The `server` lines that don't refer to one of them
+    // are the static lines.
     const { text, samples } = renderSample(render, config)
     const poolOn = ({ ip, ipWithoutPort, name }: ServerLine) =>
       samples.find(sample => sample.ip === (ip ?? ipWithoutPort) || sample.name === name)?.pool
@@ -127,7 +128,8 @@ export class StaticServers {
     return lines.flatMap(line => {
       const [keyword, prefix = '', range = ''] = line.split(' ')
       if (keyword !== 'server-template') return []
-      this.#prefixes.add(prefix) // Reserve the prefix for every number, because the range may be a variable.
+      // Reserve all names with this prefix and any number, because the range may be a variable.
+      this.#prefixes.add(prefix)
       const [, first = '1', last = '0'] = /^(?:(\d+)-)?(\d+)$/.exec(range) ?? []
       const length = Math.min(Number(last) - Number(first) + 1, NUMBERED_MAX)
       const names = Array.from({ length }, (_, index) => `${prefix}${Number(first) + index}`)

@@ -62,9 +62,9 @@ export const NO_REQUESTS: RemainingRequests = {
  * Counts the unfinished requests of one HAProxy worker.
  * @param texts The responses to `show servers state`, `show stat -1 4 -1` and, if ages are needed,
  *   `show sess`.
- * @param former The servers that previously had each endpoint. They are counted only if the endpoint
- *   now has no server, or only servers in maintenance. Their state and `quietMs` are ignored, because
- *   they may have a different address by now.
+ * @param former The HAProxy servers that previously had each endpoint's address. Their requests are
+ *   counted only if the endpoint now has no server, or only servers in maintenance. Their state and
+ *   `quietMs` are ignored, because these servers may have a different address by now.
  * @returns The requests to each endpoint, keyed by `ip:port`.
  */
 export function countRemainingRequests(
@@ -177,7 +177,8 @@ export function findPossibleTransfers(
 }
 
 /**
- * Returns true if a session has moved enough data for its age to count as an upload or download.
+ * Returns true if a session counts as an upload or download, because its average rate in one direction
+ * is at least `TRANSFER_BYTES_PER_SECOND_MIN`.
  * @param details The response to `show sess ID`, which reports the bytes in each direction as `total=`.
  */
 export function isTransfer(details: string, ageMs: number): boolean {

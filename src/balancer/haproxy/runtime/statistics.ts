@@ -51,8 +51,8 @@ export function buildStatCommandsForBackends(
 
 /**
  * Returns the `show stat` command for one server, or for all servers of a backend if `serverId` is
- * omitted. The backend is addressed by ID, because a frontend can have the same name. The `#` prevents
- * HAProxy from choosing a pool whose name is that number.
+ * omitted. The backend is addressed by ID, because a frontend can have the same name. The `#` marks the
+ * number as an ID, which HAProxy could otherwise mistake for the name of a pool.
  */
 function buildStatCommand(backendId: string, serverId = '-1'): string {
   return `show stat #${backendId} 4 ${serverId}`
@@ -241,8 +241,8 @@ function countResponses(row: StatRow): number {
 }
 
 /**
- * The numbers of a server's sessions that are open for another reason than waiting for its response.
- * `show stat` has no counters for these sessions.
+ * Counts a server's sessions that are open but aren't waiting for the server to respond. `show stat`
+ * has no counters for these sessions.
  */
 export interface LongSessions {
   /** Tunneled connections, such as WebSockets. */

@@ -74,10 +74,10 @@ export async function probeSite(url: string, options: ProbeOptions = {}): Promis
 }
 
 /**
- * Probes a site at one IP address. The result includes up to two `marks`, either of which proves that a
- * load balancer saw the probe if it appears in the access log. One mark is the page's request ID.
- * Because a CDN can replace that ID, a second request goes to a random path to which HAProxy responds
- * itself.
+ * Probes a site at one IP address. The result includes up to two `marks`, which are strings to look for
+ * in the load balancers' access logs. Finding either one proves that the probe reached a load balancer.
+ * The first mark is a random string, which the probe sends in a request that HAProxy answers itself.
+ * The second is the page's request ID, which isn't enough on its own because a CDN can replace it.
  */
 async function probeAt(
   site: string,
@@ -108,9 +108,9 @@ async function probeAt(
   const [end] = await Promise.all([
     followRedirects(firstUrl, send, shouldFollow).then(
       async last => {
-        // A 400 doesn't prove that the site is broken. A WebSocket server responds with 400 and this
-        // header (RFC 6455, 4.2.2), and an API may respond with 400 only for `/`, so a second path is
-        // tried.
+        // Status 400 doesn't prove that the site is broken. A WebSocket server responds with 400 and
+        // the `Sec-WebSocket-Version` header (RFC 6455, 4.2.2). An API may respond with 400 only for
+        // `/`, so if that header is missing, try a random path as well.
         if (last.status !== 400 || last.headers['sec-websocket-version'])
           return classifyResponse(last, firstUrl)
         const other = await send(new URL(random, firstUrl), '').catch(() => undefined)

@@ -87,8 +87,9 @@ class ConsulRegistry implements Registry {
     const untagged = findRemovedInstances(findRemovedInstances(this.#listed, listed), gone)
     this.#listed = listed
     const isScaledToZero = items.length === 0 && (await this.workload?.isScaledToZero(signal)) === true
-    // An empty list isn't trusted, because Consul also returns one if the token has lost its
-    // permissions.
+    // Decide whether the instances that are missing from this list can have been stopped on purpose. An
+    // empty list is only trusted if the service was scaled to zero, because Consul also returns an
+    // empty list if the token has lost its permissions.
     const isTrusted = isScaledToZero || (isNewer && items.length > 0)
     const stopped = isTrusted ? await this.#findStoppedByNomad(gone, signal) : []
     const rights = `the token lacks ${this.#describeRequiredPermissions()}`
@@ -130,9 +131,10 @@ class ConsulRegistry implements Registry {
 
   /**
    * Converts the instances to entries, and prevents a restart of Consul from draining the whole pool.
-   * After a restart, all checks are critical until they have run. So while no instance is ready, the
-   * instances that were last in rotation stay in rotation with the state `lost`, unless their check has
-   * actually run and failed.
+   * After such a restart, Consul reports every check as critical until the check has run. So while no
+   * instance is ready, the instances that were last in rotation get the state `lost`, which leaves the
+   * decision to HAProxy's health checks. An instance whose Consul check has actually run and failed is
+   * still drained.
    */
   #withLastResort(listed: readonly ConsulInstance[]): readonly Entry[] {
     const serving = listed.filter(({ state }) => state !== 'draining')

@@ -313,7 +313,7 @@ export class ContainerWatcher {
       } catch {
         // Ignore the failure here, because `#refreshContainers` reports why Docker isn't responding.
       }
-      this.#dying.clear() // without events, we wouldn't notice a restart
+      this.#dying.clear() // without events, we wouldn't notice if an exited container started again
       this.#wake.abort()
       await sleep(this.#deps.clock, RETRY_MS, signal).catch(() => undefined)
     }

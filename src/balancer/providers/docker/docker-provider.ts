@@ -8,7 +8,8 @@ import type { OtherHosts } from './other-hosts.ts'
  * Provides the servers of labeled containers that only this host can reach. Containers with a published
  * port are announced in their host's record instead.
  *
- * The `routes` field is broader: it holds the routes of all containers on all hosts.
+ * The `routes` field isn't limited to these servers. It holds the routes of all labeled containers on
+ * all hosts.
  */
 export class DockerProvider implements Provider {
   readonly source = { provider: 'docker' }

@@ -61,8 +61,9 @@ export function followRoutes(docker: DockerProvider, deps: FollowDeps, scope: Sc
   )
   scope.defer(routes.onChange(apply))
   scope.defer(routes.onUsedPoolsChange(() => deps.hasUnusedPool() && apply()))
-  // Apply the routes once right away, because HAProxy may refuse one of the saved routes, and a pool
-  // may have gained its first server since the agent started.
+  // Apply the routes once at startup, without waiting for a change. HAProxy may refuse one of the
+  // routes that were saved before the agent restarted. Also, a default pool that responds with 404
+  // because it has never had a server may have gained one by now.
   if (routes.claims.length > 0 || deps.hasUnusedPool()) apply()
 
   const updateOwn = () => {

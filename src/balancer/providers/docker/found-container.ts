@@ -93,7 +93,7 @@ export interface LabelHost {
 }
 
 /**
- * Builds a container's `ContainerFacts` facts from the inspected container and image.
+ * Builds a container's `ContainerFacts` from the inspected container and image.
  * @param network the container itself, or the container whose network it shares
  */
 export function buildContainerFacts(
@@ -167,7 +167,7 @@ export function toSwarmPlaceholder(
 }
 
 /**
- * Combines a container's `ContainerFacts` facts with its current state from Docker's container list.
+ * Combines a container's cached `ContainerFacts` with its current state from Docker's container list.
  * @param network the container itself, or the container whose network it shares
  */
 export function buildFoundContainer(

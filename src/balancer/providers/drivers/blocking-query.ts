@@ -7,8 +7,9 @@ import * as z from 'zod'
 import type { HttpClient, HttpRequest } from '../../../base/outbound/index.ts'
 
 /**
- * The maximum wait time of a blocking query. If the server loses its data, a query with an old index
- * waits for the full time, so a list can be out of date for this long.
+ * The longest time for which Consul or Nomad delays its response to a blocking query. If the registry
+ * loses its data, its index drops below the index in the query, so the query waits for the full time.
+ * The list can therefore be out of date for this long.
  */
 const WAIT = '30s'
 const RESPONSE_MS_MAX = 45_000

@@ -62,7 +62,8 @@ export async function readEtcdCredentials({
 function chooseAddresses({ env, settings }: RegistryAccess): readonly string[] {
   if (settings.etcd?.address !== undefined) return settings.etcd.address
   const endpoints = env['ETCDCTL_ENDPOINTS']
-  // `ETCDCTL_ENDPOINT` and `ETCDCTL_PEERS` belong to version 2 of etcd's API.
+  // Report an error for the environment variables that Muster doesn't support. `ETCDCTL_ENDPOINT` and
+  // `ETCDCTL_PEERS` belong to version 2 of etcd's API, and are ignored if `ETCDCTL_ENDPOINTS` is set.
   const others = ['DISCOVERY_SRV', ...(endpoints === undefined ? ['ENDPOINT', 'PEERS'] : [])]
   const other = others.find(name => env[`ETCDCTL_${name}`] !== undefined)
   if (other !== undefined)

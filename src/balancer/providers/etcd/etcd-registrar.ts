@@ -26,8 +26,9 @@ export const createEtcdRegistrar: CreateRegistrar = (place, context) => {
         const value = encodeInstance(instance)
         const pair = found.get(name)
         found.delete(name)
-        // If the key belongs to the previous agent's lease, writing it moves it to this lease without
-        // the key ever disappearing.
+        // After a restart of the agent, the key may still be attached to the etcd lease that the
+        // previous agent created. Overwriting the key attaches it to the current lease, so the key
+        // never disappears.
         if (pair?.lease !== lease || pair.value.toString() !== value)
           await client.put(prefix + name, value, lease, signal)
       }

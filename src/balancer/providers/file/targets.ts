@@ -14,8 +14,8 @@ export interface Target {
 }
 
 /**
- * The content of a targets file. Each target and each label of the file appears in one of these three
- * lists, except for the supported labels `weight` and `__scheme__`.
+ * The content of a targets file. Every target in the file ends up in `targets` or `refused`. Every
+ * label ends up in `ignored`, except for the supported labels `weight` and `__scheme__`.
  */
 export interface Targets {
   readonly targets: readonly Target[]

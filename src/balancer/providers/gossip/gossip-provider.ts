@@ -79,8 +79,8 @@ export class GossipProvider implements Provider {
     const servers = this.#view
       .listServers(all, service => completeDeploys.getDeployNumber(service))
       .map(server => ({ agent: this.#pings.getAgentState(server.host), ...server }))
-    // Treat a live member with a stale record as unknown, because a server that is missing from that
-    // record may still exist.
+    // If a live member's record hasn't fully arrived yet (`isStale`), treat the member as unknown,
+    // because a server that is missing from the incomplete record may still exist.
     const known = all.filter(member => toLiveness(member) !== 'alive' || !recordOf(member).isStale)
     const members = new Map(known.map(member => [member.name, toLiveness(member)]))
     const { invalidTagCount } = this.#view
@@ -104,9 +104,10 @@ export class GossipProvider implements Provider {
   }
 
   /**
-   * Returns the members whose servers are listed. A member that has never responded to a ping may be
-   * fake, so such members come last, and together may have at most `UNCONFIRMED_SERVERS_MAX` servers. A
-   * member beyond that limit is treated as unknown until it responds.
+   * Returns the members whose servers are listed. A member that has never responded to a ping may have
+   * been faked by an attacker. Such members therefore come last, and together may have at most
+   * `UNCONFIRMED_SERVERS_MAX` servers. A member beyond that limit is treated as unknown until it
+   * responds.
    */
   #chooseMembersToList(): SerfMember[] {
     const { serf } = this.#deps

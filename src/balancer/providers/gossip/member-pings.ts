@@ -20,8 +20,9 @@ const PAUSE_MS_MIN = 250
 const PAUSE_MS_MAX = 5_000
 const PAUSE_PER_SILENCE = 1 / 20
 /**
- * The pause between pings is at least this long for each member that is waiting for its next ping. This
- * limits repeated pings to about 50 per second, however many fake members there are.
+ * The pause before a member is pinged again is at least this value multiplied by the number of members
+ * that are waiting for a ping. This limits repeated pings to about 50 per second in total, however many
+ * members an attacker has faked.
  */
 const REPEAT_SPACING_MS = 20
 /** An alert is raised after this time without a response. A single lost packet must not raise it. */
@@ -32,8 +33,9 @@ interface PingsDeps {
   readonly log: Log
   readonly ping: (member: string, address: Address) => Promise<PingResult>
   /**
-   * True if gossip is encrypted. Only then are new members pinged to detect replayed packets. Without a
-   * key, anyone can join anyway, so a ping would prove nothing.
+   * True if gossip is encrypted. Only then is a new member pinged, to check that it really exists and
+   * that an attacker isn't just replaying its recorded packets. Without a key, anyone can join anyway,
+   * so a ping would prove nothing.
    */
   readonly hasClusterKey: boolean
 }

@@ -19,8 +19,8 @@ import {
 const WITHDRAWN_PER_MEMBER_MAX = 64
 /**
  * The maximum number of servers per IP address and in total. Once a limit is reached, the tags of
- * further members aren't read. The limits exist because a member can invent other members, each of
- * which can announce hundreds of ports.
+ * further members aren't read. Without these limits, a malicious member could flood the load balancer
+ * with servers by inventing other members, each of which can announce hundreds of ports.
  */
 const SERVERS_MAX = { atOneIp: 512, inAll: 20_000 }
 /** Maximum number of invalid tags that are logged. */
@@ -102,8 +102,9 @@ export class ServerView {
           'the limit on the number of servers, in total or per IP address, has been reached',
         )
       const memberServers = this.#mergeWithWithdrawn(member, hasRoom ? this.#readTags(member) : [])
-      // Forget a member that is over the limit after listing its withdrawn servers once. Otherwise,
-      // every fake member would keep up to 64 withdrawn servers in the list.
+      // A member that is over the limit has just had its servers listed as withdrawn, so it can now be
+      // forgotten. Otherwise, every member that an attacker invents would keep up to 64 withdrawn
+      // servers in the list.
       if (!hasRoom) this.#serversByMember.delete(member.name)
       countsByIp.set(member.ip, count + memberServers.length)
       servers.push(...memberServers)
@@ -126,8 +127,9 @@ export class ServerView {
   }
 
   /**
-   * Finds the hosts that missed a deploy. A host that comes back still has its old record, so the load
-   * balancer sees that its servers are outdated even before the host itself notices.
+   * Finds the hosts that missed a deploy. When such a host comes back, its record still shows an old
+   * deploy number. The load balancer can therefore tell that the host's servers are outdated even
+   * before the host itself notices.
    */
   #updateOutdatedServers(
     members: readonly SerfMember[],
@@ -140,8 +142,9 @@ export class ServerView {
         key: `${member.name} ${local.pool}`,
       })),
     )
-    // `took` is 0 if an agent has just started and hasn't reported its version yet. In that case, keep
-    // the host's previous state.
+    // `took` is the number of the last deploy that the host received. It is 0 if the host's agent has
+    // just started and hasn't reported the number yet. In that case, the host counts as outdated only
+    // if it did before.
     const outdated = all.filter(({ service, local, key }) =>
       local.took === 0
         ? this.#outdated.has(key)

@@ -68,8 +68,8 @@ async function readKubeProfile({
     if (address !== undefined) return undefined // `~/.kube/config` may be for another cluster
   }
   const paths = named ?? [join(env['HOME'] ?? '/', '.kube/config')]
-  // Only read trusted files, because a kubeconfig can make the agent, which runs as root, send any file
-  // to any server.
+  // Only read files that untrusted users can't modify. A malicious kubeconfig could make the agent,
+  // which runs as root, send any file on this host to an attacker's server.
   const assertTrusted = (path: string) => {
     const distrust = findTrustProblem?.(path)
     if (distrust !== undefined) throw new Error(distrust)

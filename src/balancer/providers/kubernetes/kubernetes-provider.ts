@@ -58,8 +58,8 @@ class KubernetesRegistry implements Registry {
    * Yields the service's endpoints after each change to its EndpointSlices.
    *
    * The Service object is not watched. It is read at the start of each watch, and whenever the slices
-   * change their ports or are empty. Reading it also reveals whether the API server has lost its etcd,
-   * in which case a watch would just stay silent.
+   * change their ports or are empty. This read also detects an API server that can no longer reach its
+   * etcd database, which a watch wouldn't show because it would just stay silent.
    */
   async *watch(signal: AbortSignal): AsyncGenerator<Entries> {
     let service: KubernetesService | undefined
@@ -101,9 +101,10 @@ class KubernetesRegistry implements Registry {
         if (events.some(({ type }) => type !== 'BOOKMARK'))
           yield { slices: [...slices.values()], isNewWatch: false }
       }
-      // Start over with a new list if the watch closed early or sent nothing, because both can mean
-      // that the API server lost its data. It then closes its watches, and sends no bookmark for a
-      // `resourceVersion` that is too high.
+      // List all slices again if the watch closed early or sent nothing, because both can mean that the
+      // API server lost its data. After such a loss, the API server closes the open watches. A new
+      // watch then gets no events, not even a bookmark, because its `resourceVersion` is higher than
+      // any that the API server knows.
       if (!hasAnswered || this.#clock.nowMs() - beganMs < 0.9 * timeoutSeconds * 1_000) return
     }
   }
@@ -132,8 +133,9 @@ class KubernetesRegistry implements Registry {
       }
     const found = toEntries(service, slices, this.#port)
     if (found.entries.length > 0) return found
-    // Ignore errors, because only the `scale` setting requires permission to read deployments. Without
-    // that permission, a service that was scaled to zero is reported with a warning, like any other
+    // Read the deployment to find out whether the service was scaled to zero on purpose. Ignore errors,
+    // because the agent only needs permission to read deployments if the pool has a `scale` setting.
+    // Without that permission, a service that was scaled to zero gets the same warning as any other
     // empty service.
     const deployment = await this.workload.read(signal).catch(() => undefined)
     return {

@@ -20,8 +20,9 @@ import { NomadWorkload } from './nomad-workload.ts'
 type FromNomad = NonNullable<From['nomad']>
 
 /**
- * The time limit for asking Nomad why allocations disappeared. The question delays the new server list,
- * so the limit is shorter than a typical `shutdown_delay`.
+ * The time limit for asking Nomad why allocations disappeared. The new server list waits for the
+ * response, so the limit is shorter than a typical `shutdown_delay`, which is how long Nomad keeps a
+ * task running after deregistering it.
  */
 const LOOKUP_MS_MAX = 1_500
 const JOBS_MAX = 16

@@ -174,7 +174,8 @@ export class NomadWorkload implements Workload {
       throw new Error(
         `the jobs ${formatQuotedNames(ids)} all register the service ${service}; choose one with ${keys.job}`,
       )
-    this.#wasScaledToZero = false // so that another job can replace a deleted or stopped one
+    // If the read below finds the job deleted or stopped, `recordJobs` may forget it.
+    this.#wasScaledToZero = false
     const job = await read(id)
     if (job.Stop) throw new Error(`Nomad job ${quoteLine(id)} is stopped`)
     if (job.Type !== 'service')

@@ -13,7 +13,8 @@ import { connectToSwarm, readApiVersionPrefix } from './connection.ts'
  */
 const ROUND_MS = 500
 /**
- * The longest wait for a polling round. It is only a safeguard: the HTTP client times out much earlier.
+ * The longest wait for the result of a poll. It is only a safeguard, because the HTTP client times out
+ * much earlier.
  */
 const ROUND_MS_MAX = 120_000
 
@@ -35,8 +36,8 @@ export class SwarmManagerClient {
   readonly #env: RegistryAccess['env']
   readonly #client: HttpClient
   /**
-   * The next polling round, which more services can still join. It is cleared when the round's request
-   * is sent.
+   * The next polling round, which is a single request for the tasks of several services. More services
+   * can join the round until its request is sent, at which point this field is cleared.
    */
   #round: PollingRound | undefined
 
@@ -106,8 +107,9 @@ export class SwarmManagerClient {
     try {
       return (await withTimeout(round.tasks, limits)).get(serviceId) ?? []
     } catch (failure) {
-      // If the pool that started the round was stopped, or one of the round's services no longer
-      // exists, fall back to a separate request for this service.
+      // A polling round is one request that several pools share. It fails for all of them if the pool
+      // that started it was stopped, or if one of their services no longer exists. In those cases, send
+      // a separate request for this service.
       if (!round.signal.aborted && !hasStatus(failure, 404)) throw failure
       return await this.#listWantedTasks([serviceId], signal)
     }

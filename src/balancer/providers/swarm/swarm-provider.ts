@@ -19,8 +19,8 @@ const REFRESH_MS = 30_000
 type FromSwarm = NonNullable<From['swarm']>
 
 /**
- * One `SwarmManagerClient` for each settings object. All pools of a load balancer have the same settings, so they
- * share a `SwarmManagerClient` and its polling rounds.
+ * One `SwarmManagerClient` for each settings object. All pools of a load balancer have the same
+ * settings, so they share a client, which polls the tasks of all their services in a single request.
  */
 const managers = new WeakMap<PoolContext['settings'], SwarmManagerClient>()
 
@@ -60,8 +60,9 @@ class ServiceWatch {
   async *watchEntries(): AsyncGenerator<Entries> {
     let service = await this.#readService()
     const { ID } = service
-    // Only the first request fetches old tasks as well. They are needed because they include the tasks
-    // that are still stopping or are on a lost node.
+    // The first request fetches all of the service's tasks, whereas later polls leave out those that
+    // Swarm no longer wants to run. Some of those tasks matter, because they are still stopping or are
+    // on an unreachable node.
     let items = await this.#manager.listTasks({ service: [ID] }, this.#signal)
     let last: Entries | undefined
     try {
@@ -149,8 +150,9 @@ class ServiceWatch {
   }
 
   /**
-   * Reads the Swarm nodes on which these tasks run. A ready node isn't read again while the desired
-   * state of its tasks is `running`, because Swarm changes that state when a node goes down.
+   * Reads the Swarm nodes on which these tasks run. A node that was ready is skipped as long as Swarm
+   * wants all its tasks to keep running. If the node had gone down, Swarm would have changed the
+   * desired state of those tasks.
    */
   async #refreshNodes(tasks: readonly Task[]): Promise<void> {
     const isNodeKnownReady = (task: Task) =>

@@ -10,8 +10,9 @@ import type { SwarmManagerClient } from './manager.ts'
  */
 const TRIES_MAX = 3
 /**
- * Maps the update states that block scaling to their descriptions. Changing the replica count resets the
- * update state, so a paused update would resume with its bad version.
+ * Maps the update states that block scaling to their descriptions. Muster doesn't scale in these states
+ * because changing the replica count resets Swarm's update state. An update that Swarm paused after a
+ * failure would then continue to roll out the broken version.
  */
 const DEPLOYMENTS = new Map([
   ['updating', 'a rolling update'],

@@ -12,11 +12,15 @@ import { chooseServers, type DrainLookup, toTraefikDocument } from './document.t
  */
 const SETTLE_MS = 2_000
 /**
- * The maximum time for which the first document is held back, so that the other members can appear and
- * respond to a ping.
+ * After startup, Traefik gets no configuration until the other members have appeared and responded to a
+ * ping. This is the time limit for that wait, and it starts over when the first other member appears.
+ * The longer limit applies if the agent is configured to join other hosts.
  */
 const CLUSTER_MS_MAX = { withJoinList: 20_000, without: 5_000 }
-/** If Traefik has not polled for this long, stopping services no longer wait for it. */
+/**
+ * A service that is stopping normally waits until Traefik no longer uses it. If Traefik has not polled
+ * for this long, it counts as absent, and services don't wait for it.
+ */
 const ABSENT_MS = 30_000
 
 interface FeedDeps {

@@ -29,7 +29,8 @@ export function createZooKeeperRegistry(path: string, context: PoolContext): Reg
       const onEvent = (changed: string) => children.invalidate(changed)
       const client = await connector.open({ timeoutMs: SESSION_MS, onEvent, signal })
       const close = () => client.session.close()
-      // Wake up, so that the next read throws the session's error.
+      // When the session ends, interrupt `waitForChange`, so that the next read throws the session's
+      // error.
       client.session.onEnd(() => children.invalidate(path))
       signal.addEventListener('abort', close)
       try {
@@ -101,7 +102,8 @@ class ChildCache {
   }
 
   /**
-   * Reads and parses one child. A failed read sets no watch, so its result is removed from the cache.
+   * Reads and parses one child. If the child is missing or may not be read, ZooKeeper sets no watch on
+   * it. Nothing would ever invalidate that result, so it is removed from the cache.
    */
   async #readChild(
     client: ZooKeeperClient,

@@ -65,8 +65,9 @@ function parseSite(site: string, given: LabelReader, container: ContainerFacts):
   if (addresses.length === 0) refuse(site, 'must be set to a domain such as www.example.org')
   else if (hosts.length < addresses.length)
     refuse(site, 'must contain domains such as www.example.org, without a path or a port')
-  // Claim the domains of unsupported addresses without a pool, so that no other site gets their
-  // requests. The first version of caddy-docker-proxy lists its domains in `caddy.address`.
+  // If an address is unsupported, still add a route for its domain. The route has no pool, so it blocks
+  // the domain, and no other site gets its requests. Do the same for `caddy.address`, the label in
+  // which the first version of caddy-docker-proxy lists its domains.
   const unserved = [...addresses, ...splitList(container.labels[`${site}.address`] ?? '')]
     .map(extractHost)
     .filter(name => ADDRESS.test(name) && !hosts.some(({ host }) => host === name))

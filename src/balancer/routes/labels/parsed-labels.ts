@@ -91,9 +91,9 @@ export const CERTIFICATE_LABEL_MESSAGE =
   'has no effect: certificates and redirects are configured on the load balancer (frontends.NAME.tls)'
 
 /**
- * Adds a problem for each label in `listUnreadLabels`, which lists the labels that the parser didn't understand. If
- * any of those labels is not in `harmless`, the container gets no requests, because the label might be
- * there to protect the site.
+ * Adds a problem for each label in `unreadLabels`, which lists the labels that the parser didn't
+ * understand. If any of those labels is not in `harmless`, the container gets no requests, because the
+ * label might be there to protect the site.
  */
 export function reportUnknownLabels(
   reading: ParsedLabels,
@@ -174,8 +174,8 @@ export class LabelReader {
   }
 
   /**
-   * Consumes a label only if its value is understood. Otherwise, the label stays in `listUnreadLabels` and is
-   * reported.
+   * Consumes a label only if its value is understood. Otherwise, the label stays unread, so that it is
+   * later reported as unknown.
    */
   takeIf(name: string, isUnderstood: (value: string) => boolean): string | undefined {
     const value = this.#rest.get(name)
@@ -222,7 +222,8 @@ export function derivePoolName(routes: readonly LabeledRoute[], service?: string
   const hash = createHash('sha256')
     .update(JSON.stringify([service, keys]))
     .digest('hex')
-  // `__` can't clash with a readable name, as no domain contains `..`.
+  // The double underscore keeps this name distinct from every `readable` name. Those only have
+  // underscores in place of a domain's dots, and no domain contains two dots in a row.
   return `${LABEL_POOL_PREFIX}${word}__${hash.slice(0, 8)}`
 }
 

@@ -14,8 +14,8 @@ import { sanitizeLabelText } from './read-container.ts'
 import type { LabeledRoute, LabelProblem, RankedRoute, ParsedLabels } from './parsed-labels.ts'
 
 /**
- * The maximum number of parts into which routers with a higher priority can split a route. Any further
- * parts get no requests.
+ * Routers with a higher priority can take paths away from a route, which splits the rest of the route
+ * into several parts. This is the maximum number of parts. Any further parts get no requests.
  */
 const PARTS_MAX = 20
 
@@ -80,8 +80,9 @@ function narrowRoutes(
     const rivals = rivalsFor(route.host).filter(rival => outranks(rival, own))
     const parts = [route]
     const kept: LabeledRoute[] = []
-    // The loop appends to `parts` while iterating over it, because each new part can in turn hide
-    // another rival.
+    // A rival is a router with a higher priority. If a part of the route overlaps with a rival, replace
+    // the part with the pieces that don't overlap. The loop appends those pieces to `parts` and checks
+    // them too, because they may overlap with another rival.
     for (const part of parts) {
       const rival = rivals.find(candidate => canShadow(part, candidate))
       if (rival === undefined) kept.push(part)

@@ -24,8 +24,8 @@ const ROUTERS = 'traefik.http.routers.'
 const SERVICES = 'traefik.http.services.'
 const MIDDLEWARES = 'traefik.http.middlewares.'
 /**
- * Matches the usual names of Traefik's HTTP entry point. Other names are not matched, because such an
- * entry point may be meant for some clients only.
+ * Matches the usual names of Traefik's HTTP entry point. An entry point with any other name may be
+ * restricted to certain clients, so Muster can't assume that its routes are public.
  */
 const HTTP_ENTRY_POINT = /^(?:web|(?:web[-_]?)?(?:http|[iu]nsecured?))$/
 const HTTPS_ENTRY_POINT = /^(?:(?:web[-_]?)?https|(?:web|https?)[-_]?(?:secured?|ssl|tls))$/
@@ -194,13 +194,13 @@ function assignPools(services: readonly LabeledServer[], routers: readonly Route
 }
 
 /**
- * Returns the routes of a container that are safe to use. One refused router makes all routes unsafe,
- * because requests for a refused route such as `/admin` would otherwise arrive through the route for
- * the whole site.
+ * Returns the routes of a container that are safe to use. If Muster refuses one of the container's
+ * routers, for example a router that requires a password for `/admin`, no route is safe. The requests
+ * for `/admin` would otherwise reach the container unprotected, through the route for the whole site.
  *
- * A refused router is harmless if accepted HTTPS routers serve all of its routes, because then Traefik
- * doesn't protect those routes either. An HTTP router is not enough, because it often only redirects to
- * HTTPS.
+ * The exception is a refused router whose routes are all served by accepted HTTPS routers too, because
+ * Traefik then doesn't protect those routes either. An accepted HTTP router doesn't count, because it
+ * often only redirects to HTTPS.
  */
 function chooseSafeRoutes(routers: readonly Router[]): LabeledRoute[] {
   const allowed = routers.filter(
@@ -399,8 +399,9 @@ function findRouterRefusal(
       entryPoint,
       ': this entry point might be restricted to certain clients. If the site is for everyone, use web or websecure',
     )
-  // Only use middlewares that this container defines. Otherwise, the definition would usually come from
-  // Traefik's own container, and the site would stop working when that container is removed.
+  // An empty type means that this container's labels don't define the middleware. Muster doesn't look
+  // for the definition on other containers. It is usually on Traefik's own container, so the site would
+  // stop working once that container is removed.
   if (middleware?.type === '')
     return refuse(
       'middlewares',

@@ -203,8 +203,9 @@ export class SharedAddress {
     this.#counted = undefined
     this.#oldestSinceMs = undefined
     this.#mustEndKeepAlive = !this.election.isActive
-    // Clear the sockets of closed connections. After a crash, such sockets would make clients hang
-    // instead of receiving a reset.
+    // On becoming active, destroy the TIME_WAIT sockets that this host's old connections left behind.
+    // If another load balancer crashed, its clients should now get a reset from this host, but such a
+    // socket could intercept their packets and make them hang.
     if (this.election.isActive && this.#obstacle !== 'no-ss')
       this.#startJob('forget', 0, async () => void (await network.destroyTimeWaitSockets(this.ip)))
   }

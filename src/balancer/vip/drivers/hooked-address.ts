@@ -102,8 +102,8 @@ export class HookedAddress {
       ...present.filter(name => !wanted.includes(name)).map(name => network.removeAddress(ip, name)),
     ]
     if (changes.length === 0) return
-    // Pause between attempts, because an interface without a link doesn't list its addresses, so they
-    // would appear to be missing on every pass.
+    // Pause between attempts. The addresses of an interface without a link aren't listed, so the
+    // floating IP would appear to be missing, and would be added again on every pass.
     this.#placeAtMs = nowMs + PLACE_PAUSE_MS
     this.#placing = Promise.all(changes)
       .then(

@@ -27,8 +27,9 @@ type OnReport = (report: Report, isNew: boolean, signal: AbortSignal) => Promise
 export const REPORT_WAIT_MS = 250
 const RETRY_MS = 250
 /**
- * The pause before retrying a load balancer that is unknown or not alive. The pause is long so that a
- * member without the balancer key cannot keep this agent busy.
+ * The pause before retrying a load balancer that has never sent a report, or that the cluster doesn't
+ * consider alive. Any member can announce itself as a load balancer, so the pause is long to stop a
+ * malicious member from keeping this agent busy with failing requests.
  */
 const UNTRUSTED_RETRY_MS = 1_000
 const UNTRUSTED_CONCURRENCY_MAX = 8
@@ -95,8 +96,8 @@ export class ReportPoller {
         signal.throwIfAborted()
         if (!response.success)
           throw new Error('its response could not be parsed; it may be running a different version')
-        // Check the name, because a member could impersonate a load balancer by relaying the connection
-        // to a real one.
+        // Check the name in the report. A malicious member without the balancer key could otherwise
+        // pass itself off as a load balancer, by relaying this connection to a real one.
         if (response.data.node !== node) throw new Error('a different load balancer answered')
         const isNew = this.#others.receiveReport(response.data, this.#clock.nowMs())
         this.#failures.delete(node)

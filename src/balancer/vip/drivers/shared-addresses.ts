@@ -164,7 +164,8 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
   private constructor(deps: VirtualIpControllerDeps, former: z.output<typeof saved> | undefined) {
     const { clock, log, node } = deps
     this.#deps = deps
-    this.#version = Math.floor(clock.wallMs()) // differs from the previous agent's version
+    // Start from the time, so that report versions differ from the previous agent's.
+    this.#version = Math.floor(clock.wallMs())
     this.#moves = new Listeners('moves', log)
     this.#arrivals = new Listeners('arrivals', log)
     this.#passes = new Listeners('addresses', log)
@@ -583,7 +584,8 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
   #configureKeepalived(nowMs: number): void {
     if (this.#configuring !== undefined || this.#state !== 'running' || nowMs < this.#configureAtMs)
       return
-    // Leave a running keepalived unchanged.
+    // Don't reconfigure keepalived while the host has a problem, such as a missing program. If
+    // keepalived is already running, it keeps its current configuration.
     if (this.#host.problems.length > 0 && this.#addresses.size > 0) return
     const instances = this.#listKeepalivedAddresses().flatMap(
       address => address.buildVrrpInstance() ?? [],
@@ -603,8 +605,9 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
 
   #buildLocalReport(): Omit<Report, 'version'> {
     const own = this.#balancer.report(this.#deps.clock.nowMs())
-    // Keep reporting the addresses during a handover, because keepalived keeps running. A hook has no
-    // running process, but the traffic still arrives at this host, so the same applies.
+    // During a handover, this agent's control loop has stopped, but keepalived keeps running, so keep
+    // listing the virtual IPs in the report. Do the same for addresses that a hook moves, because their
+    // traffic still arrives at this host.
     const isKept =
       this.#keepalived.memory.text !== '' ||
       (this.#state !== 'stopped' && this.#listHookedAddresses().length > 0)

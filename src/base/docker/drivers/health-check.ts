@@ -25,7 +25,8 @@ export async function runHealthCheck(
   signal: AbortSignal,
 ): Promise<CheckResult> {
   const Cmd = kind === 'CMD-SHELL' ? ['/bin/sh', '-c', ...command] : command
-  // With `Tty`, Docker doesn't split the output into frames.
+  // With `Tty`, Docker sends the output as plain text, without the frame headers that would otherwise
+  // have to be decoded.
   const body = { Cmd, AttachStdout: true, AttachStderr: true, Tty: true }
   const { Id } = await docker.requestJson('POST', `/containers/${id}/exec`, Created, { body, signal })
   const options = { body: { Tty: true }, signal, timeoutMs: 0 }
@@ -46,8 +47,9 @@ export async function runHealthCheck(
  */
 export function analyzeHealthCheckFailure({ ExitCode, Output = '' }: Partial<CheckResult>) {
   const lastLine = Output.split(/[\r\n]+/).findLast(text => text.trim() !== '')
-  // A shell exits with 126 or 127 if it cannot run a command. Only the last line is matched, so that a
-  // check with a working fallback such as `|| wget` isn't reported as unable to run.
+  // A shell exits with 126 or 127 if it cannot run a command. Look for the shell's error message only
+  // in the last line of the output. In a check such as `curl … || wget …`, an earlier line may say that
+  // `curl` is missing, even though `wget` did run.
   const cannotRun = ExitCode === 126 || ExitCode === 127 || CANNOT_RUN.test(lastLine ?? '')
   return { cannotRun, lastLine: lastLine?.trim() }
 }

@@ -52,9 +52,9 @@ const WAIT_MS_MAX = 1_000
  */
 const RESTART_SKIP = 10_000
 /**
- * The fraction of the event log that one kind of record may fill in a burst. The same amount is allowed
- * again each day. Other members can trigger every kind of record except `agent`, and with this limit
- * even a flood of all ten kinds takes a day to fill the log.
+ * The quota for each kind of record, as a fraction of the event log's size. A kind may use its whole
+ * quota at once, and the quota refills over one day. Other members can trigger every kind of record
+ * except `agent`, but with this quota, even a flood of all ten kinds needs a day to fill the log.
  */
 const KIND_SHARE = 1 / 20
 const DAY_MS = 86_400_000
@@ -224,7 +224,7 @@ export class EventLog implements AsyncDisposable {
 
   async #close(): Promise<void> {
     await this.flush()
-    this.#quota.reportRefusedWrites() // called only to cancel the quota's timer
+    this.#quota.reportRefusedWrites() // called only to cancel the quota's report timer
     this.#retryPause?.cancel()
     this.#syncTimer?.cancel()
     await this.#syncing
@@ -289,7 +289,8 @@ export class EventLog implements AsyncDisposable {
       batch = this.#takeBatch().filter(
         ({ record: { kind }, line }) => kind === 'agent' || this.#quota.tryConsume(kind, line.length),
       )
-      if (batch.length === 0) return // the queue may also have been dropped while the segment was being started
+      // The quota refused every record, or the queue was dropped while a new segment was being started.
+      if (batch.length === 0) return
       const times = batch.map(({ record }) => record.at)
       const bytes = Buffer.concat(batch.map(({ line }) => line))
       await this.#writer.append(bytes, Math.min(...times), Math.max(...times))
@@ -348,7 +349,8 @@ export class EventLog implements AsyncDisposable {
         'the newest event log file cannot be read; starting a new file',
       )
     this.#isLoaded = true
-    this.#pools = this.#pools.appliedTo(loaded.pools) // keeps the changes that exist only in memory
+    // Keeps the changes that were appended before loading succeeded.
+    this.#pools = this.#pools.appliedTo(loaded.pools)
     this.#lastAt = Math.max(this.#lastAt, loaded.lastAt)
     if (loaded.segments.length > 0)
       this.#nextIndex = Math.max(this.#nextIndex, loaded.lastIndex + RESTART_SKIP)

@@ -109,9 +109,9 @@ export async function replaySegment(
   path: string,
   untilMs = Number.POSITIVE_INFINITY,
 ): Promise<void> {
-  // Hold back the records whose time is after `untilMs`. If a record from before `untilMs` follows
-  // them, the clock must have been set back, so they actually happened earlier and are applied after
-  // all.
+  // Hold back the records whose time is after `untilMs`. If a later record in the file has a time
+  // before `untilMs`, the clock must have been set back. The held records were then really written
+  // before that record, so they are applied after all.
   let pending: AnyRecord[] = []
   for await (const lines of readLines(path))
     for (const { bytes } of lines) {

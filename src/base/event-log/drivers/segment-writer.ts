@@ -129,7 +129,8 @@ export class SegmentWriter {
     const last = this.#segments.at(-1)
     if (this.#file === undefined || last === undefined) return
     await this.#file.datasync()
-    // An older segment may have been deleted on purpose by now.
+    // If a new segment was started during the sync, the writer itself may have deleted `last` to free
+    // space. Only check that the file exists if it is still the newest segment.
     const isStillNewest = last === this.#segments.at(-1)
     if (isStillNewest) await access(last.path)
   }

@@ -20,9 +20,9 @@ import { findUntrustedPeerReason } from './local-port.ts'
  */
 const RESPONSE_BYTES_MAX = 32 * 2 ** 20
 /**
- * The maximum number of items in one array or object, because validating a million items would block
- * the agent for many seconds. The limit still has to be high, because Swarm also lists tasks that have
- * exited.
+ * The maximum number of items in one array or object. A limit is needed because validating a million
+ * items would block the agent for many seconds. It can't be much lower, because Swarm's task list also
+ * includes the tasks that have exited.
  */
 const ITEMS_MAX = 50_000
 /**
@@ -43,8 +43,9 @@ const ERROR_BYTES_MAX = 16 * 2 ** 10
 const SECRET_LENGTH_MIN = 6
 const HIDDEN = '***'
 /**
- * The size of the read buffer. The caller of `watch` pauses between batches of events, and with Node's
- * default of 16 kB each batch would contain only one large event.
+ * The size of the read buffer. `watch` yields the buffered events as one batch, and its caller pauses
+ * after each batch. With Node's default of 16 kB, only one large event would fit in the buffer, so the
+ * caller would pause after every event.
  */
 const READ_AHEAD_BYTES = 4 * 2 ** 20
 const RESPONSE_MS_MAX = 10_000
@@ -109,8 +110,9 @@ export class StatusError extends Error {
   }
 
   /**
-   * Searches the response body for a pattern. The search uses the unredacted body, because replacing a
-   * short token with `***` could corrupt a name that contains the same letters.
+   * Searches the response body for a pattern. The body is searched before its secrets are redacted,
+   * because a short token could also occur inside a name, and replacing it with `***` would corrupt
+   * that name.
    * @returns the pattern's first capture group, or the whole match if it has none. Returns `***` if
    *   that value is a secret, and undefined if nothing matches
    */

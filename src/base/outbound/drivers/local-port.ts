@@ -1,6 +1,6 @@
 /**
- * Checks which user owns a local port before a secret is sent to it without TLS. Any user on a host can
- * listen on a free port, and could steal the secret that way.
+ * Checks which user owns a local port before a secret is sent to it without TLS. If the real server
+ * isn't listening, any user on the host could listen on its port and steal the secret.
  */
 import { stat } from 'node:fs/promises'
 import type { Socket } from 'node:net'
@@ -58,8 +58,9 @@ function mayBeThisHost(remoteIp: string, localIp: string): boolean {
   const hostIps = Object.values(networkInterfaces()).flatMap((all = []) =>
     all.map(({ address }) => plain(address)),
   )
-  // `networkInterfaces` omits interfaces that have no carrier. If the socket's local address is missing
-  // from the list, it belongs to such an interface, so the connection cannot have left this host.
+  // `hostIps` can be incomplete, because `networkInterfaces` omits interfaces that have no link
+  // (carrier). If the socket's local address is missing from the list, it belongs to such an interface,
+  // and a connection from an interface without a link cannot have left this host.
   return hostIps.includes(remote) || !hostIps.includes(local)
 }
 

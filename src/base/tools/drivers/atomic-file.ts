@@ -102,8 +102,8 @@ async function listNamesWithPrefix(path: string): Promise<string[]> {
 /** Returns true if the process that wrote the temporary file has exited. */
 async function isLeftoverTemporary(temporary: string, pid: number): Promise<boolean> {
   if (pid !== process.pid) return !isRunning(pid)
-  // In a container, an earlier process may have had the same pid as this one. Its files were written
-  // before this process started.
+  // The file name has this process's pid, but in a container, an earlier process may have had the same
+  // pid. The file is that process's leftover if it was written before this process started.
   const stats = await lstat(temporary).catch(() => undefined)
   return stats !== undefined && stats.mtimeMs < Date.now() - process.uptime() * 1000
 }

@@ -10,9 +10,9 @@ const MEMBER_CONNECTIONS_MAX = 256
  * Limits the number of connections that haven't authenticated yet. There are three limits: one per IP
  * address, one for all untrusted peers together, and one for all members together.
  *
- * A new connection is never refused. Instead, the oldest connection of the address with the most
- * connections is closed, so that a peer that authenticates within a few milliseconds always gets
- * through.
+ * When a limit is exceeded, the new connection is still accepted. To make room, Muster finds the IP
+ * address that has the most connections and closes its oldest one. A peer that authenticates within a
+ * few milliseconds therefore always gets through.
  * @returns a function to call when a connection has authenticated, which exempts the connection from
  *   the limits
  */

@@ -58,8 +58,8 @@ export async function runHook(call: HookCall, clock: Clock): Promise<string | un
     if (result.exitStatus === 0) return undefined
     const how = killedBecause ?? result.signal ?? `exit status ${result.exitStatus}`
     const lines = Buffer.from(result.output).toString().trim().split('\n')
-    // Truncated output can start in the middle of a secret, which redaction would miss, so drop the
-    // first line.
+    // If the output was truncated, its first line can begin in the middle of a secret. Redaction
+    // wouldn't recognize a partial secret, so drop that line.
     if (result.output.length >= OUTPUT_BYTES_MAX) lines.shift()
     const lastLine = hideKnownSecrets(lines.at(-1) ?? '', call.secrets)
     return [how, quoteLine(hideSecrets(lastLine))].filter(Boolean).join(': ')

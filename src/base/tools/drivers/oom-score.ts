@@ -6,9 +6,10 @@ import { findSystemProgram } from './user-accounts.ts'
 import { tryProcAccess } from './process-identity.ts'
 
 /**
- * The `oom_score_adj` value for each kind of process; see proc(5). The kernel adds this value to the
- * process's share of memory, in thousandths, and kills the process with the highest total. The agent,
- * HAProxy and keepalived keep the agent's value, which is 0, or -900 under systemd.
+ * The `oom_score_adj` value for each kind of process; see proc(5). When memory runs out, the kernel
+ * adds this value to each process's memory usage, measured in thousandths of the total memory, and
+ * kills the process with the highest sum. The agent, HAProxy and keepalived aren't listed, because they
+ * keep the value that the agent started with: 0, or -900 under systemd.
  */
 export const OOM_SCORES = { build: 1_000, replica: 700, hook: 700, data: 400 } as const
 

@@ -20,10 +20,10 @@ export function formatLocalAddresses(): string {
 }
 
 /**
- * Watches the network interface that has `ip`, to detect when another address replaces `ip`. An
- * interface that has no address or no link is not reported as changed.
- * @param onCheck called after each check with the addresses that have replaced `ip`, which is usually an
- *   empty list
+ * Periodically checks whether the network interface that has `ip` now has a different address instead.
+ * An interface that has no address or no link is not reported as changed.
+ * @param onCheck called after each check with the addresses that have replaced `ip`. The list is empty
+ *   if nothing has changed
  */
 export function watchAddress(
   ip: string,
@@ -47,7 +47,7 @@ function readInterfaceIps(name: string): string[] {
   try {
     return networkInterfaces()[name]?.map(({ address }) => address) ?? []
   } catch {
-    return [] // out of file descriptors
+    return [] // the process has run out of file descriptors
   }
 }
 

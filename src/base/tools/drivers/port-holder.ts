@@ -84,8 +84,9 @@ export async function findListenerUids(
 ): Promise<readonly (number | 'unknown')[]> {
   const ip = canonicalIp(serverAddress.ip.replace(/%.*/, '')) ?? ''
   const onPort = readListeningSockets('/proc/net').filter(({ port }) => port === serverAddress.port)
-  // The kernel picks the listener with the most specific address, so search in that order. Any user can
-  // add a less specific listener on the same port, such as an IPv6-only one on [::].
+  // The kernel gives a connection to the listener with the most specific address, so search in that
+  // order. Less specific listeners must be ignored, because any user can add one on the same port, such
+  // as an IPv6-only listener on [::].
   for (const candidateIp of isIPv4(ip) ? [ip, '0.0.0.0', '::'] : [ip, '::']) {
     const listeners = onPort.filter(socket => socket.ip === candidateIp)
     if (listeners.length > 0) return listeners.map(({ uid }) => uid)

@@ -11,7 +11,8 @@ export type PortState = 'answers' | 'open' | 'closed'
 
 /**
  * The HTTP/2 connection preface, to which HAProxy responds with its settings (RFC 9113, section 3.4).
- * The probe sends this because a request or an empty connection would be counted as client traffic.
+ * The probe sends the preface because HAProxy would count a real request, or a connection without any
+ * data, as client traffic.
  */
 const HTTP2_PREFACE = 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0'
 
@@ -41,8 +42,8 @@ export function probePort(
       else end(state)
     })
     socket.on('data', () => end('answers')).on('end', () => end('answers'))
-    // With `accept_proxy`, HAProxy resets the connection, possibly before the `connect` event fires. A
-    // reset therefore counts as a response.
+    // With `accept_proxy`, HAProxy expects a PROXY protocol header, so it resets the probe's
+    // connection, possibly before the `connect` event fires. A reset therefore counts as a response.
     socket.on('error', ({ code }: NodeJS.ErrnoException) => {
       end(state === 'open' || code === 'ECONNRESET' ? 'answers' : 'closed')
     })

@@ -66,7 +66,8 @@ export async function run(
   const child = spawn(program, args, { cwd, env, detached: true })
   const kill = () => {
     if (child.pid !== undefined) killGroup(child.pid, killSignal)
-    if (output !== undefined) child.stdout.destroy() // there may be no reader left for the remaining output
+    // Nobody may be reading `output` any more, so discard the rest.
+    if (output !== undefined) child.stdout.destroy()
   }
   signal?.addEventListener('abort', kill)
   child.stdin.on('error', () => undefined) // if the program didn't read its input, its exit status says why

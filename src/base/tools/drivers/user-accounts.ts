@@ -24,8 +24,9 @@ export interface PathEntry {
   /** Who can modify the entry, apart from its owner. */
   readonly sharedWith: 'nobody' | 'group' | 'all'
   /**
-   * True if other users can create the path's next component, but can't replace it once it exists. This
-   * applies to a sticky directory such as /tmp in which that component doesn't exist yet.
+   * True if this entry is a sticky directory, such as /tmp, and the next component of the path doesn't
+   * exist in it yet. Other users can then create that component, but they couldn't replace it once it
+   * exists.
    */
   readonly canOnlyCreate?: boolean
 }

@@ -100,8 +100,8 @@ export class KeyedApi implements AsyncDisposable {
     if (key === undefined) response.setHeader('connection', 'close')
     else this.#removeUntrusted(socket)
 
-    // Skip the `Host` check for programs such as Prometheus. The check only protects browsers, and a
-    // program may reach this host under any domain.
+    // Skip the `Host` check for programs such as Prometheus, which may reach this host under any
+    // domain. The check prevents DNS rebinding attacks, and those only work through a browser.
     if (!isProgramRole(key?.role) && !isOwnHost(headers.host, hostNames)) {
       const advice = `use an IP address, or ${hostNames.join(' or ')}`
       return this.#refuse(response, 403, `the Host header does not match this machine; ${advice}`)

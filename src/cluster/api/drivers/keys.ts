@@ -17,8 +17,8 @@ const KEY_MS = {
   traefik: undefined,
 }
 /**
- * The maximum number of keys for each combination of kind and role. With a single shared limit,
- * creating many dashboard links could evict the key that Prometheus uses.
+ * The maximum number of entries for each combination of kind (one-time code or API key) and role. With
+ * a single shared limit, creating many dashboard links could evict the key that Prometheus uses.
  */
 const KEYS_MAX = 100
 

@@ -107,8 +107,8 @@ export async function startPeerApi(
   const mayCommand = createNetworkMatcher(deps.commandsFrom)
   const closing = handleRequests(server, deps.log, async (request, response) => {
     const { socket } = response.req
-    // Close the connection if its key was removed after the handshake. A legitimate agent will
-    // reconnect with its new key.
+    // Close the connection if the key that authenticated it has been removed from this agent since the
+    // handshake. A legitimate agent will reconnect with its new key.
     if (findSecret(identities.get(socket)) === undefined) return void socket.destroy()
     const ip = stripIpv4MappedPrefix(socket.remoteAddress ?? '?')
     const attributedRequest = { ...withSenderIp(request, ip), isRestricted: !mayCommand(ip) }
@@ -178,8 +178,8 @@ export class PeerClient implements Disposable {
     const route = findRoute(this.#routes, `${method} ${path.split('?')[0]}`)
     const bytesMax = route?.responseBytesMax ?? RESPONSE_BYTES_MAX
     const key = this.#cluster.keys[0] as Uint8Array
-    // Only reuse a pooled connection for requests that are safe to retry, because the other agent may
-    // be closing that connection at the same moment.
+    // The other agent may close an idle connection just as a request is sent over it, so only reuse a
+    // pooled connection for requests that are safe to retry.
     const agent = (method === 'GET' || route?.isIdempotent === true) && this.#connections
     const options = {
       ...buildTlsClientOptions(address, key),
@@ -250,8 +250,8 @@ function buildTlsClientOptions({ ip, port }: Address, key: Uint8Array) {
     agent: false,
     timeout: ASK_TIMEOUT_MS,
     pskCallback: () => derivePsk(key),
-    // Reject any server that presents a certificate. A server could otherwise bypass the pre-shared key
-    // by sending a certificate that it obtained for some public domain.
+    // Reject any server that presents a certificate. An attacker who doesn't have the pre-shared key
+    // could otherwise complete the handshake with a certificate for some public domain.
     checkServerIdentity: (_name: string, { raw }: Partial<PeerCertificate>) =>
       raw && new Error('it sent a certificate instead of authenticating with the pre-shared key'),
   }

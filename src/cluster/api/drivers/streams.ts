@@ -9,9 +9,9 @@ type Events = Watch<{ readonly event: string; readonly data: unknown }>
 const STREAMS_MAX = 32
 const TOO_MANY = `${STREAMS_MAX} dashboards are already open, which is the maximum; close one of them`
 /**
- * A client is disconnected if its unsent data exceeds this size plus the size of the stream's largest
- * event. The largest event is added because a single event can be big: a `report` for 5,000 servers is
- * over 1 MB.
+ * A client is disconnected if the data waiting to be sent to it exceeds this limit plus the size of the
+ * stream's largest event. That allowance is needed because a single event can exceed the limit: a
+ * `report` for 5,000 servers is over 1 MB.
  */
 const UNSENT_BYTES_MAX = 1024 * 1024
 /** How long the streams may take to send their last events when the agent shuts down. */
@@ -31,8 +31,9 @@ const HEADERS = {
 export class Streams implements AsyncDisposable {
   readonly #open = new Set<ServerResponse>()
   /**
-   * True once the `bye` event was sent or shutdown has begun. New streams are then refused, because an
-   * open stream would keep HAProxy from stopping.
+   * True once shutdown has begun, or once the `bye` event has told the clients that the agent is
+   * stopping. New streams are then refused, because a stream that passes through HAProxy would keep
+   * HAProxy from stopping.
    */
   #isEnding = false
 
@@ -46,8 +47,9 @@ export class Streams implements AsyncDisposable {
       return sendApiResponse(response, result, route)
     if (this.#isEnding) return sendError(response, 503, 'the agent is shutting down')
     if (this.#open.size >= STREAMS_MAX) return sendError(response, 429, TOO_MANY)
-    // Refuse a pipelined request that is queued behind another request, because it wouldn't get a
-    // `close` event if the client disconnected.
+    // Refuse a pipelined request, which waits behind another request on the same connection. Node
+    // wouldn't emit `close` for its response if the client disconnected, so the stream would never be
+    // cleaned up.
     if (response.socket === null)
       return sendError(
         response,

@@ -1,6 +1,6 @@
 /**
- * Runs an application's new databases for the duration of a build. To the agent, this is a deploy that
- * never gets past its first stage (docs/decisions/0071).
+ * Runs an application's new databases for the duration of a build. The agent runs them under a lease,
+ * as in a deploy, but the lease never advances beyond the `prepared` stage (docs/decisions/0071).
  */
 import { poll } from '../../../base/tools/index.ts'
 import { apiRequest } from '../../../cluster/api/index.ts'
@@ -64,8 +64,8 @@ export class BuildLease {
   }
 
   /**
-   * Stops the databases. Any files that they wrote outside their volumes are set aside, because those
-   * files would otherwise block the deploy.
+   * Stops the databases. Any files that they wrote outside their volumes are set aside (saved in a
+   * snapshot and removed), because those files would otherwise block the deploy.
    * @param hasFailed True if the build failed. The new volumes are then set aside too, so that the next
    *   deploy can use a different image or password.
    */
@@ -91,7 +91,8 @@ export class BuildLease {
         : [],
     )
     const { lease, complete } = await this.#fetchApplicationReport()
-    // The containers and volumes now belong to another deploy.
+    // If another deploy has started or completed in the meantime, the containers and volumes belong to
+    // that deploy, so leave them alone.
     if (lease || complete[0]?.number !== this.#completedDeployNumber) return
     await setContainersAside(
       this.#data,

@@ -45,7 +45,7 @@ interface BuildOptions extends Pick<RunOptions, 'onLine'> {
   readonly signal: AbortSignal
 }
 
-/** The label of the scopes in which build processes run. */
+/** The label of the systemd scopes in which build processes run. */
 export const BUILD_LABEL = 'build'
 
 /**
@@ -128,7 +128,7 @@ export async function runBuild<T>(
 
 /**
  * Kills an application's processes and waits for them to exit. Its containers keep running.
- * @param label Limits the scopes that are killed to those with this label.
+ * @param label If given, only the processes in systemd scopes with this label are killed.
  * @throws Error if processes are still running after `KILL_TIMEOUT_MS`.
  */
 export async function killApplicationProcesses(
@@ -176,9 +176,9 @@ function linkCaches({ layer, user }: BuildOptions): void {
 }
 
 /**
- * Copies the build output to a directory, reading it as the build user. Root must not read it directly,
- * because a build can pass an open directory to another user's process, which could then insert a
- * symlink at any time.
+ * Copies the build output to a directory, reading it as the build user. Reading it as root would be
+ * unsafe even after the build has exited. A malicious build could pass an open directory to another
+ * user's process, which could later insert a symlink to a file that only root may read.
  */
 async function copyBuildOutput(directory: string, options: BuildOptions): Promise<void> {
   const cwd = posix.resolve(options.layer, '../../current/app')

@@ -44,8 +44,9 @@ export class Disk {
   }
 
   /**
-   * Deletes the ballast to make room for this deploy, if the disk has less free space or fewer free
-   * inodes than the ballast holds.
+   * Deletes the ballast, a set of placeholder files that reserve disk space, to make room for this
+   * deploy. This only happens if the disk has less free space or fewer free inodes than the ballast
+   * occupies.
    */
   freeBallast(): void {
     const held = this.#measureBallast()
@@ -55,11 +56,12 @@ export class Disk {
   }
 
   /**
-   * Creates or grows the ballast. It reclaims what this deploy freed, but otherwise takes at most a
-   * quarter of the available space.
+   * Creates or grows the ballast, the placeholder files that reserve disk space. The ballast takes at
+   * most a quarter of the available space, unless this deploy deleted a larger ballast, in which case
+   * it may return to that size.
    */
   async fillBallast(): Promise<void> {
-    // A ballast would use memory that the services need.
+    // On a file system that is stored in memory, the ballast would take memory that the services need.
     if (detectTemporaryStorage(this.#directory) === 'memory') return
     const { blocks, bsize, files, ffree } = statfsSync(this.#directory)
     const held = this.#measureBallast()

@@ -87,8 +87,8 @@ const UNREFERENCED_RELEASES_MAX = 3
  */
 const APPLICATION_ID_RANGE = { MIN: 60_001, MAX: LAYER_GIDS.first - 1 }
 /**
- * How often to freeze the application again, because the agent replaces frozen instances and the
- * replacements must be frozen too.
+ * The interval at which the application's processes are frozen during a clean deploy. Freezing once
+ * isn't enough, because the agent replaces frozen instances with new ones.
  */
 const FREEZE_INTERVAL_MS = 100
 
@@ -127,7 +127,7 @@ export class HostFiles {
 
   /**
    * Creates the application's user and directories, which only root and that user can access. If the
-   * disk is full, frees the ballast to make room.
+   * disk is full, makes room by deleting the ballast, the placeholder files that reserve disk space.
    */
   async setUpUserAndDirectories(salt: string | undefined, isClean = false): Promise<void> {
     const { directory, current, releases, trees, layers } = this.paths
@@ -281,8 +281,8 @@ export class HostFiles {
   }
 
   /**
-   * Sets aside all files that the application wrote outside its volumes, and removes its containers.
-   * The application must be completely stopped.
+   * Saves all files that the application wrote outside its volumes in snapshots, and removes its
+   * containers. The application must be completely stopped.
    */
   async setAsideWrittenFiles(leaving: SetAsideOptions): Promise<void> {
     const layer = findLastLayer(this.data)
@@ -340,7 +340,7 @@ export class HostFiles {
 
   /**
    * Deletes the releases, layers, trees and images that the agent no longer refers to. Any files that
-   * the application wrote in them are set aside first.
+   * the application wrote in them are saved in snapshots first.
    */
   async prune(onLine: SetAsideOptions['onLine'] = () => {}): Promise<void> {
     this.#mustPrune = false
@@ -445,8 +445,9 @@ export class HostFiles {
   }
 
   /**
-   * Freezes the application's processes until `killProcesses` is called. Otherwise an intruder could
-   * immediately use up the disk space and process slots that the build needs.
+   * Freezes the application's processes during a clean deploy, until `killProcesses` is called. If the
+   * application is compromised, the intruder could otherwise immediately use up the disk space and
+   * process slots that the build needs.
    */
   async #freezeProcesses(): Promise<void> {
     const application = this.#application

@@ -97,8 +97,9 @@ export class HostState {
   listening = new AbortController()
   buildLease: BuildLease | undefined
   /**
-   * The releases that were stored but not offered yet. Each release ID maps to the number of the last
-   * deploy that had changed the volumes when the release was stored.
+   * The releases that were stored but not offered yet. Each release ID maps to the deploy number that
+   * the host's volume records had when the release was stored. If that number has changed since, the
+   * release may no longer match the volumes.
    */
   readonly stored = new Map<string, number>()
   readonly #application: string
@@ -307,8 +308,8 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
       const { moving, cutOff, isComplete } = await apiRequest(socket, 'GET /internal/old-transfers', {
         application,
       })
-      // If this operation never had to wait, report no cut-off transfers, because the switch has
-      // already reported them.
+      // If no uploads or downloads were in progress when this operation began, report none as cut off.
+      // Any that were cut off earlier have already been reported during the switch to the new release.
       if (moving === 0 && (isComplete || shown === 0)) return { cutOff: shown === 0 ? 0 : cutOff }
       if (moving > 0 && moving !== shown) {
         shown = moving
@@ -460,7 +461,8 @@ async function store(request: RequestFor<'store'>, context: OperationContext): P
     // Let the agent validate the release before `runFailoverHookCheck` runs the hook, because the agent rejects a
     // hook that users other than root can modify.
     await apiRequest(socket, 'POST /internal/offer', offer)
-    // A rollback must not depend on the hook's provider.
+    // Skip the check in a rollback (`keepsDatabases`), which must work even if the external service
+    // that the hook calls is down.
     if (!keepsDatabases) await runFailoverHookCheck(release, running, host.node, context)
   } catch (failure) {
     if (stored !== undefined && isReplaced) await write(stored)
@@ -475,7 +477,7 @@ async function store(request: RequestFor<'store'>, context: OperationContext): P
 
 /**
  * Waits for the application's services to stop, and kills any remaining processes. Unless `keepsFiles`
- * is set, it then sets aside the files that the application wrote outside its volumes.
+ * is set, it then saves the files that the application wrote outside its volumes in snapshots.
  */
 async function vacate(
   { isClean, named, keepsFiles }: RequestFor<'vacate'>,
@@ -511,9 +513,9 @@ async function isStopped(
 }
 
 /**
- * If the application was removed, saves its volumes as pinned snapshots and sets aside the files in its
- * containers. Otherwise `docker system prune` could destroy that data, because it deletes stopped
- * containers and can delete unused volumes.
+ * If the application was removed, saves its volumes as pinned snapshots, and also takes snapshots of
+ * the files that it wrote in its containers. Otherwise `docker system prune` could destroy that data,
+ * because it deletes stopped containers and can delete unused volumes.
  */
 async function preserveDataIfRemoved(context: OperationContext): Promise<void> {
   const { host, application, signal, onLine } = context
@@ -557,8 +559,8 @@ async function preserveDataIfRemoved(context: OperationContext): Promise<void> {
 }
 
 /**
- * Withdraws the offers of all deploys whose number is higher than `stop`, so that none of them can
- * still complete on this host.
+ * Withdraws this host's permission to run any deploy that is newer than `stop`, the number of the
+ * deploy that stopped the application. None of those deploys can then complete on this host.
  * @throws Error if a deploy is running here, or if one of those deploys has already completed on
  *   another host.
  */
@@ -613,9 +615,10 @@ async function backUp({ volume }: RequestFor<'backUp'>, context: OperationContex
 }
 
 /**
- * Sets or removes the fence that keeps the application stopped on this host. When setting it, this also
- * stops the application's writers and waits until the agent, if it responds, has stopped the services.
- * An agent that hadn't seen the fence would restart them.
+ * Sets or removes the fence, a file that tells the agent to keep the application stopped on this host.
+ * Setting the fence also stops the application's containers and processes directly. If the agent
+ * responds, this then waits until the agent has stopped the services too, because it would restart them
+ * until it notices the fence.
  */
 async function fence(
   { stateDir, isFenced }: RequestFor<'fence'>,

@@ -89,7 +89,8 @@ export async function readWrittenFiles(
 ): Promise<WrittenArchive[]> {
   if (replica !== PROCESSES) {
     const [container] = (await listReplicaContainers(place)).get(replica) ?? []
-    // The agent only removes a container if it exited without any data, so there is nothing to move.
+    // If the container is gone, there is nothing to move, because the agent only removes containers
+    // that hold no data.
     if (container === undefined) return []
     if (container.State.Running) throw new Error(`${replica} is still running`)
     return paths.map(path => ({
@@ -141,8 +142,8 @@ export async function setLayerAside(
       : []
     await saveDataFiles(place, { replica: PROCESSES, paths, copy: copy(paths) }, options)
     await saveScratchFiles(place, { replica: PROCESSES, paths: scratch, copy: copy(scratch) }, options)
-    // Don't mark a layer that hasn't been used yet as set aside, because another deploy may be about to
-    // use it.
+    // Mark the layer as set aside (its files are saved), but only if it has been used. An unused layer
+    // may belong to another deploy that is about to start.
     if (found?.length !== 0 || scratch.length > 0 || existsSync(`${layer}/complete`))
       mkdirSync(`${layer}/aside`)
     await run(['sync', layer])

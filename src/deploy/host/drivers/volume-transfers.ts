@@ -41,8 +41,8 @@ interface Work {
 }
 
 /**
- * Called when a commit that moved files into a volume becomes final. It sets aside the remaining files
- * that the application wrote outside its volumes.
+ * Called once the new contents of a volume are final, if they include files that the application had
+ * written outside its volumes. It saves the rest of those files in snapshots.
  */
 type OnMoved = (commit: PendingCommit, onLine: Work['onLine']) => Promise<void>
 
@@ -72,7 +72,10 @@ export class Transfers {
     this.#onMoved = onMoved
   }
 
-  /** The commit that has begun but is neither final nor undone, if there is one. */
+  /**
+   * The unfinished replacement of volume contents, if there is one. Such a "commit" is pending from
+   * when it starts until it is either made final or undone.
+   */
   get pending(): PendingCommit | undefined {
     return this.#stores.volumes.readRecords().commit
   }
@@ -83,8 +86,10 @@ export class Transfers {
   }
 
   /**
-   * Finalizes or undoes the pending commit that an interrupted command left behind.
-   * @param withdraw called before the commit is undone, to make sure that no deploy can still record it
+   * Finalizes or undoes a replacement of volume contents (a "commit") that an interrupted command left
+   * unfinished.
+   * @param withdraw called before the commit is undone, to make sure that no deploy can later record
+   *   the new contents as current
    */
   async recoverPendingCommit(
     withdraw: (stop: number) => Promise<void>,
@@ -204,7 +209,8 @@ export class Transfers {
   }
 
   /**
-   * Makes the pending commit final if a deploy has recorded it, and undoes the commit otherwise.
+   * Finishes the pending replacement of volume contents (the "commit"). It becomes final if a deploy
+   * has recorded the new contents, and is undone otherwise.
    * @returns the snapshots that hold the replaced contents
    */
   async finalizeOrUndoCommit(onLine: Work['onLine']) {
@@ -226,8 +232,9 @@ export class Transfers {
   }
 
   /**
-   * Cleans up when the connection closes. A commit that isn't recorded yet stays pending for the next
-   * command to resolve, because the agents may still be recording it.
+   * Cleans up when the connection closes. If volume contents were replaced but no deploy has recorded
+   * that yet, the agents may still be about to record it. The replacement is then left pending, for the
+   * next command to finalize or undo.
    */
   async close(): Promise<void> {
     await this.#endStreams()

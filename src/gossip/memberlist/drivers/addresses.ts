@@ -59,7 +59,7 @@ export async function resolveTarget(
 function findPrivateAddress(): string | undefined {
   const localAddresses = Object.values(networkInterfaces()).flatMap(addresses => addresses ?? [])
   const usable = localAddresses.filter(({ address, internal }) => !internal && isPrivate(address))
-  // Prefer an address with a subnet, because a /32 address may be a virtual IP that moves between
+  // Prefer an address that isn't a /32, because a /32 address may be a virtual IP that moves between
   // hosts.
   return (usable.find(({ cidr }) => !cidr?.endsWith('/32')) ?? usable[0])?.address
 }

@@ -151,8 +151,8 @@ export class Memberlist implements AsyncDisposable {
 
   /**
    * Returns the IP addresses that sent packets with an unknown encryption key in the last ten minutes.
-   * `isUntrusted` is true if the sender may not belong to the cluster, because this node didn't contact
-   * the address itself and no suspect or dead member has that address.
+   * `isUntrusted` is true if nothing links the sender to the cluster: this node didn't contact the
+   * address itself, and the address doesn't belong to a suspect or dead member.
    */
   unknownKeySenders(): {
     readonly ip: string

@@ -61,8 +61,9 @@ export class Keyring {
 }
 
 /**
- * The maximum number of keys. A limit is needed because any member can install keys, and every key is
- * tried on each packet from outside the cluster.
+ * The maximum number of keys. Any member can install keys, and a packet from outside the cluster is
+ * only rejected after every key has been tried. Without a limit, each such packet could take a lot of
+ * CPU time.
  */
 const KEYS_MAX = 64
 const KEY_LENGTHS = [16, 24, 32]

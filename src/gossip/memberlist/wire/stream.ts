@@ -17,10 +17,10 @@ import {
 import { type OpenOptions, PacketRefusedError, type SealOptions } from './packet.ts'
 
 /**
- * The size limits for a stream message, on the wire and after decompression. Every push/pull that
- * Muster sends fits, but a push/pull from stock Serf may not if it has hundreds of events of nearly 9
- * KiB each. Go's memberlist accepts 20 MiB, but a message of that size would keep an agent busy for
- * seconds.
+ * The size limits for a stream message, on the wire and after decompression. Go's memberlist accepts 20
+ * MiB, but a message of that size would keep a Muster agent busy for seconds. Every push/pull that
+ * Muster sends fits these limits. A push/pull from HashiCorp's Serf may exceed them if it has hundreds
+ * of events of nearly 9 KiB each.
  */
 const MESSAGE_BYTES_MAX = 4 << 20
 const DECOMPRESSED_BYTES_MAX = 8 << 20

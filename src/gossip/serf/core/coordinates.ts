@@ -15,8 +15,8 @@ const ERROR_GAIN = 0.25
 /** How much a new measurement changes the position. Vivaldi calls it c_c. */
 const POSITION_GAIN = 0.25
 /**
- * The number of samples for a coordinate's `adjustment`. Each sample is the measured minus the
- * estimated round trip time. The adjustment is half of their mean.
+ * The number of samples from which a coordinate's `adjustment` is computed. Each sample is a measured
+ * round trip time minus the estimated one, and the adjustment is half the mean of the samples.
  */
 const ADJUSTMENT_WINDOW = 20
 /** The round trip time of a member is the median of this many measurements. */

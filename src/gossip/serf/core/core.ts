@@ -19,8 +19,9 @@ import { UserEvents } from './user-events.ts'
 
 export interface SerfCoreConfig extends QueriesConfig {
   /**
-   * Gossip sends each message this many times for each digit of the member count. For example, with 250
-   * members, it sends a message 3 × `retransmitMult` times.
+   * Determines how often gossip sends each message: `retransmitMult` times the number of digits in the
+   * member count. For example, 250 has three digits, so a cluster of 250 members sends a message 3 ×
+   * `retransmitMult` times.
    */
   readonly retransmitMult: number
   readonly reconnectIntervalMs: number
@@ -142,7 +143,7 @@ export class SerfCore {
   /** Updates the network coordinates from the ack of a direct ping. */
   handlePingAck(name: string, rttMs: number, payload: Uint8Array | undefined): SerfEffect[] {
     if (payload === undefined || payload.length === 0) return []
-    // Nothing would ever delete an unknown member's coordinate.
+    // Don't store the coordinate of an unknown member, because nothing would ever delete it.
     if (this.#members.get(name) === undefined) return []
     const other = tryDecode(() => decodePingPayload(payload))
     if (other !== undefined && this.#coordinates.observe(name, other, rttMs / 1000)) return []
@@ -200,8 +201,9 @@ export class SerfCore {
       eventLTime: this.events.clock.time(),
       queryLTime: this.queries.clock.time(),
       leftMembers: members.filter(member => member.status === 'left').map(member => member.name),
-      // Omit members that are leaving, because the receiver treats each entry as a join. Serf includes
-      // them, with the result that some peers see a leaving member as alive and later as failed.
+      // Omit members that are leaving, because the receiver treats each entry as a join. HashiCorp's
+      // Serf includes them, with the result that some peers see a leaving member as alive and later as
+      // failed.
       statusLTimes: new Map(
         members.flatMap(({ name, status, statusLTime }) =>
           status === 'leaving' ? [] : [[name, statusLTime]],
@@ -219,8 +221,8 @@ export class SerfCore {
     const state = tryDecode(() => decodeSerfMessage(bytes))
     if (state?.type !== 'pushPull')
       return [warning('ignored a malformed push/pull state', { bytes: bytes.length })]
-    // The peer sends the Lamport times of its next messages, whereas `witness` expects the time of a
-    // message that was already sent. So subtract 1.
+    // The peer sends the Lamport times that its next messages will have, whereas `witness` expects the
+    // time of a message that was already sent, so subtract 1.
     const areWitnessed = [
       this.clock.witness(state.ltime - 1),
       this.events.clock.witness(state.eventLTime - 1),
@@ -325,7 +327,10 @@ export class SerfCore {
     return this.state === 'alive' && this.#members.hasFailedMember()
   }
 
-  /** Applies a peer's member list as if each member had sent its latest intent. */
+  /**
+   * Applies the member list in a peer's push/pull, by treating each entry as a join or leave message
+   * from that member.
+   */
   #mergeIntents(state: PushPullState, nowMs: number): SerfEffect[] {
     const effects: SerfEffect[] = []
     const leftMembers = new Set(state.leftMembers)
@@ -345,9 +350,9 @@ export class SerfCore {
   }
 
   /**
-   * If the member is marked as leaving, sends it its own leave message, so that it can refute the
-   * message if it is outdated. Serf lacks this step, so in Serf a member can stay marked as leaving
-   * forever.
+   * If this node has marked the member as leaving, sends the member a leave message about itself, so
+   * that it can refute the message if it isn't really leaving. HashiCorp's Serf lacks this step, so
+   * there a member can stay marked as leaving forever.
    */
   #askMemberToConfirmLeave(node: string): SerfEffect[] {
     const member = this.#members.get(node)
@@ -374,9 +379,9 @@ export class SerfCore {
   }
 
   /**
-   * Returns true if a leave message falsely claims that this node is leaving. Unlike Serf, Muster also
-   * refutes a leave message with the same Lamport time as this node's join, because such a message
-   * could make other members show this node as `leaving`.
+   * Returns true if a leave message falsely claims that this node is leaving. Unlike HashiCorp's Serf,
+   * Muster also refutes a leave message with the same Lamport time as this node's join, because such a
+   * message could make other members show this node as `leaving`.
    */
   #mustRefuteLeave(node: string, ltime: LTime): boolean {
     const self = this.#members.get(this.#config.name)

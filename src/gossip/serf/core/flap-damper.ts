@@ -1,6 +1,9 @@
 import { backoffMs } from '../../../base/tools/index.ts'
 
-/** The half-life of a member's penalty. Each failure adds 1 to the penalty. */
+/**
+ * The half-life of a member's penalty, a score that rises by 1 each time the member fails and then
+ * decays.
+ */
 const HALF_LIFE_MS = 60_000
 /**
  * A member that recovers with at least this penalty is held, which means that it keeps the status

@@ -135,8 +135,9 @@ export class MemberTable {
       const { status, goneAtMs } = member
       const timeoutMs = status === 'left' ? tombstoneTimeoutMs : reconnectTimeoutMs
       if (isGone(member) && nowMs - goneAtMs > timeoutMs) effects.push(this.#remove(member))
-      // Let the flap count decay over time. A held member keeps its count, because the count shows why
-      // the member is held.
+      // Let the count of recent failures (`flaps`) decay over time. The exception is a held member,
+      // which has recovered but keeps the status `failed` because it is flapping. Its count is kept to
+      // explain that status.
       else if (member.flaps !== undefined && member.isHeld !== true)
         this.#update(member, { flaps: this.#countRecentFlaps(member.name, nowMs) })
     }
@@ -151,8 +152,8 @@ export class MemberTable {
     const effects: SerfEffect[] = []
     for (const name of removeDueNames(this.#pruneAtMs, nowMs)) {
       const member = this.#members.get(name)
-      // Unlike Serf, don't remove a member that still responds, because nothing would add it to the
-      // table again.
+      // Unlike HashiCorp's Serf, don't remove a member that still responds, because nothing would add
+      // it to the table again.
       if (member !== undefined && isGone(member)) effects.push(this.#remove(member))
     }
     for (const name of removeDueNames(this.#heldUntilMs, nowMs)) {
@@ -183,9 +184,9 @@ export class MemberTable {
   }
 
   /**
-   * Picks a failed member to ping. Serf has no such ping and relies only on the equivalent of
-   * `rejoinFailedMember`, so it takes 12 to 54 s to find a load balancer that restarted without its
-   * saved state.
+   * Picks a failed member to ping. HashiCorp's Serf has no such ping and relies only on its equivalent
+   * of `rejoinFailedMember`. As a result, it needs 12 to 54 s to find a load balancer that restarted
+   * without its saved state.
    * @param counter must increase by 1 with each call, so that the failed members are pinged in turn
    */
   pingFailedMember(counter: number): SerfEffect[] {
@@ -237,7 +238,8 @@ export class MemberTable {
     const flaps = this.#countRecentFlaps(known.name, nowMs)
     const member = this.#update(known, { status: 'failed', goneAtMs: nowMs, flaps })
     if (!wasHeld) return [createMemberEventEffect('member-failed', member)]
-    // A held member was already reported as failed, so don't emit a second `member-failed` event.
+    // The member was held: it had recovered, but kept the status `failed` because it is flapping. Its
+    // earlier `member-failed` event still applies, so don't emit a second one.
     return [{ kind: 'member-changed', member: this.#update(member, { isHeld: false }) }]
   }
 
@@ -318,8 +320,8 @@ export class MemberTable {
 }
 
 /**
- * Returns true if the member has left or failed. A held member doesn't count, because it is reachable
- * again.
+ * Returns true if the member has left or failed. A member with `isHeld` doesn't count, because it is
+ * reachable again and only keeps the status `failed` because it is flapping.
  */
 function isGone({ status, isHeld }: SerfMember): boolean {
   return status === 'left' || (status === 'failed' && isHeld !== true)

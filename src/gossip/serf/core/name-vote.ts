@@ -55,8 +55,8 @@ export class NameVote {
 
   /**
    * Returns a `conflict-lost` event if this node lost the vote. If the vote is undecided, this node
-   * keeps its name. This differs from HashiCorp's Serf, which may exit after an undecided vote, so
-   * that anyone can stop it by starting a node with the same name.
+   * keeps its name. HashiCorp's Serf may exit after an undecided vote, which lets an attacker stop a
+   * Serf agent by starting a node with the same name.
    */
   eventIfLost(): ConflictLostEvent | undefined {
     if (this.undecidedReason !== undefined || this.#votesForUs > this.#votes / 2) return undefined

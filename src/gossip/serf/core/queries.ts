@@ -33,9 +33,9 @@ export interface QueriesConfig {
  */
 const QUERY_TIMEOUT_MULT = 16
 /**
- * The fraction of a name conflict query's timeout that this node waits before it votes. The delay gives
- * memberlist time to notice that one of the two conflicting nodes is dead, for example because its
- * container was replaced.
+ * When this node is asked to vote on a name conflict, it waits for this fraction of the query's timeout
+ * before it votes. The delay gives memberlist time to notice that one of the two conflicting nodes is
+ * dead, for example because its container was replaced.
  */
 const VOTE_DELAY_FRACTION = 0.8
 /** The maximum delay before this node votes, regardless of the query's timeout. */
@@ -181,8 +181,8 @@ export class Queries {
     if (ltime < this.clock.time() - LTIMES_REMEMBERED)
       return [warning('ignored a query that is too old', { name, ltime })]
     if (!this.#seen.add(ltime, message.id)) return []
-    // Unlike in Serf, queued queries expire. Otherwise, the queries for draining fifty services would
-    // fill up the gossip packets for minutes.
+    // Unlike in HashiCorp's Serf, queued queries expire. Otherwise, the queries for draining fifty
+    // services would fill up the gossip packets for minutes.
     this.queue.dropExpired(nowMs)
     const untilMs = nowMs + Math.max(GOSSIP_MS_MIN, message.timeoutNs / 1e6)
     if ((message.flags & QueryFlag.noBroadcast) === 0)
@@ -359,8 +359,8 @@ export class Queries {
   }
 
   /**
-   * Picks at most `count` random members that can relay. Like Serf, it gives up after 3 random draws
-   * per member.
+   * Picks at most `count` random members that can relay a response. As in HashiCorp's Serf, the number
+   * of random draws is limited to 3 times the number of members.
    */
   #chooseRelays(count: number): SerfMember[] {
     const members = this.#members.all()

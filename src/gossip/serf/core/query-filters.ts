@@ -33,7 +33,7 @@ const FILTERS_MAX = 128
 
 /**
  * Returns true if all filters match the member with this name and these tags. A malformed filter never
- * matches. That includes an empty filter, which crashes Serf.
+ * matches. That includes an empty filter, which crashes HashiCorp's Serf.
  */
 export function filtersMatch(filters: readonly Uint8Array[], name: string, tags: Tags): boolean {
   const budget = { size: PROGRAM_SIZE_MAX }
@@ -45,8 +45,8 @@ export function filtersMatch(filters: readonly Uint8Array[], name: string, tags:
 
 /**
  * Returns true if a single filter matches the member.
- * @param budget the total size that the query's remaining compiled expressions may have, which bounds
- *   the CPU time. A tag filter deducts its size from the budget.
+ * @param budget limits the CPU time that one query can use. Each tag filter subtracts the size of its
+ *   compiled expression from `budget.size`, which all of the query's filters share.
  */
 function matchesEncodedFilter(
   filter: Uint8Array,

@@ -19,9 +19,9 @@ const PARALLEL_MAX = 8
 const PAUSE = { minMs: 500, maxMs: 30_000 }
 
 /**
- * Keeps trying to join the peers from Serf's snapshot file for as long as this node is alone. Serf
- * tries each peer only once. That isn't enough after a power failure, when all nodes start together and
- * every attempt may come before the peer is up.
+ * Keeps trying to join the peers from Serf's snapshot file for as long as this node is alone.
+ * HashiCorp's Serf tries each peer only once. That isn't enough after a power failure, when all nodes
+ * start together and each peer may still be down when it is tried.
  */
 export async function rejoin(
   addresses: readonly string[],

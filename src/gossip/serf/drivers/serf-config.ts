@@ -47,8 +47,8 @@ export interface SerfConfig extends Partial<typeof SERF_DEFAULTS> {
    */
   readonly snapshotPath?: string | undefined
   /**
-   * If true, the Lamport times and members in the snapshot file are discarded on startup. The node
-   * still tries to join those members until it is next restarted.
+   * If true, the Lamport times and members are erased from Serf's snapshot file on startup. The members
+   * are read before they are erased, so the node still tries to join them during this run.
    */
   readonly resetsSnapshot?: boolean
 }

@@ -41,9 +41,9 @@ const CONFLICT_ALERT_MS = 10 * 60_000
 const CONFLICTS_MAX = 32
 const KEY_QUERIES_MAX = 64
 /**
- * How a node that lost a name conflict pings the winner. The node only takes the name back after
- * `unansweredMax` consecutive pings get no response, so that it doesn't do so while the winner's agent
- * is merely restarting.
+ * A node that lost a name conflict pings the winner, with a pause of `pauseMs` between pings. It only
+ * takes the name back after `unansweredMax` consecutive pings get no response, so that a mere restart
+ * of the winner's agent doesn't cost the winner its name.
  */
 const RIVAL_PINGS = { pauseMs: 5_000, unansweredMax: 4 }
 
@@ -242,9 +242,9 @@ export class Serf implements AsyncDisposable {
   }
 
   /**
-   * Pings both addresses that claim a name, and records a conflict only if both respond. This rules out
-   * a host that has moved, which also appears with two addresses for a while, but doesn't respond at
-   * its old address.
+   * Pings both addresses that claim a name, and records a conflict only if both respond. A host that
+   * has moved also appears with two addresses for a while, but it isn't recorded, because its old
+   * address doesn't respond.
    */
   async #confirmConflict(name: string, { ip, port }: Address, rival: Address): Promise<void> {
     const memberlist = this.#memberlist
@@ -493,10 +493,10 @@ export class Serf implements AsyncDisposable {
   }
 
   /**
-   * Notifies the `onChange` listeners, with a rate limit. Each notification is followed by a pause as
-   * long as the listeners took to run, and all changes during the pause result in a single
-   * notification. Most listeners only start asynchronous work, which that time doesn't include, so the
-   * pause is extended in a very large cluster.
+   * Notifies the `onChange` listeners, with a rate limit. Each notification is followed by a pause, and
+   * all changes during the pause result in a single notification. The pause lasts as long as the
+   * listeners took to run. A very large cluster gets an extra delay, because most listeners only start
+   * asynchronous work, whose duration can't be measured here.
    */
   #reportChange(): void {
     const startMs = this.#nowMs()
@@ -516,8 +516,8 @@ export class Serf implements AsyncDisposable {
 
   /**
    * Pauses gossip after this node lost the vote on its name, and resumes once the winner stops
-   * responding. Serf shuts down permanently instead, which lets anyone who forges votes take a host out
-   * of the cluster until it is restarted.
+   * responding. HashiCorp's Serf shuts down permanently instead, so an attacker who forges votes can
+   * take a Serf agent out of the cluster until it is restarted.
    */
   async #pauseUntilRivalIsGone({ name, responses, matching }: ConflictLostEvent): Promise<void> {
     const { clock, log } = this.#deps

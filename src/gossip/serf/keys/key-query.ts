@@ -28,7 +28,7 @@ export function applyKeyQuery(
   if (keyring?.primary === undefined)
     return createRefusal('No keyring to modify (encryption not enabled)')
   const key = decodeRequestedKey(payload)
-  if (key === undefined) return createRefusal('') // Serf also gives no reason
+  if (key === undefined) return createRefusal('') // HashiCorp's Serf also refuses without giving a reason
   try {
     if (query === '_serf_install-key') keyring.install(key)
     else if (query === '_serf_use-key') keyring.use(key)
@@ -80,8 +80,9 @@ function listKeys(keyring: Keyring | undefined): KeyResponse {
 const KEY_REQUEST_TYPE = 7
 
 function decodeRequestedKey(payload: Uint8Array): Uint8Array | undefined {
-  if (payload.length === 0) return undefined // an empty request crashes Serf
-  // Serf ignores the type in the first byte, but `decodeSerfMessage` needs the right one.
+  if (payload.length === 0) return undefined // an empty request crashes HashiCorp's Serf
+  // HashiCorp's Serf ignores the message type in the first byte. To accept the same requests, overwrite
+  // that byte with the type that `decodeSerfMessage` expects.
   const message = Uint8Array.of(KEY_REQUEST_TYPE, ...payload.subarray(1))
   const request = tryDecode(() => decodeSerfMessage(message))
   return request?.type === 'keyRequest' ? request.key : undefined

@@ -39,7 +39,10 @@ export interface Response {
   readonly followUp?: () => void
 }
 
-/** Writes a record. If the client reads too slowly, drops the record and returns false. */
+/**
+ * Sends an event, log line or query response to the client. If the client reads too slowly, drops the
+ * bytes and returns false.
+ */
 type Push = (bytes: Uint8Array) => boolean
 
 /** Performs the requests of one RPC connection, without I/O. */
@@ -123,7 +126,10 @@ export class RpcDispatcher {
     }
   }
 
-  /** Ends all streams, the monitor and the queries. Can be called twice. */
+  /**
+   * Ends the connection's event streams, its log stream (`monitor`) and its queries. Safe to call
+   * twice.
+   */
   end(): void {
     this.#isEnded = true
     this.#removeEventListener?.()
@@ -286,8 +292,8 @@ export class RpcDispatcher {
       return
     }
     const dropped = this.#droppedCount
-    // Reset the count before logging, because if the client is monitoring the log, the warning causes
-    // another call to `#pushRecord`.
+    // Reset the count before logging the warning. If this client is monitoring the log, the warning is
+    // sent to it through `#pushRecord`, which would otherwise log the warning again.
     this.#droppedCount = 0
     if (dropped > 0)
       this.#log.warn({ dropped }, 'an RPC client is reading again; some of its records were dropped')
@@ -329,7 +335,10 @@ function parseFilters(text: string): EventFilter[] | undefined {
   }
 }
 
-/** Clients cannot send Serf's internal queries, except the ping of `serf reachability`. */
+/**
+ * Returns true if an RPC client may send this query. Serf's internal queries, whose names start with
+ * `_serf_`, are forbidden, except for the ping that `serf reachability` sends.
+ */
 function isQueryAllowed({ name, payload }: QueryParams): boolean {
   const isPing = name === '_serf_ping' && (payload?.length ?? 0) === 0
   return isPing || !name.startsWith('_serf_')

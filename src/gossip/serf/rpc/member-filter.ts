@@ -26,8 +26,8 @@ export function filterMembers(
 }
 
 /**
- * RE2's flag for case-insensitive matching. If an expression starts with this flag, `compileAnchored` inserts
- * the `^` after it.
+ * RE2's flag for case-insensitive matching. If an expression starts with this flag, `compileAnchored`
+ * keeps the flag in front and inserts the `^` anchor after it.
  */
 const IGNORE_CASE = '(?i)'
 

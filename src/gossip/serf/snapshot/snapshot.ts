@@ -91,8 +91,9 @@ export class Snapshot {
   }
 
   /**
-   * Returns the line for a new time of the member clock. Unlike the other clocks, this clock is also
-   * recorded after a leave, as in Serf.
+   * Returns the line that records a new time of the Lamport clock for join and leave messages. As in
+   * HashiCorp's Serf, this is the only clock that is still recorded after this node has left the
+   * cluster.
    */
   recordMemberClock(ltime: LTime): string {
     return this.#recordClock('clock', ltime)

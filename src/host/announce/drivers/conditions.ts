@@ -2,8 +2,9 @@ import { readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 
 /**
- * A marker file that tells the next agent that the previous agent announced its stop. If the file is
- * lost, the only consequence is that alerts are raised sooner.
+ * A marker file that an agent writes when it announces that its host is stopping. If the next agent
+ * finds the file, it announces that the host is `starting`, which postpones alerts. Losing the file
+ * therefore only causes alerts to be raised sooner.
  */
 export class StopMarker {
   readonly #path: string

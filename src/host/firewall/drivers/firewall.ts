@@ -59,8 +59,8 @@ const UDP_PORT_GRACE_MS = 60_000
 const NAMED_PORTS_MAX = 20
 
 /**
- * The contents of `firewall.json`. The file is written even while the firewall is disabled, so that a
- * restart that enables the firewall doesn't block any member.
+ * The contents of `firewall.json`. The file is written even while the firewall is disabled, so that an
+ * agent that is restarted with the firewall enabled already knows which members to allow.
  */
 const Saved = z.object({
   mayHaveTable: z.boolean(),
@@ -128,8 +128,9 @@ export class Firewall {
   /** The UDP ports recently used by programs other than deployed applications. */
   readonly #otherUdpPorts = new RecentPorts(UDP_PORT_GRACE_MS)
   /**
-   * The UDP sockets found by the last check. They have to be listed, because the firewall rules alone
-   * can't detect the port of a program that never responds.
+   * The UDP sockets found by the last check. The firewall rules only recognize an application's port
+   * when the application responds, so the agent has to list the sockets to find the ports of programs
+   * that only receive.
    */
   #udpSockets: OwnedPort[] = []
   #monitor: ChildProcess | undefined

@@ -19,8 +19,8 @@ export function skipHole(fd: number, from: number, to: number): number {
   const isHole = (at: number) =>
     readSync(fd, block, 0, BLOCK_BYTES, at) === BLOCK_BYTES && block.equals(zeros)
   if (!isHole(from)) return from
-  // Scan block by block first, because there may be lines between zeros that the service wrote, and a
-  // binary search would miss them.
+  // Scan block by block first. The service itself may have written blocks of zeros with real lines
+  // between them, and a binary search could jump over those lines.
   let low = from
   while (low + BLOCK_BYTES < Math.min(to, from + SCANNED_BYTES_MAX) && isHole(low + BLOCK_BYTES))
     low += BLOCK_BYTES

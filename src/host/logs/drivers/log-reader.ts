@@ -148,8 +148,8 @@ export class LogReader implements Disposable {
 
   /**
    * Skips the deleted lines at `begin`, and returns the position after them. Deleted lines read as
-   * zeros, but a real line can also start with zeros. To tell them apart, zeros aren't skipped if they
-   * directly follow a newline and don't fill a whole block.
+   * zeros, but a real line can also start with zeros. Zeros count as deleted only if they fill a whole
+   * block or follow another zero.
    */
   #skipDeleted(begin: number, end: number): number {
     const afterHole = skipHole(this.#fd, begin, end)
@@ -163,7 +163,8 @@ export class LogReader implements Disposable {
     const bytes = this.#read(begin, Math.min(end - begin, CHUNK_BYTES))
     const lines = splitLines(bytes)
     if (lines.length > 0 || bytes.length === 0) return lines
-    // The output covered by a timestamp can end without a newline.
+    // The range of a timestamp record can end in the middle of a line. Return that unfinished text as a
+    // line.
     return [{ text: decodeLine(bytes), bytes: bytes.length }]
   }
 

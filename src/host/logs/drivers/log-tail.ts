@@ -61,8 +61,8 @@ const SKIPPED_RECORDS_MAX = 64
  */
 const POLL_MS = { busy: 25, max: 250, watched: 5_000 }
 /**
- * The maximum size of one step of disk space reservation. Between one and two steps are kept reserved
- * beyond the end of the file.
+ * Disk space is reserved beyond the end of the log in steps of at most this many bytes, so that the
+ * service can still write when the disk is full. Between one and two steps are kept in reserve.
  */
 const RESERVE_STEP_BYTES_MAX = 512 * 1024
 /**
@@ -189,10 +189,11 @@ export class LogTail {
     this.#fd = openSync(path, constants.O_RDWR | constants.O_CREAT, 0o600)
     this.#times = new LogTimes(timesPath(path), 'r+')
     this.#readOffset = Math.max(0, this.#times.end)
-    // After a power failure, a sink may have received lines that the file has since lost. New lines
-    // must not reuse the IDs of those lines.
+    // After a power failure, a sink may have received lines that the file has since lost. A line's ID
+    // contains its offset, so new lines at the same offsets would reuse the IDs of those lost lines.
     const shippedEnd = this.#keptLines?.(path, this.#times.generation)?.shippedEnd ?? 0
-    // This makes the next read treat the file as truncated.
+    // An offset beyond the end makes the next read treat the file as truncated, which starts a new
+    // generation with new IDs.
     if (shippedEnd > fstatSync(this.#fd).size) this.#readOffset = shippedEnd
     this.#share = new TimeShare(deps.clock)
     this.#canWatch = onLine !== undefined
@@ -282,7 +283,8 @@ export class LogTail {
       this.#unwatch()
       this.#pollAfter(pauseMs)
     } else if (this.#canWatch && this.#watcher === undefined) {
-      // The next poll picks up anything written before the watch began.
+      // Only go back to watching the file if this poll found nothing new. The next poll picks up
+      // anything that was written before the watch began.
       if (this.#readOffset === offset) this.#watch()
       this.#pollAfter(POLL_MS.busy)
     } else if (this.#canWatch && !this.#isKeptForSink && !this.#hasFailed)
@@ -370,7 +372,8 @@ export class LogTail {
     const { length } = this.#lastBytes
     if (length === 0) return false
     readSync(this.#fd, BUFFER, 0, length, this.#readOffset - length)
-    // Deleted bytes read as 0.
+    // A byte that has become 0 doesn't count as changed, because the lines that the agent deletes read
+    // as zeros.
     return this.#lastBytes.some((byte, index) => BUFFER[index] !== byte && BUFFER[index] !== 0)
   }
 
@@ -385,8 +388,9 @@ export class LogTail {
   #saveTimestamp(): void {
     const offset = this.#reportedOffset
     if (offset > this.#times.end) {
-      // A service's user can forge the mtime of its log, but not the ctime. However, starting the agent
-      // changes the ctime, so the mtime is still used for lines written before that.
+      // Prefer the file's ctime, because a service can forge the mtime of its log. For lines that were
+      // written before this agent started, use the mtime anyway, because starting the agent changes the
+      // ctime.
       const { mtimeMs, ctimeMs, uid } = fstatSync(this.#fd)
       const mayBeForged = this.#hasCaughtUp && uid !== process.geteuid?.()
       const atMs = mayBeForged ? ctimeMs : Math.min(mtimeMs, ctimeMs)
@@ -464,8 +468,9 @@ export class LogTail {
     const { end } = this.#times
     const middle = this.#times.roundUpToRecord(Math.max((oldest + end) / 2, end - this.#maxBytes))
     const begin = Math.min(middle, this.#findOldestKeptOffset())
-    // If a sink still needs the older lines, wait until at least 1/16 of the log can be deleted,
-    // because each deletion copies the `.times` file and spawns a process.
+    // If a sink still needs some of the older half, only the lines before `begin` can be deleted. Wait
+    // until they make up at least 1/16 of the log, because each deletion copies the `.times` file and
+    // spawns a process.
     this.#isKeptForSink = begin < middle
     if (this.#isKeptForSink && begin - oldest < (end - oldest) / 16) return
     this.#punchHole(begin)
@@ -499,15 +504,17 @@ export class LogTail {
   #reserveSpace(): void {
     const stepBytes = roundDownToBlock(Math.min(RESERVE_STEP_BYTES_MAX, this.#maxBytes / 16))
     const end = this.#readOffset
-    // The logs of HAProxy and the agent have no `onLine`. Both programs keep working if they can't
-    // write their log, so they only need reserved space if a sink would otherwise miss lines.
+    // A service's log, which has an `onLine` callback, always gets reserved space. HAProxy and the
+    // agent keep working if they can't write their logs, so those logs only get it if a sink would
+    // otherwise miss lines.
     const isNeeded = this.#onLine ?? this.#keptLines?.(this.#path, this.#times.generation)
     if (isNeeded === undefined || stepBytes === 0 || this.#isAllocating) return
     if (this.#reserveTimesFileSpace(stepBytes)) return
     if (this.#reservedEnd - end > stepBytes || end <= this.#reserveAfter) return
     const begin = Math.max(this.#reservedEnd, roundDownToBlock(end))
     const wantedBytes = this.#reservedEnd === 0 ? 2 * stepBytes : stepBytes
-    // Other files may have taken some of the blocks that were just freed by deleting old lines.
+    // Ask for no more than is free, because other files may have taken some of the blocks that were
+    // just freed by deleting old lines.
     const freeBytes = this.#readFreeBytes()
     const bytes = freeBytes < stepBytes / 8 ? wantedBytes : Math.min(wantedBytes, freeBytes)
     this.#fallocate('--keep-size', begin, bytes, hasSucceeded => {
@@ -533,7 +540,8 @@ export class LogTail {
     if (times.reservedBytes - times.bytes > bytes / 2) return false
     if (this.#keptLines?.(this.#path, times.generation) === undefined) return false
     const begin = times.bytes
-    // Set even if the call fails, so that space for the log is reserved next.
+    // Count the space as reserved even if `fallocate` fails. Otherwise every poll would retry this
+    // reservation, and never get to reserving space for the log itself.
     times.reservedBytes = begin + bytes
     const onEnd = (hasSucceeded: boolean) => {
       if (!hasSucceeded && this.#readFreeBytes() < 2 * bytes) this.#makeRoom(stepBytes, false)

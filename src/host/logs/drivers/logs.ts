@@ -87,9 +87,10 @@ const KEEP_MS = 7 * 24 * 3_600_000
 const REMOVED_SERVICE_LOGS_MAX = 20
 
 /**
- * Deletes the logs of removed services after a week, or earlier if there are too many of them. A log is
- * kept while it has lines that a sink hasn't confirmed. All logs that are kept for this reason share
- * the size limit of a single log, and the older ones are emptied if they exceed it.
+ * Deletes the logs of removed services after a week, or earlier if there are too many of them. A log
+ * that is due for deletion is kept while it has lines that a sink hasn't confirmed. The unconfirmed
+ * lines of all such logs together may use `log.ship_max_bytes`. Beyond that, the older logs are
+ * emptied.
  */
 export function deleteOldLogs(
   directory: string,

@@ -30,9 +30,9 @@ const OVERHEAD_BYTES = 64
 /** An allowance for file timestamps, which lag a few milliseconds behind the clock. */
 const FILE_TIME_LAG_MS = 20
 /**
- * The maximum extra time to hold back a log's last record if the file has more output without a
- * timestamp yet, which may belong to that record. The wait is limited because that output could be a
- * line that is never finished.
+ * A log's last record is held back for up to this much extra time if the file ends with output that has
+ * no timestamp yet, because that output may continue the record's stack trace. The wait is limited
+ * because the output could be a line that is never finished.
  */
 const UNREAD_WAIT_MS_MAX = 3_000
 
@@ -58,7 +58,8 @@ export function readPagePart(reader: LogReader, factory: RecordFactory, query: P
   }
 
   if (query.after !== undefined && query.after.generation !== generation) {
-    // Wait for the first line, because the gap record uses its timestamp.
+    // The log was emptied or recreated, which is reported with a gap record. That record takes its
+    // timestamp from the log's first line, so wait until there is one.
     if (reader.end === 0) return { ...part(false), next: query.after }
     records.push(factory.createUnknownGapRecord(0, reader.timeAt(0)))
   }

@@ -68,7 +68,8 @@ function accessLogSink(settings: NonNullable<ShippingSettings['accessLog']>): Si
     name: ACCESS_LOG_SINK,
     settings,
     onlyLog: ACCESS_LOG,
-    skipsOldLines: true, // Syslog would stamp up to half a million old requests with today's time.
+    // Otherwise syslog would get up to half a million old requests, all stamped with today's time.
+    skipsOldLines: true,
     create: async () =>
       'path' in settings
         ? (await import('../drivers/sinks/file.ts')).textFileSink(settings.path)

@@ -21,9 +21,9 @@ type TracePart =
 
 const RECORD_BYTES_MAX = 64 * 1024
 /**
- * The maximum pause between two lines of the same record, either after its first line or inside a stack
- * trace. The last line of a log is held back this long before it is shipped, because another line may
- * follow.
+ * The maximum pause between two lines of the same record. `afterFirstLine` applies while the record has
+ * only one line, and `inTrace` once it is known to be a stack trace. The last line of a log is held
+ * back this long before it is shipped, because another line may follow.
  */
 const PAUSE_MS_MAX = { afterFirstLine: 300, inTrace: 2_000 }
 /**
@@ -103,8 +103,9 @@ export class LineGroup {
     if (part === undefined || line.begin !== this.end || this.msSinceComplete(line.atMs) > 0)
       return false
     if (line.atMs - this.first.atMs > TRACE_MS_MAX) return false
-    // Don't join the pieces of an overlong line, which would put a newline between them. The limit
-    // allows for a UTF-8 character of up to 4 bytes.
+    // If the previous line has the maximum length, it is a piece of a longer line that was split. Don't
+    // append to it, because that would insert a newline into the original line. A piece can be up to 4
+    // bytes shorter than the maximum, because a UTF-8 character is never split.
     if (this.#last.end - this.#last.begin > LINE_BYTES_MAX - 4) return false
     const bytes = (this.#bytes ?? Buffer.byteLength(this.#text)) + 1 + Buffer.byteLength(line.text)
     if (bytes > RECORD_BYTES_MAX) return false
@@ -116,8 +117,9 @@ export class LineGroup {
   }
 
   /**
-   * Returns how long the group has been complete at the time `wallMs`. The result is negative while
-   * another line can still be added. A clock that is set back also makes the group complete.
+   * Returns how long the group has been complete at the time `wallMs`. A group is complete once the
+   * longest allowed pause after its last line has passed, so the result is negative until then. Setting
+   * the clock back by more than that pause also completes the group.
    */
   msSinceComplete(wallMs: number): number {
     const isInTrace = this.#last !== this.first || this.#part === 'python' || this.#part === 'go'

@@ -92,7 +92,8 @@ export class Instances {
       service.replaced = replaced
       this.#services.set(service.key, service)
     }
-    // No service starts before all are adopted, because an adopted one could use the same port.
+    // Don't start any service until the previous agent's instances have been adopted, because one of
+    // them may still be using the port that the service needs.
     await this.#waitForDocker(Promise.all(added.map(({ adopting }) => adopting)))
     const containers = this.#activate(added.filter(({ spec }) => spec.image !== undefined))
     containers.catch((failure: unknown) =>

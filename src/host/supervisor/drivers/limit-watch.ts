@@ -15,8 +15,9 @@ const ALERT_MS = 600_000
 export class LimitWatch {
   readonly #clock: Clock
   /**
-   * How often each cgroup had hit its task limit as of the last check. It is undefined until the first
-   * check, whose counts only serve as a baseline because they may be months old.
+   * For each cgroup, how many times it had hit its limit on processes and threads as of the last check.
+   * It is undefined until the first check, which only records a baseline, because the hits that it
+   * finds may be months old.
    */
   #refusals: ReadonlyMap<string, number> | undefined
   readonly #reachedLimits = new Map<

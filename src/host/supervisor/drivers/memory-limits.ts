@@ -81,8 +81,8 @@ export async function guardHostMemory(deps: GuardDeps, signal: AbortSignal): Pro
       HOST_PAUSE.msMax,
       Math.max(HOST_PAUSE.msMin, spareBytes / HOST_PAUSE.bytesPerMs),
     )
-    // Sampling is slow and a host can stay short of memory for a long time, so only take an extra
-    // sample once usage has grown by another step.
+    // Measuring all instances is slow, and a host can stay short of memory for a long time. So between
+    // the regular samples, only measure again once the host's usage has grown by `stepBytes`.
     const stepBytes = computeMemoryReserveBytes(host.totalBytes) / (spareBytes < 0 ? 8 : 1)
     const isWorse = isLowOnMemory(host) && host.usedBytes > last.usedBytes + stepBytes
     const isDue = clock.nowMs() >= last.atMs + GROWTH_SAMPLE_MS

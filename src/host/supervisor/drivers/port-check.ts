@@ -37,8 +37,8 @@ export class PortCheck {
    */
   #holders = new Map<string, string | undefined>()
   /**
-   * The last foreign user that was seen on the port. It is cached so that this user can't trigger
-   * repeated scans of /proc by opening new sockets.
+   * The most recent user, other than the service's own, that was seen listening on the port. It is
+   * cached so that a malicious user can't force repeated scans of /proc by opening new sockets.
    */
   #foreignUser: { readonly uid: number; readonly holder: string } | undefined
 
@@ -49,10 +49,12 @@ export class PortCheck {
   }
 
   /**
-   * Returns the reason why the instance must not get requests, or undefined if there is none. An
-   * instance that was ready stays ready as long as it still listens, because the kernel doesn't let
-   * another user take its connections. Otherwise, any user on the host could take the instance out of
-   * rotation.
+   * Returns the reason why the instance must not get requests, or undefined if there is none.
+   *
+   * Once an instance has been ready, other programs' sockets on its port are tolerated as long as it
+   * still listens itself. That is safe, because the kernel doesn't give its connections to another
+   * user. With a stricter check, a malicious user could take the instance out of rotation just by
+   * listening on the same port.
    * @param sockets all listening sockets on this host
    * @param hasAnswered true if some process has just accepted a connection on the port
    */
@@ -77,9 +79,9 @@ export class PortCheck {
   }
 
   /**
-   * Returns true if the socket could receive requests that are meant for the service. If gossip has no
-   * specific address, the readiness check connects to 127.0.0.1, but load balancers may connect to any
-   * other address.
+   * Returns true if the socket could receive requests that are meant for the service. If the agent's
+   * gossip isn't bound to a specific address, the service's `ip` is 127.0.0.1. Load balancers may then
+   * connect to any of the host's other addresses, so sockets on those addresses count too.
    */
   #mayGetRequests({ ip }: ListeningSocket): boolean {
     const isAnyAddress = this.#spec.ip === '127.0.0.1' && this.#spec.isOnLoopback !== true

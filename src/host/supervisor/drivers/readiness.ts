@@ -43,9 +43,9 @@ const LOCATION_LENGTH_MAX = 200
 const PORT_WAIT = { pauseMs: 50, timeoutMs: 1_000 }
 
 /**
- * Checks once whether a service is ready. A redirect to HTTPS says little, because middleware sends it
- * even if every page is broken. In that case, the check repeats the request as a load balancer would
- * send it for an HTTPS client. Never throws.
+ * Checks once whether a service is ready. If the response is a redirect to HTTPS, the check repeats the
+ * request as a load balancer would send it for an HTTPS client. The redirect alone proves little,
+ * because middleware sends it even if every page is broken. Never throws.
  */
 export async function checkReadiness(
   target: ProbeTarget,

@@ -11,8 +11,8 @@ const PULL_RETRY_MS = 5_000
 const NO_IMAGE =
   'the image for the new instance is not available, so the old instance keeps running; trying again'
 /**
- * The longest time that an instance near its `mem_limit` waits for its pool's disruption budget before
- * it stops.
+ * The longest time that an instance near its `mem_limit` waits for its pool to have enough other
+ * servers (the disruption budget). After that, it stops anyway.
  */
 const LEAK_BUDGET_WAIT_MS = 60_000
 const STOP_REASONS = {
@@ -102,8 +102,9 @@ export class Reconciler {
   #performStep(step: Step): void {
     const service = this.#instances.get(step.key)
     if (service === undefined) return
-    // A name can have at most two instances. If the successor is outdated too, cut short the older
-    // instance's grace period to make room.
+    // A service can have at most two instances at a time. If this instance must be replaced while its
+    // predecessor is still stopping, cut short the predecessor's extra time to stop (its grace period),
+    // to make room for the next instance.
     if ((step.kind === 'start-beside' || step.kind === 'stop') && !service.isSurplus)
       for (const other of this.#instances.listOtherInstances(service)) other.endGracePeriod()
     if (step.kind === 'start') service.start()
@@ -131,7 +132,9 @@ export class Reconciler {
 
   async #stopWithinBudget(service: Service): Promise<void> {
     if (service.isWaitingForBudget || service.isBusy || this.#withoutImage.has(service)) return
-    service.isBusy = true // Prevents a second call, which would end the wait for the disruption budget.
+    // Keeps another pass from calling this method again, which would end the wait for the disruption
+    // budget.
+    service.isBusy = true
     const hasImage = await this.#pullSuccessorImage(service)
     service.isBusy = false
     this.schedulePass()

@@ -53,7 +53,8 @@ export interface ServiceDeps extends Deps {
 }
 
 /**
- * If the `runFinishCommand` command exits with this status, the service isn't restarted. s6 uses the same number.
+ * If the service's `finish` command exits with this status, the service isn't restarted. s6 uses the
+ * same number.
  */
 const GIVE_UP_STATUS = 125
 
@@ -86,7 +87,7 @@ export class Service implements ManagedService {
   isBusy = true
   /** Resolves when the last start has succeeded or failed. */
   spawning: Promise<void> = Promise.resolve()
-  /** Resolves once the previous instance's `runFinishCommand` command has exited. */
+  /** Resolves once the previous instance's `finish` command has exited. */
   #finishing: Promise<void> = Promise.resolve()
   #finishAbort = new AbortController()
   #startAbort = new AbortController()
@@ -286,8 +287,8 @@ export class Service implements ManagedService {
   }
 
   /**
-   * Marks this replica as surplus. Because the cluster has enough other replicas, this one doesn't wait
-   * for the disruption budget before it stops.
+   * Marks this replica as surplus, which means that it is no longer needed. Because the cluster has
+   * enough other replicas, this one stops without waiting for its pool's disruption budget.
    */
   markSurplus(urgency: Urgency): void {
     const mayWait = !this.mustRestart && this.replaceCause === undefined && !this.isSurplus
@@ -314,8 +315,9 @@ export class Service implements ManagedService {
   }
 
   /**
-   * Ends the grace period. The drain is then limited to `stop.drain`, counted from its start.
-   * `stop.timeout` is counted from now, or from the end of the drain.
+   * Ends the grace period, the extra time that an instance gets when its stop isn't urgent. The drain
+   * is then limited to `stop.drain`, counted from the start of the drain. `stop.timeout` is counted
+   * from now or, if the instance is still draining, from the end of the drain.
    */
   endGracePeriod(): void {
     if (!this.#stopTimes.endGracePeriod()) return
@@ -363,7 +365,7 @@ export class Service implements ManagedService {
 
   /**
    * Stops the service. With a `drainer`, the service is drained first. To cut that drain short, call
-   * `stop` again without a `drainer`. A timeout of 0 also kills the `runFinishCommand` command.
+   * `stop` again without a `drainer`. A timeout of 0 also kills the service's `finish` command.
    */
   stop(drainer?: Drainer, timeoutMs?: number): void {
     if (this.#isDone) return
@@ -512,8 +514,8 @@ export class Service implements ManagedService {
     this.#probeAbort.abort()
     this.#probeAbort = new AbortController()
     this.#drainAbort.abort()
-    // An outdated service must not be restarted. Calling `stop` first keeps `exited` from restarting
-    // it.
+    // An outdated service must not be restarted. Tell the state machine to stop first, so that it
+    // doesn't treat the exit as a reason to restart the service.
     if (this.#difference !== undefined) this.#applyEffects(this.#core.stop(this.#nowMs()))
     this.#applyEffects(
       this.#core.exited(reason, this.#nowMs(), this.#linesBeforeSignal ?? this.#output.lines),

@@ -234,8 +234,8 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /**
-   * Cuts short the grace periods of a service's replicas, so that their stops are limited to
-   * `stop.drain` and `stop.timeout`.
+   * Cuts short the extra time that a service's replicas were given to stop (their grace periods), so
+   * that only `stop.drain` and `stop.timeout` apply.
    */
   endGracePeriods(service: string): void {
     for (const replica of this.#instances.all())
@@ -243,8 +243,9 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /**
-   * Limits a service to `max` replicas, counting both the wanted replicas and the surplus ones that are
-   * in a grace period. If there are more, their grace periods are cut short, oldest first.
+   * Limits a service to `max` running replicas. The count includes replicas that are no longer needed
+   * but were given extra time to stop (a grace period). If the limit is exceeded, those grace periods
+   * are cut short, oldest first.
    */
   endExcessGracePeriods(service: string, max: number): void {
     const isOwn = (name: string) => parseReplicaNumber(service, name) !== undefined
@@ -260,9 +261,10 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /**
-   * Allows the supervisor to stop the services that were removed from the configuration. They only wait
-   * for this call if a service with `scale` was added or removed, because their replacements may then
-   * start on other hosts, where the supervisor can't see them.
+   * Allows the supervisor to stop the services that were removed from the configuration. Normally it
+   * doesn't wait for this call. It only waits if a service with `scale` was added or removed, because
+   * the replacements for the removed services may then start on other hosts, where the supervisor can't
+   * see them.
    */
   allowStoppingRemovedServices(): void {
     if (this.#wanted.keepsRemoved) this.#reconciler.schedulePass()

@@ -42,8 +42,8 @@ export function revealPath(directory: AppDirectory): string {
 }
 
 /**
- * The capabilities that `tar` needs to read and write files of any owner. `DAC_READ_SEARCH` is absent
- * because it can open files by handle.
+ * The capabilities that `tar` needs to read and write files of any owner. `DAC_READ_SEARCH` is left out
+ * because it allows opening files by handle, which would let a program reach files outside its sandbox.
  */
 const FILE_CAPABILITIES = ['dac_override', 'chown', 'fowner', 'fsetid']
 
@@ -98,8 +98,8 @@ export async function runConfined(command: readonly string[], options: Confineme
     '--',
     ...command,
   )
-  // The application's files determine how much memory the program needs, so the program must not
-  // inherit the agent's protection from the OOM killer.
+  // Don't let the program inherit the agent's protection from the OOM killer. Its memory use depends on
+  // the application's files, so an application could make it use any amount of memory.
   const prefix = [...buildOomScorePrefix(OOM_SCORES.build), 'setpriv', '--pdeathsig', 'KILL']
   return await run([...prefix, 'unshare', ...NAMESPACES, ...script], {
     failure: 'a file operation failed:',

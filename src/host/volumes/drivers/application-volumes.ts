@@ -292,15 +292,15 @@ export class Volumes {
   }
 
   /**
-   * Permanently deletes a volume. Its record is kept and marked first, so that the volume counts as
-   * lost even if the deletion is interrupted.
+   * Permanently deletes a volume. The volume's record is first marked as deleted, so that a
+   * half-deleted volume counts as lost if the deletion is interrupted. The record itself is kept.
    */
   async delete(name: string): Promise<void> {
     if (isBindMount(name)) throw new Error('Muster never deletes a bind mount')
     const { directory } = await this.inspect(name)
     await this.updateRecord(name, () => ({ identity: DELETED }))
-    // Only empty `DATA_DIR`, because the application's processes need the directory even if they store
-    // nothing in it.
+    // For `DATA_DIR`, delete the contents but keep the directory, because the application's processes
+    // need it even if they store nothing in it.
     if (name === DATA_DIR) await (directory && renameOrDelete({ deleteContents: directory }))
     else
       await renameOrDelete({ deleteDockerVolume: this.resolveMountSource(name), docker: this.docker })
@@ -356,8 +356,8 @@ export class Volumes {
     }
     const stats = statSync(path, { bigint: true, throwIfNoEntry: false })
     if (stats === undefined) return {}
-    // A single mounted file gets a constant identity, because every edit by an operator may replace the
-    // file.
+    // If the mount is a single file, give it a constant identity. An editor may save the file by
+    // replacing it, which must not make the volume count as lost.
     if (!stats.isDirectory()) return { identity: { born: 'file', inode: '' } }
     // Remember the inode of a bind mount, because an application may control its parent directory and
     // could replace the path with a symlink.

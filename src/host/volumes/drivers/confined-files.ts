@@ -32,8 +32,8 @@ const SCAN_OPTIONS = { ignoresMounts: true }
 const PATH_BYTES_MAX = 4_000
 const SCAN_TIMEOUT_MS = 60_000
 /**
- * How much disk space must remain free after a copy. A copy that is smaller than this only has to leave
- * its own size free.
+ * How much disk space must remain free after a volume is copied. For a copy that is smaller than this
+ * value, the space that must remain free equals the size of the copy.
  */
 const RESERVE_BYTES = 256 * 2 ** 20
 const TAR = 'tar --numeric-owner --xattrs'
@@ -69,8 +69,8 @@ export async function* listFiles(
     '-printf',
     format,
   ]
-  // `find` exits with status 1 if a directory is deleted during the search. That status is ignored
-  // inside the sandbox, so that a failure to set up the sandbox is still reported.
+  // Ignore exit status 1, which `find` returns if a directory is deleted during the search. The shell
+  // inside the sandbox does this, so that a failure to set up the sandbox itself is still reported.
   const command = ['nice', 'sh', '-c', '"$@" 2>/dev/null || [ $? = 1 ]', 'find', ...find]
   let rest = ''
   for await (const chunk of streamOutput(

@@ -30,9 +30,10 @@ const PATHS_BYTES_MAX = 64 * 2 ** 20
 const PAUSE = `trap '' PIPE; docker --host "$0" pause "$1"; paused=$?; [ $paused != 0 ] || timeout 30 cat; status=$?
   docker --host "$0" unpause "$1" >/dev/null && exit $((paused + status))`
 /**
- * A shell script that archives a volume, using the copies in `/copies` in place of the special files.
- * It tolerates files that change or disappear while they are read, but fails on any other error. `-C`
- * makes `tar` switch to the copies after the other files.
+ * A shell script that archives a volume, taking its SQLite databases and sparse files from the copies
+ * in `/copies`. It tolerates files that change or disappear while they are read, but fails on any other
+ * error. `tar` archives the volume's other files first, and `-C` then switches it to the directory of
+ * the copies.
  */
 const PACK_WITH_COPIES = String.raw`set -eo pipefail; export TMPDIR=/copies
   sort -z >/copies/replaced
@@ -56,8 +57,9 @@ export async function copySpecialFiles(
   copies: AppDirectory,
   signal: AbortSignal,
 ): Promise<string[]> {
-  // The volume must be writable, because SQLite needs that for its locks. Confinement matters here
-  // because a forged journal can make SQLite delete any file that it can see.
+  // Mount the volume as writable, because SQLite needs that for its locks. The sandbox matters here,
+  // because a malicious application could forge a journal that makes SQLite delete any file within its
+  // reach.
   const options = { write: { '/files': volume, '/copies': copies } }
   const command = ['nice', ...buildScriptCommand('copy-special-files.sh')]
   const output = streamOutput(

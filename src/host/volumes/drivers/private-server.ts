@@ -66,7 +66,8 @@ const LABEL = 'muster.private-server'
 const INIT_DIRECTORY = '/docker-entrypoint-initdb.d'
 /**
  * Matches a file that exists exactly once in the data of a PostgreSQL, MySQL, MariaDB or MongoDB
- * server. Counting these files reveals whether a server created a new database.
+ * server. If there are more of these files after a server has started, it created a new database
+ * instead of using the existing data.
  */
 const SERVER_MARKER = /(^|\/)(global\/pg_control|ibdata1|WiredTiger)$/
 /**
@@ -299,8 +300,8 @@ function buildContainerOptions(volumes: Volumes, server: PrivateServer, files: r
     if (serverFiles?.directory && !serverFiles.isLive)
       return formatMount({ ...mount, volume: revealPath(serverFiles.directory) })
     if (serverFiles) return formatMount(mount)
-    // The service may still be running on its other volumes, so only mount those that hold
-    // configuration or certificates, and only read-only.
+    // This volume isn't being tested or dumped, and the real service may still be using it. Mount it
+    // only if it holds configuration or certificates, and then only read-only.
     const isSetting = mount.isReadOnly || mount.target.startsWith('/etc/')
     if (!isSetting || mount.target.startsWith(INIT_DIRECTORY)) return []
     return formatMount({ ...mount, options: ['ro'] })

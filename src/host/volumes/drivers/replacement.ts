@@ -55,8 +55,8 @@ const STAGING_SUFFIX = '.muster-staging'
 export class Replacement {
   readonly #volumes: Volumes
   /**
-   * Maps each staged volume to the path of its live directory, or to undefined if the volume is staged
-   * in place and keeps its contents.
+   * Maps each staged volume to the path of the directory that the commit will replace. The path is
+   * undefined for a volume that keeps its current contents (see `stageInPlace`).
    */
   readonly #staged = new Map<string, string | undefined>()
 
@@ -162,8 +162,8 @@ export class Replacement {
   }
 
   /**
-   * Returns the path of a staged volume's live directory, or undefined if the volume is staged in
-   * place.
+   * Returns the path of the directory that the commit will replace, or undefined if the volume keeps
+   * its current contents (see `stageInPlace`).
    * @throws if this process didn't stage the volume. A process that takes over from a killed one could
    *   otherwise mistake the old contents for the new ones.
    */
@@ -242,8 +242,9 @@ export class Replacement {
    */
   async #removeStagingDirectory(volume: string, path: string): Promise<DirectorySnapshot | undefined> {
     if (!existsSync(path + STAGING_SUFFIX)) return undefined
-    // Prefer Docker's root directory as the fallback location for the snapshot, because
-    // `docker volume prune` deletes the directory around a Docker volume's data.
+    // If the old contents are on another disk than Muster's snapshots, they stay on that disk. For a
+    // Docker volume, prefer Docker's root directory to a directory next to the volume's data, which
+    // `docker volume prune` would delete.
     const isInDocker = volume !== DATA_DIR && !isBindMount(volume)
     const dockerRoot = isInDocker ? [`${dirname(dirname(dirname(path)))}/muster-snapshots`] : []
     const elsewhere = [...dockerRoot, `${path}.muster-snapshots`]

@@ -26,8 +26,9 @@ export interface WrittenArchive {
 
 const PASSWD_BYTES_MAX = 2 ** 20
 /**
- * A shell script that copies `/written` over `/files`. It first deletes the SQLite logs of each file
- * that is overwritten, because SQLite would apply the old database's log to the new database.
+ * A shell script that copies `/written` over `/files`. It first deletes the `-wal`, `-shm` and
+ * `-journal` files of each file that it overwrites, because SQLite would otherwise apply the old
+ * database's journal to the new database.
  */
 const MERGE = String.raw`set -eo pipefail; cd /written
   find . -type f -print0 | while IFS= read -r -d '' file; do

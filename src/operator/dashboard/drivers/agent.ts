@@ -6,8 +6,9 @@ import { contact, isVisible, liveReport, login, loginError } from '../state.ts'
 import { toDisplayText, moveSourcesToEnd } from '../formatting.ts'
 
 /**
- * The JSON keys whose strings aren't passed through `moveSourcesToEnd`. An alert names its sources only
- * once for all of its strings, and a log line has no sources.
+ * The JSON keys whose strings don't get a suffix such as `(says web-1)` from `moveSourcesToEnd`. An
+ * alert names the agents that reported it only once, rather than after each of its strings, and a log
+ * line doesn't quote any agents.
  */
 const KEPT_AS_SENT = ['summary', 'description', 'advice', 'line']
 const LOGIN_STORAGE_KEY = 'muster-login'
@@ -51,8 +52,8 @@ export async function request(path: string, init: RequestInit = {}): Promise<Res
     throw new AgentError(0, 'The agent is not responding')
   })
   if (response.ok) return response
-  // A 401 means that the stored key is no longer valid, unless the request had its own headers. A login
-  // request sends a one-time code that way, so its failure says nothing about the key.
+  // A 401 normally means that the stored key is no longer valid. The exception is a request with its
+  // own headers, such as a login request, which sends a one-time code instead of the key.
   if (response.status === 401 && init.headers === undefined && used === login.peek()) forgetKey()
   const { error } = await response
     .text()

@@ -23,8 +23,8 @@ interface Props extends ReportAction {
 /** Shows a button for an action, and the equivalent CLI command. Viewers see only the command. */
 export function Action({ label, command = '', method, path, done = '', takesReason = false }: Props) {
   const state = useSignal<{ path?: string; text?: string; status?: number; isAsking?: boolean }>({})
-  // Holds the path of the running action, because the button may be given a different action before the
-  // response arrives.
+  // Remember which action is running by storing its API path, because this component may be rendered
+  // with a different action before the response arrives.
   const running = useSignal('')
   const button = useRef<HTMLButtonElement>(null)
   if (!isLive.value) return null

@@ -190,7 +190,8 @@ function DrainButton({ server: { name, state, isCutOff }, pool }: ServerInPool) 
         path={toRawRequest('DELETE /v1/drain', { server: name }).path}
       />
     )
-  if (isCutOff) return null // This host is the one that is cut off, so a drain would not reach the other hosts.
+  // The dashboard's own host is cut off from the cluster, so a drain would not reach the other hosts.
+  if (isCutOff) return null
   const pools =
     report.value?.pools.filter(({ servers }) => servers.some(server => server.name === name)) ?? []
   return (

@@ -83,8 +83,8 @@ function Row({ entry }: { entry: Entry }) {
   const isOpen = entry === openEntry.value
   const { requests, failed, clientErrors, times } =
     sumRequestCounts(sample.value?.recent, scope.pools) ?? {}
-  // Hide the releases when a past time is shown, because the report for a past time contains the
-  // current releases.
+  // Hide the releases when a past time is shown, because the report would list the releases that are
+  // active now, not those that were active then.
   const { active, newer } = (past.value ? undefined : application) ?? {}
   const mainAlert = tone && !isOpen ? buildSummary(alerts, undefined).alert : undefined
   return (

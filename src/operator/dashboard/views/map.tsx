@@ -121,9 +121,10 @@ function Balancer({ name, problem, isDown, isOnly }: ReportBalancer & { isOnly: 
 }
 
 /**
- * Draws the traffic as bands. The width of a band shows the request rate, and the share of failed
- * requests has a warning color. Waiting requests widen only the bands that lead to the load balancers.
- * Each load balancer's bands reflect its share of all requests.
+ * Draws the traffic as bands whose width shows the request rate. The part of a band that stands for
+ * failed requests has a warning color. Waiting requests widen only the bands that lead to the load
+ * balancers. The traffic is divided among the load balancers in proportion to the requests that each of
+ * them handles.
  */
 function TrafficBands({ places }: { places: Signal<MapLayout | undefined> }) {
   if (places.value === undefined) return null

@@ -150,8 +150,8 @@ function LoginInstructions() {
 function TopBar() {
   const { name = 'Muster', colour, node, hears } = report.value ?? liveReport.value ?? {}
   const isKnown = past.value ? report.value !== undefined : contact.value === 'live'
-  // Mention reachability only if hosts are missing. A host counts as reachable until gossip declares it
-  // failed, so a claim that all hosts are reachable could be wrong for several seconds.
+  // Mention the number of reachable hosts only if some are unreachable. Saying that all hosts are
+  // reachable could be wrong, because gossip takes several seconds to declare a host failed.
   const missing =
     isKnown && hears && hears.alive < hears.all
       ? `, which can reach ${hears.alive} of ${hears.all} hosts`

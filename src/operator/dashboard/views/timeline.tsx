@@ -18,8 +18,8 @@ import { SHAPES } from './mark.tsx'
 
 const HEIGHT = 26
 /**
- * Shorter time spans for the slider, which normally covers an hour. They are used while there is little
- * history, which would otherwise be squeezed into one small spot.
+ * The slider normally covers an hour. While only a few minutes of history exist, it uses one of these
+ * shorter time spans, so that the history isn't squeezed into one small spot.
  */
 const SCALES = [
   { spanMs: 5 * MINUTE_MS, tickMs: MINUTE_MS },

@@ -98,7 +98,10 @@ function findHost(condition: Condition, subject: string, { node, members, cluste
   return knownHosts.find(matchesCondition)?.name ?? node
 }
 
-/** Builds the `id` that the case's server has as a `ReportServer`, such as `web/web-1:3000`. */
+/**
+ * Builds the ID under which the dashboard's report lists this server (`ReportServer.id`), such as
+ * `web/web-1:3000`.
+ */
 export function buildServerId(pool: string, { name, server, service, member, labeled }: Case): string {
   const announced = member?.endpoints.find(endpoint => endpoint.pool === pool)
   const port = parseHostPort(server?.address ?? '', 0)?.port || service?.port || announced?.port
@@ -138,8 +141,8 @@ export function toSharedAlert(alert: ActiveAlert, nowMs: number, isRestricted = 
 }
 
 /**
- * Converts an alert that was received from another agent. Its next step is kept as quoted text, so that
- * it is never presented as a command to run.
+ * Converts an alert that was received from another agent. The alert's advice (`next`) is kept as quoted
+ * text, so that another agent can't make this one present a command for the operator to run.
  */
 export function fromSharedAlert({ agoMs, next, ...alert }: SharedAlert, nowMs: number): ActiveAlert {
   return {
@@ -184,8 +187,8 @@ function listAffectedPools(condition: Condition, topic: Topic, subject: string):
 }
 
 /**
- * Returns the names that distinguish a case from all other cases in an alert's ID. A service's port is
- * not included, because it can change with every restart.
+ * Returns the parts of an alert's ID that identify which server, service or member the alert is about.
+ * A service's port is not included, because it can change with every restart.
  */
 function listAlertIdParts(
   about: Case,

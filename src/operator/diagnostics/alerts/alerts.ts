@@ -37,8 +37,8 @@ export function findAlerts(facts: Facts): ActiveAlert[] {
   const cases = makeCases(facts).toSorted((a, b) => Number(isServing(a)) - Number(isServing(b)))
   const raised = listRaisedAlerts(facts)
   const outdated = [...raised, ...facts.reported].filter(({ code }) => code === 'release-outdated')
-  // A host that missed a deploy raises one alert for the whole application, so the alert isn't repeated
-  // for each service.
+  // A host that missed a deploy raises one `release-outdated` alert for the whole application. If all
+  // of a service's outdated hosts have done so, don't raise the same alert again for the service.
   const isReportedByHosts = ({ hosts }: Replicas) =>
     hosts.every(host => !host.isOutdated || outdated.some(({ labels }) => labels.subject === host.name))
   const all: ActiveAlert[] = [
@@ -79,7 +79,8 @@ export function findAlertsForSearchTerm(facts: Facts): {
   const names = [searchTerm, ...[...cases, ...facts.members, ...services].map(({ name }) => name)]
   const raised = listRaisedAlerts(facts)
   // Skip alerts about the local node itself, because most of them don't affect its servers. The
-  // exception is `name-clash`, because a node that has lost its name announces no servers.
+  // exception is `name-clash`: a node announces no servers once it has lost its name to another member
+  // with the same name.
   const isNamed = ({ code, topic, labels: { subject } }: ActiveAlert) =>
     topic === 'pool'
       ? pools.some(({ name }) => name === subject)

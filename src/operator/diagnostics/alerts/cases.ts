@@ -73,8 +73,9 @@ export function checksOnlyPort({ check, pool }: ServerFacts, { services }: Facts
 }
 
 /**
- * Creates one case for each server. A service or container that matches no server gets a separate case,
- * and so does a member that is not part of any other case.
+ * Groups the facts into cases, each of which holds everything that is known about one server. A service
+ * or container that matches no server gets its own case, and so does a member that is not part of any
+ * other case.
  */
 export const makeCases = memoize((facts: Facts): readonly Case[] => {
   const { servers, members, services, containers = [] } = facts
@@ -107,8 +108,8 @@ export const makeCases = memoize((facts: Facts): readonly Case[] => {
     }
   }
   const serverCases = servers.map(server => {
-    // Don't match a listed server to a member. Its host can have the same name as a member, but that
-    // member doesn't announce the server.
+    // If the server comes from a provider's server list, don't match it to a member. A member may have
+    // the same name as the server's host, but it isn't the member that announces this server.
     const memberName = isFromServerList(server) ? '' : findMemberName(server)
     const service = servicesByNode
       .get(memberName)
@@ -252,9 +253,9 @@ export function hasOtherReadyInstance({ facts, service }: Case): boolean {
 }
 
 /**
- * Returns the host to mention in a message if the case's name doesn't already identify it. This applies
- * to containers, and to services on other nodes that have no pool. Returns undefined for all other
- * cases.
+ * Returns the name of the host if a message needs to mention it, and undefined otherwise. The host must
+ * be mentioned for a container, and for a service without a pool on another node, because their names
+ * don't say where they run.
  */
 export function findHostToMention({ labeled, service, facts }: Case): string | undefined {
   const isRemoteWorker = service?.pool === undefined && service?.node !== facts.node
@@ -278,8 +279,8 @@ function findMemberName({ pool, name, address }: ServerFacts): string {
 
 /**
  * Returns the name by which messages refer to a service. If the service has no pool, or if the user
- * asked about it by name, this is the service's name. Otherwise it is the node's name, as for a server,
- * with the port appended if the pool already has a server on that node.
+ * asked about it by name, this is the service's name. Otherwise the service is named after its node, as
+ * servers are. The port is appended if the pool already has a server on that node.
  */
 function chooseServiceDisplayName(
   { node, name, pool, port }: ServiceFacts,

@@ -17,8 +17,9 @@ export function findEnvironmentDifferences(all: readonly EnvironmentFacts[]): En
       digests: new Map(variables.map(({ name, digest }) => [name, digest])),
     }))
     const names = new Set(hosts.flatMap(({ digests }) => [...digests.keys()]))
-    // A digest has two forms (see `listHashedEnvironments`). A variable counts as identical if all hosts agree
-    // in at least one of the forms.
+    // Each digest holds two hashes of the value: one with the host's own name and IP address removed,
+    // and one of the unchanged value (see `listHashedEnvironments`). A variable only differs if the
+    // hosts disagree on both hashes.
     const differs = (variable: string) =>
       [0, -1].every(
         form =>

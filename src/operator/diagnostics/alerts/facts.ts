@@ -52,7 +52,10 @@ export type RaisedAlert =
    * be too busy to respond.
    */
   | { readonly code: 'haproxy-down'; readonly isHalted: boolean; readonly state?: string }
-  /** `evidence` describes what this node is cut off by, and how that was detected. */
+  /**
+   * This node is cut off from the cluster. `evidence` gives the likely cause, such as a network
+   * failure, and how it was detected.
+   */
   | { readonly code: 'partitioned'; readonly evidence: string }
 
 /** The facts that one agent knows without asking others. */
@@ -71,8 +74,8 @@ export interface MemberFacts extends MemberReport {
   /** True if the member has returned, but is still treated as failed because it failed so often. */
   readonly isUnstable: boolean
   /**
-   * The member's endpoints. Of endpoints that differ only in port and weight, only the first is
-   * included, because a member can announce up to 512.
+   * The member's endpoints. A member can announce up to 512, so endpoints that differ only in port and
+   * weight are represented by the first of them.
    */
   readonly endpoints: readonly Endpoint[]
   /** Messages that explain why the load balancers reject the member's tags, name or address. */
@@ -168,7 +171,10 @@ export interface Facts extends AgentFacts {
    * requests.
    */
   readonly routes?: readonly { readonly route: string; readonly pool: string }[]
-  /** The default pools that respond with 404 because they have never been used. */
+  /**
+   * The frontends' default pools that have never been used, for example because all sites come from
+   * container labels. Requests to these pools get a 404.
+   */
   readonly unusedPools?: readonly string[]
   /** The applications on this host that have not completed a deploy yet. */
   readonly undeployed?: readonly string[]

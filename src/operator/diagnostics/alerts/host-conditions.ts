@@ -1,7 +1,7 @@
 /**
- * While a host announces that it is restarting or overloaded, the alerts that result from this must not
- * tell the operator to repair anything. Alerts about failed requests keep their severity, because users
- * notice those failures whatever the cause.
+ * Adjusts the alerts that are caused by a *host condition*, which is a host's announcement that it is
+ * restarting or overloaded. Such alerts must not tell the operator to repair anything. Alerts about
+ * failed requests keep their severity, because users notice those failures whatever the cause.
  */
 import { isFault, say } from '../../../base/tools/index.ts'
 import type { Alert } from '../../../cluster/api/index.ts'
@@ -99,7 +99,8 @@ function conditionExplainsAlert(
     return isRestart && (isOfApplication || labels.applications.length === 0)
   if (SERVICE_FAULT_CODES.includes(code)) return isRestart && (host === cause.name || isOfApplication)
   if (severity === 'critical') return false
-  // Either side of a connection could be the one that is slow.
+  // A slow response can be caused by either end of the connection. The restart or overload is therefore
+  // relevant if it is on the host that the alert is about, or if this node is involved.
   const isInvolved = [cause.name, facts.node].includes(host) || cause.name === facts.node
   if (UNRESPONSIVE_AGENT_CODES.includes(code)) return isInvolved
   if (!HOST_LOSS_CODES.includes(code) || !isInvolved) return false

@@ -7,8 +7,9 @@ import { bySeverity, groupBy, isFault } from '../../../base/tools/index.ts'
 import type { ActiveAlert } from './alert.ts'
 
 /**
- * A rule that says that an alert matching `source` explains the alerts matching `target`. Each list
- * entry is the code or topic of a fault, or `info CODE` for an informational alert.
+ * An inhibition rule: an alert that matches `source` is treated as the cause of the alerts that match
+ * `target`. A list entry matches a warning or critical alert by its code or topic. An entry of the form
+ * `info CODE` matches an informational alert.
  */
 interface Inhibition {
   readonly source: readonly string[]
@@ -112,7 +113,7 @@ function sourceExplainsTarget(source: ActiveAlert, target: ActiveAlert, rule: In
   const { withinMs = Number.POSITIVE_INFINITY } = rule
   if (source.code === target.code || (target.sinceMs ?? 0) - (source.sinceMs ?? 0) > withinMs)
     return false
-  // Ignore another agent's alert (it has no topic), because it only affects what that agent can
-  // observe.
+  // If another agent can't observe its servers, that doesn't explain the alerts on this agent. Alerts
+  // from other agents can be recognized because they have no topic.
   return !LOST_VISIBILITY_CODES.includes(source.code) || source.topic !== undefined
 }

@@ -19,8 +19,8 @@ export interface RequestCause {
 }
 
 /**
- * The causes of failed requests that an operator can fix by changing a setting or making a repair. Each
- * of them remains an alert for ten minutes.
+ * The causes of failed requests that an operator can fix by changing a setting or making a repair. The
+ * alert for such a cause stays active for ten minutes.
  */
 export const LASTING_CAUSES = [
   'request-crashes',

@@ -7,8 +7,9 @@ import { join } from 'node:path'
 
 const NAME = 'alive'
 /**
- * The interval between updates of the file in `state_dir`. A reboot empties `run_dir`, so after a
- * reboot the time of the last heartbeat can be too early by up to this much.
+ * The interval between updates of the heartbeat file in `state_dir`. Only this file survives a reboot,
+ * because `run_dir` is emptied. After a reboot, the time of the last heartbeat can therefore be too
+ * early by up to this interval.
  */
 const DISK_PAUSE_MS = 10_000
 

@@ -70,8 +70,8 @@ export class AlertHistory {
    */
   async alertsAt(atMs: number): Promise<Pick<HealthReport, 'status' | 'alerts'> | undefined> {
     if (atMs < (this.#eventLog.beginsAt ?? Number.POSITIVE_INFINITY)) return undefined
-    // A period in which the agent wasn't running is recorded when it ends, so search the records after
-    // `atMs`.
+    // Check whether the agent was running at `atMs`. Search the records after that time, because the
+    // event log only records an absence once the agent is back.
     const query = { kinds: ['agent'], sinceMs: atMs, after: 0, limit: 10 } as const
     const wasAbsent = (await this.#eventLog.read(query)).records.some(
       record => record.kind === 'agent' && record.event === 'absent' && (record.sinceMs ?? 0) <= atMs,

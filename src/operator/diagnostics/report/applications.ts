@@ -151,14 +151,16 @@ export class ApplicationList {
 
   /**
    * Adds the deploy in an event log record to the list of deploys. Other records are ignored.
-   * @param isOld true if an earlier agent wrote the record. A deploy that was running then is marked as
-   *   `unknown`, and a new record follows if it is still running.
+   * @param isOld true if a previous agent wrote the record. If such a record says that the deploy is
+   *   running, its outcome is listed as `unknown`. A deploy that really is still running will produce a
+   *   new record.
    */
   #addDeployRecord(record: EventLogRecord, { isOld }: { isOld: boolean }): void {
     if (record.kind !== 'command' || record.deploy === undefined) return
     const { application, number, offer, reason, buildLines } = record.deploy
     const known = this.#recorded.get(application) ?? []
-    // The final record of a deploy has no offer, so take the details from the deploy's earlier record.
+    // The record of a deploy's end doesn't contain details such as the release (`offer`), so take them
+    // from the deploy's earlier record.
     const begun = offer ?? known.find(deploy => deploy.number === number)
     if (begun === undefined) return
     const outcome = isOld && record.deploy.outcome === 'running' ? 'unknown' : record.deploy.outcome

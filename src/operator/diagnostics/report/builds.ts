@@ -78,8 +78,8 @@ export class Builds {
 }
 
 /**
- * Describes a build in the form of a deploy's offer. The release is empty because none exists yet, and
- * the number is the start time in seconds, as for a deploy.
+ * Returns the details under which a build is listed among the deploys. The release is empty because
+ * none exists yet. As for a deploy, the number is the start time in seconds.
  */
 function toOffer({ commit, subject, user, atMs }: Build) {
   return { number: Math.floor(atMs / 1_000), release: '', commit, subject, user, atMs }

@@ -54,8 +54,8 @@ export class Changes {
   }
 
   addChange(change: Change): void {
-    // The record of a command's end replaces the record of its start. Otherwise, records with different
-    // outcomes are separate changes.
+    // Find an earlier row that this change updates. The end of a command updates the row of its start.
+    // Apart from that, changes with different outcomes get separate rows.
     const earlier = this.#list.find(
       ({ key, what, why, atMs, isBegun }) =>
         change.atMs - atMs < HOUR_MS &&

@@ -50,7 +50,9 @@ export class ClusterTraffic {
     return this.#counts.refreshFromOthers(withServers)
   }
 
-  /** Returns the traffic of the last second and of the last 5 minutes. Call `refreshFromOthers` first. */
+  /**
+   * Returns the traffic of the last second and of the last 5 minutes. Call `fetchLatestCounts` first.
+   */
   currentSample(withServers = true): TrafficSample {
     const all = this.#counts.latestFromAll(withServers)
     const { [ALL_POOLS]: total = toTrafficMetrics(emptyTally()), ...pools } = sumBalancerCounts(

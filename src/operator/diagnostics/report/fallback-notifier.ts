@@ -1,6 +1,6 @@
 /**
- * When no load balancer is alive, the other hosts send the notification about it. They share the last
- * sent message, so that only one of them sends it.
+ * When no load balancer is alive, the remaining hosts send the notification about that outage. They
+ * tell each other which message was sent last, so that only one of them sends it.
  */
 import { type Alert, buildSummary } from '../../../cluster/api/index.ts'
 import { isBalancer } from '../../../cluster/tags/index.ts'
@@ -22,8 +22,9 @@ interface FallbackNotifierDeps {
 }
 
 /**
- * The highest position that a host takes in the order of senders, which limits how long it waits. Each
- * host waits for the hosts before it, and those may not even have `notify` set.
+ * Hosts take turns sending the notification in order of their names, and each host waits for those
+ * before it. This limits how many hosts it waits for, because those hosts may not even have `notify`
+ * set.
  */
 const POSITION_MAX = 12
 
@@ -67,8 +68,8 @@ export async function runFallbackNotifier(
     }
     await notifier.update({
       alerts,
-      // Don't resolve the alert until a load balancer is back, even though the cluster forgets a failed
-      // member after a day.
+      // Keep the reported alert unresolved until a load balancer is back. The alert would otherwise end
+      // after a day, when the cluster forgets the failed load balancers.
       unknown: hasBalancer ? [] : told.map(({ id }) => id),
       position: Math.min(
         POSITION_MAX,

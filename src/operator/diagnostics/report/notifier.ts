@@ -86,14 +86,14 @@ const GROUP_WAIT_MS = 10_000
  */
 const HOST_WAIT_MS = 5_000
 /**
- * How long to hold back a message about additional alerts, or about only some alerts of a group being
- * resolved. One fault often triggers several alerts, which then end one by one. A message about a worse
- * status is never held back.
+ * How long to delay a follow-up message, which either reports additional alerts or resolves only some
+ * of the alerts that were reported together. The delay avoids a series of messages when one fault
+ * triggers several alerts that end one by one. A message about a worse status is never delayed.
  */
 const GROUP_INTERVAL_MS = 60_000
 /**
- * How long each load balancer waits for the one before it to run the command, and for the news of that
- * to arrive.
+ * The load balancers take turns sending a message. Each waits this much longer than the one before it,
+ * which gives that one time to run the command and tell the others.
  */
 const PEER_WAIT_MS = 5_000
 /** The backoff for retrying a failed command, which may have failed because of a network problem. */
@@ -116,8 +116,9 @@ export class Notifier {
   /** Tracks how long alerts have been less severe than when they were reported. */
   readonly #lowered = new Firing()
   /**
-   * The firing alerts that were inhibited by an already reported alert within the last minute. They are
-   * remembered for a minute because the counts of failed requests outlast their cause by that long.
+   * The firing alerts that aren't reported because their cause has already been reported. They stay
+   * suppressed for a minute after the cause ends, because failed requests remain in the counts for that
+   * long.
    */
   readonly #inhibited = new Map<string, Pick<Alert, 'severity'> & { readonly atMs: number }>()
   /**
@@ -152,8 +153,8 @@ export class Notifier {
     const { file, clock } = this.#deps
     const notified = await file.read().catch(() => undefined)
     this.#notified = notified && this.#toMonotonicTime(notified)
-    // Allow extra time before treating an alert as resolved, because this new agent only sees some
-    // alerts after their `for` duration has passed.
+    // Allow extra time before treating a reported alert as resolved. This agent has just started, so an
+    // alert with a waiting period (`forMs`) won't fire again until that period has passed.
     const seenAtMs = clock.nowMs() + GROUP_WAIT_MS
     this.#seenAtMs = new Map(notified?.alerts.map(({ id }) => [id, seenAtMs]))
   }
@@ -172,8 +173,9 @@ export class Notifier {
     const sent = this.#notified?.alerts ?? []
     const faults = alerts.filter(isFault)
     this.#updateSeenTimes([...faults.map(alert => alert.id), ...unknown], nowMs)
-    // Start the timer of an inhibited alert together with that of its cause, rather than after the
-    // cause ends, because the cause may end before it is reported.
+    // Include inhibited alerts in the timers, although they aren't reported while they are inhibited.
+    // If their cause ends before it is reported, they then don't have to start waiting from the
+    // beginning.
     const unreported = this.#findUnreportedFaults(faults, now)
     const begun = unreported.filter(({ isInhibited }) => !isInhibited)
     const lasting = this.#waiting
@@ -227,10 +229,11 @@ export class Notifier {
   }
 
   /**
-   * Immediately sends the message that a virtual IP has moved, and retries if that fails. Never
-   * rejects.
-   * @param isCurrent returns false once a later move has superseded this one, which stops the retries.
-   *   The message is then pointless, because a load balancer that was cut off had no clients.
+   * Immediately sends the message that a virtual IP has moved to this load balancer, and retries if
+   * that fails. Never rejects.
+   * @param isCurrent returns false once this load balancer no longer holds the virtual IP, which stops
+   *   the retries. The message is then pointless: if sending failed because this load balancer was cut
+   *   off, no clients reached it either.
    */
   async sendVirtualIpMoveMessage(summary: string, isCurrent: () => boolean): Promise<void> {
     const { signal } = this.#stopped
@@ -255,8 +258,8 @@ export class Notifier {
   ): Alert[] {
     const findReported = ({ id }: Pick<Alert, 'id'>) =>
       (this.#notified?.alerts ?? []).filter(told => told.id === id)
-    // Also report a critical alert that has dropped to a warning. Otherwise the next outage would not
-    // count as new.
+    // Also report that a critical alert has dropped to a warning. Otherwise it would still be
+    // remembered as critical, and no message would be sent if it became critical again.
     const lowered = this.#lowered.update(
       faults
         .filter(alert => findReported(alert).some(told => bySeverity(told, alert) < 0))
@@ -323,8 +326,8 @@ export class Notifier {
       ...begun.map(({ id, severity, summary }) => ({ id, severity, summary, group })),
       ...remaining.filter(({ id }) => !begun.some(alert => alert.id === id)),
     ].slice(0, SENT_MAX)
-    // Base the headline on the new alerts, even if an older alert is more severe. The headline may name
-    // their cause, although that was already reported.
+    // Base the headline on the new alerts, even if an older alert is more severe. Their causes are
+    // included too, so the headline may name an alert that was already reported.
     const news = alerts.filter(alert => begun.some(({ id, cause }) => [id, cause].includes(alert.id)))
     const { headline } = await summaryOf(news)
     const resolved = truncateList(ended.map(alert => `Resolved: ${alertHeadline(alert)}`))

@@ -33,9 +33,9 @@ export interface DatedBalancerView {
 }
 
 /**
- * The interval at which the views of the other load balancers are polled, depending on the worst
- * status. Polling keeps the text of alerts up to date. While the status is `ok` there is no polling,
- * and load balancers only announce their changes.
+ * How often the other load balancers are polled for their alerts, depending on the worst status.
+ * Polling keeps the text of those alerts up to date. While the status is `ok`, there is no polling, and
+ * a load balancer is only queried when it announces a change.
  */
 const REPEAT_MS = { ok: Number.POSITIVE_INFINITY, degraded: 5_000, outage: 2_000, unknown: 0 }
 /** A load balancer counts as unreachable after this many consecutive requests without a response. */
@@ -82,9 +82,9 @@ export class OtherBalancerViews {
 
   /**
    * Returns the IDs of the alerts that were last seen on load balancers that have since failed or
-   * stopped responding.
-   * @param firing the alerts that are firing on the remaining load balancers. These are removed from
-   *   the stored views, because their end can be observed there.
+   * stopped responding. It is unknown whether these alerts have ended.
+   * @param firing the alerts that are firing on the remaining load balancers. They are left out of the
+   *   result and removed from the stored views, because those load balancers will see when they end.
    */
   listUnobservableAlertIds(firing: readonly Alert[]): string[] {
     const heard = this.views()
@@ -162,7 +162,7 @@ export class OtherBalancerViews {
 
   #store(view: DatedBalancerView, askedAtMs: number): void {
     const before = this.#storedViews.get(view.balancer)
-    // The response to a later request has already arrived.
+    // Discard this response if the response to a later request has already arrived.
     if (before !== undefined && before.atMs > askedAtMs) return
     const others = [...this.#storedViews.values()].filter(other => other !== before)
     const fits = canCacheResponse(JSON.stringify(view).length, others)
@@ -257,8 +257,9 @@ async function askForViews(
   const views: DatedBalancerView[] = []
   const onResponse = (name: string, response: BalancerView) => {
     const received = fromResponse(name, response, clock.wallMs())
-    // Any member can pose as a load balancer. Restrict the view of an untrusted member, so that it
-    // can't prevent this load balancer from sending a notification.
+    // A malicious member could pose as a load balancer and claim that a notification was already sent,
+    // so that this load balancer stays silent. An untrusted member's claims about notifications are
+    // therefore ignored, and its alerts are limited to warnings.
     const view = peers.mayCommand(name)
       ? received
       : { ...received, alerts: limitToWarnings(received.alerts), notifies: false, notified: undefined }

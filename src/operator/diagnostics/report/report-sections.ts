@@ -377,8 +377,8 @@ export function buildReportRoutes(
       const { until } =
         byName.get(host ?? '') ??
         byName.get(wildcard ?? '') ??
-        // The domains in user-supplied certificate files are not known here, so a file is only assumed
-        // to match if it is the only one.
+        // The domains in user-supplied certificate files are not known here. If there is exactly one
+        // such file, assume that it covers this domain.
         (files.length === 1 ? byName.get(files[0] ?? '') : undefined) ??
         {}
       return until === undefined ? undefined : Date.parse(until)

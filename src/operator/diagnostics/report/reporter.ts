@@ -74,9 +74,14 @@ export interface ReporterDeps {
 }
 
 /**
- * The pause before a pass (one update of the report), which lets a single pass handle a burst of
- * changes. A pass takes about 0.1 ms per server and member, so these values leave nine tenths of the
- * time for more urgent work.
+ * The pause before each pass (one update of the report), which lets a single pass handle a burst of
+ * changes. The pause is the largest of:
+ * - `min`
+ * - `perServerOrMember` times the number of servers and members
+ * - `timesLastPass` times the duration of the last pass, up to `max`
+ *
+ * A pass takes about 0.1 ms per server and member, so these values leave nine tenths of the time for
+ * more urgent work.
  */
 const PASS_PAUSE_MS = { min: 50, perServerOrMember: 1, timesLastPass: 8, max: 1_000 }
 /**
@@ -85,8 +90,9 @@ const PASS_PAUSE_MS = { min: 50, perServerOrMember: 1, timesLastPass: 8, max: 1_
  */
 const SERVERS_PER_SECOND = 40
 /**
- * The maximum number of servers that are reported per second, on average. Very large clusters therefore
- * get fewer reports, because a pass over 5,000 servers reads 4 MB and delays other changes.
+ * Limits how often all servers are reported, so that the average stays within this many servers per
+ * second. Very large clusters need the limit, because one update of the report reads 4 MB for 5,000
+ * servers and delays other changes.
  */
 const SERVERS_PER_SECOND_MAX = 200
 /** The interval between passes while there are no faults, jobs or changes. */
@@ -97,8 +103,8 @@ const QUIET_PASS_SECONDS = 10
  */
 const RESPONSE_AGE_MS = { watched: 2_000, unwatched: 10_000 }
 /**
- * How long the report counts as watched after a request for it. This covers clients that poll instead
- * of keeping a stream open.
+ * After a request for the report, assume for this long that someone is watching it. This covers clients
+ * that poll instead of keeping a stream open.
  */
 const WATCHED_MS = 3_000
 /** The time that a host needs after booting to find the other members. */
@@ -341,8 +347,8 @@ export class Reporter {
   }
 
   /**
-   * Sends a notification about the downtime after a reboot if this is the only host in the cluster,
-   * because no other host could report it at the time.
+   * After a reboot, sends a notification that says how long this host was down. This is only done if
+   * the cluster has no other host, because then nobody could report the outage while it lasted.
    */
   async #notifyAboutDowntime(gapMs: number, signal: AbortSignal): Promise<void> {
     const { clock, serf } = this.#deps.sources
@@ -512,8 +518,8 @@ export class Reporter {
     const { sources } = this.#deps
     // Skip the check of the configuration files, because it would start an HAProxy process.
     const fileProblem = () => Promise.resolve(undefined)
-    // Leave out the alerts of other load balancers here, because they have already applied `for` and
-    // the inhibition rules to them.
+    // Leave out the alerts of other load balancers here. Those load balancers have already applied the
+    // waiting periods (`forMs`) and the inhibition rules, which must not be applied twice.
     const localSources = { ...sources, fileProblem, reported: () => [] }
     const facts = await collectFacts(localSources, undefined, { isQuick: true })
     const unheard = this.#listUnreachableBalancers(facts)
@@ -522,7 +528,8 @@ export class Reporter {
     const evidence = this.#isLinkDown()
       ? 'a network failure: its interface is down or unplugged'
       : hearsNoBalancer &&
-        // With only two hosts, it is just as likely that the other host has failed.
+        // Require more than two hosts. With only two, getting no responses could just as well mean that
+        // the other host has failed.
         facts.cluster.alive + facts.cluster.failed.length > 2 &&
         reachesNoServer(facts) &&
         'a network failure: it is getting no response from any server or other load balancer'

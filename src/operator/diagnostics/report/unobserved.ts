@@ -24,7 +24,8 @@ export class UnobservedAlerts {
       status === 'left' && condition === 'stopping' ? name : [],
     )
     const gone = new Set([...cluster.failed, ...stopped])
-    // When an operator drains a host, its alerts count as resolved.
+    // If an operator has drained the failed host, stop remembering its faults, so that they count as
+    // resolved.
     for (const { server } of drains) gone.delete(server)
     const held = [...this.#hosts].filter(([, host]) => gone.has(host))
     const observed = firing.flatMap(({ id, host, severity }) =>

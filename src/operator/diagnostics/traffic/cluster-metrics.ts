@@ -58,8 +58,9 @@ export function combineBalancerMetrics(query: MetricQuery, wallMs: number, all: 
 }
 
 /**
- * Converts a tally to request counts. A request is counted when it starts, but its outcome when it
- * ends, so `requests` is raised if necessary to be at least as large as each outcome count.
+ * Converts a tally to request counts. A request is counted when it starts, but its failure is counted
+ * when it ends, so a period can contain more failures than requests. In that case, `requests` is raised
+ * to match.
  */
 export function toRequestCounts(tally: Tally, windowMs: number): RequestCounts {
   const failed = Math.round(tally.failed)

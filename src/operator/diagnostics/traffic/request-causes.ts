@@ -76,8 +76,8 @@ export class RequestCauses {
       const requests = groupByFrequency(group, formatRequest).flatMap(same =>
         same.slice(0, 1).map(formatRequest),
       )
-      // Round to 100 ms, because a client's timeout of 3 s is logged as 2,998 ms, which messages would
-      // round down.
+      // Round to the nearest 100 ms, because a client's timeout of 3 s is logged as 2,998 ms, and
+      // messages would round that down.
       const tookMs = Math.min(...group.map(({ durationMs }) => Math.round(durationMs / 100) * 100))
       return [{ code: first.code, pool: first.pool, requests: requests.slice(0, 3), tookMs }]
     })

@@ -20,8 +20,9 @@ const WINDOW_MS = { min: 10_000, max: 60_000 }
  */
 const LASTING_REQUESTS_MIN = 200
 /**
- * Failures are considered to have stopped if, at their previous rate, more than this many would have
- * been expected since the last failure. The probability of that happening by chance is 1 in 400.
+ * Decides when failures have stopped. If the requests since the last failure would have included more
+ * than this many failures at the earlier failure rate, the failures are considered over. The
+ * probability of such a streak of successes happening by chance is 1 in 400.
  */
 const MISSED_FAILURES_MAX = 6
 /**
@@ -31,8 +32,9 @@ const MISSED_FAILURES_MAX = 6
 const FAILURE_THRESHOLDS = { countMin: 3, shareMin: 0.01 }
 /**
  * The thresholds at which `requests-fail` becomes critical. At least `clientsMin` clients must be
- * affected, and the failures must reach `countMin` and `shareMin` even without the client that has the
- * most. This prevents one client from causing an outage alert by requesting pages that fail.
+ * affected. In addition, the failures must still reach `countMin` and `shareMin` after leaving out the
+ * client with the most failures. This prevents a malicious client from triggering an outage alert by
+ * requesting pages that fail.
  */
 const WIDESPREAD = { clientsMin: 3, countMin: 3, shareMin: 0.05 }
 /**
@@ -113,9 +115,9 @@ export class TrafficWatch {
   }
 
   /**
-   * Returns a pool's latest samples, covering at least 10 s and, if available, `requestsMin` requests.
-   * In the result, `goesOn` is true if the failures have lasted for more than 10 s and have not
-   * stopped.
+   * Selects a pool's most recent samples. They cover at least 10 s, and go back further if that is
+   * needed to include `requestsMin` requests. In the result, `goesOn` is true if the failures have
+   * lasted for more than 10 s and have not stopped.
    */
   #selectWindow(pool: string, nowMs: number, requestsMin: number) {
     const samples: PoolSample[] = []
@@ -173,8 +175,9 @@ export class TrafficWatch {
 }
 
 /**
- * Counts the failed requests in a sample, excluding those that were refused because of a limit. Limits
- * have separate alerts, so a client can't wake up an operator by flooding the site until it is refused.
+ * Counts the failed requests in a sample, excluding those that were refused because of a limit, which
+ * have their own alerts. Otherwise, a malicious client could trigger a failure alert and wake up an
+ * operator just by flooding the site until it is refused.
  */
 function countFailed({ failed, limited }: PoolSample): number {
   return failed - limited

@@ -195,8 +195,8 @@ function findMembers(
 }
 
 /**
- * Returns the pool that plain Serf members belong to, which is `plain_pool` on a load balancer and
- * `web` elsewhere.
+ * Returns the pool for members that run HashiCorp's Serf instead of Muster. It is `plain_pool` on a
+ * load balancer, and `web` elsewhere.
  */
 function getDefaultPool({ balancer }: Sources): string {
   return balancer?.settings().plain_pool ?? 'web'
@@ -205,8 +205,8 @@ function getDefaultPool({ balancer }: Sources): string {
 /**
  * Requests the facts from the agents of `members`. If this node is not a load balancer, it also queries
  * the load balancers.
- * @param searchTerm the subject of the query. Without it, a load balancer requests all facts from the
- *   members, and any other node asks about itself.
+ * @param searchTerm the subject of the query. Without it, a load balancer requests all of the members'
+ *   facts, whereas any other node only asks what the other agents know about that node.
  */
 async function fetchOtherAgentsFacts(
   sources: Sources,
@@ -232,8 +232,8 @@ async function fetchOtherAgentsFacts(
 }
 
 /**
- * Labels each fact with the name of the agent that was queried, so that an agent can't respond in the
- * name of another.
+ * Labels each fact with the name of the agent that was queried, so that a malicious agent can't pass
+ * off its facts as those of another agent.
  */
 function attributeFactsToAgent(node: string, { services, pools, servers }: HostFacts): AgentFacts {
   return {

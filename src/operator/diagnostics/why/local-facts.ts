@@ -76,8 +76,9 @@ function collectServiceFacts(
   const { name: node, ip } = sources.serf.local()
   const matches = ({ name, endpoint, owner, spec, state, failure }: ServiceStatus) => {
     if (name === searchTerm) return true
-    // HAProxy and keepalived have separate alerts. HAProxy's alerts clear as soon as it is running
-    // again, so include HAProxy here if it has recovered from a crash.
+    // Leave out HAProxy and keepalived, because they have their own alerts. The exception is an HAProxy
+    // that has recovered from a crash: its own alert has already cleared, so the crash would otherwise
+    // go unreported.
     if (owner === 'balancer' && searchTerm === undefined)
       return state === 'ready' && failure !== undefined
     if (owner === 'balancer' || owner === 'vip') return false
@@ -89,7 +90,7 @@ function collectServiceFacts(
     const stateAgeMs = Math.max(0, sources.clock.wallMs() - service.since)
     const failure = findRecentFailure(service, stateAgeMs)
     const replacement = findReplacementReason(service, stateAgeMs)
-    // Finding the ports reads all of /proc.
+    // Only look up the listening ports when they are needed, because the lookup reads all of /proc.
     const needsPorts = service.state === 'starting' || searchTerm !== undefined
     return {
       node,
@@ -157,8 +158,8 @@ async function collectServerFacts(
       ? buildProbeTarget(balancer.settings().pools[pool], server)
       : undefined
     return {
-      // Must come first, because V8 creates a separate hidden class for each object that starts with a
-      // spread.
+      // Keep this field before the spread, because V8 creates a separate hidden class for each object
+      // that starts with a spread.
       balancer: node,
       ...server,
       address: formatAddress(server),
@@ -330,10 +331,12 @@ export function listHashedEnvironments({ services, serf }: Sources): HostEnviron
 
 /**
  * Hashes the value of an environment variable, so that hosts can compare it. Returns two short hashes
- * separated by a space: first of the value with `hostIdentifiers` removed, then of the unchanged value.
- * @param hostIdentifiers this host's name and IP address. Values are expected to differ in these words from
- *   host to host. The second hash covers the case in which all hosts refer to the same host, such as
- *   their database host.
+ * separated by a space:
+ * - A hash of the value with `hostIdentifiers` removed. It matches across hosts if each host's value
+ *   refers to that host itself.
+ * - A hash of the unchanged value. It matches if all hosts refer to the same host, such as their
+ *   database host.
+ * @param hostIdentifiers this host's name and IP address
  */
 function hashVariableValue(value: string, hostIdentifiers: readonly string[]): string {
   const words = hostIdentifiers.map(word => word.replaceAll(/\W/g, '\\$&')).join('|')

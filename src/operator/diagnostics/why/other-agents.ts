@@ -28,8 +28,8 @@ const ASKED_MAX = 16
  */
 const HEALTHY_REFRESH_MS = { min: 5_000, perMember: 500 }
 /**
- * The backoff between requests to a member that has never responded. Such a member may be a plain Serf
- * agent.
+ * The backoff between requests to a member that has never responded. Such a member may be running
+ * HashiCorp's Serf instead of Muster, in which case it will never respond.
  */
 const UNANSWERED_BACKOFF = { minMs: 1_000, maxMs: 600_000 }
 /**
@@ -264,11 +264,12 @@ export function runsServices(member: SerfMember): boolean {
 }
 
 /**
- * Brings a cached response up to date by adding `ageMs` to the state age of each service. The exception
- * is a ready service that failed recently, because it may have crashed again in the meantime.
+ * Brings a cached response up to date by adding `ageMs` to the time that each service has spent in its
+ * state. This isn't done for a ready service that failed recently, because it may have crashed again
+ * since the response.
  *
- * Also removes a ready service if the member's record says that the service isn't ready, because the
- * record is newer than the response.
+ * Also removes a service that the response lists as ready if the member's record says that it isn't,
+ * because the record is newer than the response.
  */
 function updateCachedFacts(facts: HostFacts, ageMs: number, member: SerfMember): HostFacts {
   const unready = listUnreadyPools(member)

@@ -28,8 +28,8 @@ export function createFactsHandler(allSources: Sources): Handlers['GET /internal
       isRestricted === true
         ? { ...allSources, services: () => allSources.services().map(withoutOutput) }
         : allSources
-    // Don't run probes for restricted callers, because the response to a probe can contain a stack
-    // trace.
+    // Don't run probes for callers that aren't allowed to read logs, because the response to a probe
+    // can contain a stack trace.
     const mayProbe = probe === true && isRestricted !== true && probing < PROBING_MAX
     if (mayProbe) probing++
     // A load balancer only reports its servers if the request has a search term.

@@ -16,8 +16,8 @@ export function toScaleReport(replicas: Replicas): ScaleReport {
     serving: host.serving,
     starting: host.starting,
     isLost: false,
-    // A service with a fixed port makes every host that runs a replica `full`, so only mention that
-    // when scaling is blocked.
+    // Only mention that a host is `full` if scaling is blocked. For a service with a fixed port, being
+    // full is normal, because each host can run only one replica.
     note: describeUnschedulableHost(
       host.unschedulable === 'full' && !isScaleUpBlocked(replicas)
         ? { ...host, unschedulable: undefined }

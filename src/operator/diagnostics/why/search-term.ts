@@ -19,7 +19,7 @@ export function matchesServer(searchTerm: string | undefined, server: NamedServe
 
 /**
  * Returns true if the search term refers to the member, or to one of its servers or pools.
- * @param defaultPool the pool that plain Serf members belong to
+ * @param defaultPool the pool for members that run HashiCorp's Serf instead of Muster
  */
 export function matchesMember(searchTerm: string, member: SerfMember, defaultPool: string): boolean {
   const { name, ip } = member

@@ -25,8 +25,8 @@ export function findSites(
     const [, pattern = '', ownPath = ''] = /^([^/]*)(.*)$/.exec(route) ?? []
     return coversHost(pattern, host) && (path === undefined || coversPath(ownPath, `${path}$`))
   }
-  // A container in a pool only matches if the requests are really routed to that pool, because a more
-  // specific route may take them instead.
+  // If a container is in a pool, it only matches a domain whose requests are really routed to that
+  // pool. Its labels aren't enough, because a more specific route may send the requests elsewhere.
   const matches = (labeled: LabeledServerStatus) =>
     listContainerNames(labeled).includes(searchTerm) ||
     (balancer !== undefined && labeled.pool !== undefined

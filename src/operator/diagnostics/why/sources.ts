@@ -37,7 +37,10 @@ export interface BalancerSource {
   settings(): BalancerSettings
   /** Maps each pool that was created from container labels to its display name. */
   poolTitles(): ReadonlyMap<string, string>
-  /** The default pools that respond with 404 because they have never been used. */
+  /**
+   * The frontends' default pools that have never been used, for example because all sites come from
+   * container labels. Requests to these pools get a 404.
+   */
   unusedPools(): readonly string[]
   /** @throws RuntimeSocketError */
   serverStatistics(): Promise<readonly ServerStatistics[]>

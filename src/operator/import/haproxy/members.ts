@@ -137,7 +137,7 @@ function parseOptions({ words, spans }: CfgLine, start: number): Option[] {
 }
 
 /**
- * Returns the options of all `default-server` lines above line `number`, including those that the
+ * Returns the options of all `default-server` lines above `lineNumber`, including those that the
  * section inherits.
  */
 function listDefaultOptions(section: CfgSection | undefined, lineNumber: number): Option[] {
@@ -240,7 +240,8 @@ function buildMemberLoop(
   })
   const all = [...defaults, ...model.own]
   const hasNoPort = /^(?:[+-]\d+|0|)$/.test(model.port ?? '-')
-  // A tracking server has no state of its own.
+  // A server with `track` takes its state from the server that it tracks, so it needs neither a health
+  // check port nor a `disabled` option.
   const isTracking = findOptionValue(all, 'track') !== undefined && !inherited.includes('check')
   const getsCheck = !all.some(({ keyword }) => /^(?:check|no-check|track)$/.test(keyword))
   const needsPort = hasNoPort && !isTracking && findOptionValue(all, 'port') === undefined
@@ -286,11 +287,13 @@ function toPerMemberOption(
 ): string | undefined {
   if (keyword === 'cookie') return 'cookie {{server}}'
   if (keyword === 'id') return 'id {{id}}'
-  // All servers share one agent-check address.
+  // If `agent-addr` isn't the model server's own address, assume that all servers share it, and keep it
+  // unchanged.
   if (keyword === 'agent-addr' && value !== model.host) return undefined
   if (keyword !== 'track') return `${keyword} {{ip}}`
-  // `track` refers to a server in another backend. Members can only use it if that backend lists the
-  // same members, and otherwise get their own health check.
+  // `track` copies the state of a server in another backend. A member can only track itself there if
+  // that backend is in the same pool, and so lists the same members. Otherwise the member gets its own
+  // health check.
   const [name, server] = value.split('/')
   const isOther = ({ section }: Backend) =>
     section.name === name && !section.servers.includes(model.line)

@@ -122,7 +122,8 @@ function listVariableRemarks(lines: readonly CfgLine[]): Remark[] {
     for (const name of names) known.add(name)
     if (line.words[0] === 'setenv') known.add(line.words[1] ?? '')
     if (names.size === 0) return []
-    // Avoid printing a name that may be part of a password, such as `word` in "pa$$word".
+    // Avoid printing a variable name that may really be part of a password. For example, the password
+    // "pa$$word" looks as if it uses the variable `$word`.
     const isPlain = (name: string) =>
       /^[A-Z][A-Z\d]*_[A-Z\d_]+$/.test(name) || line.text.includes(`\${${name}`)
     const isSafe = !mayHoldSecret(line) || [...names].every(isPlain)

@@ -150,7 +150,8 @@ function parseHaproxyErrors(
   ]
   const messagesAtLevel = (wanted: string) =>
     messages.flatMap(([, level, text = '']) => (level === wanted && !SUMMARY.test(text) ? text : []))
-  // HAProxy 3.2 refuses a `program` section with only a warning.
+  // Fall back to the warnings if there are no alerts, because HAProxy 3.2 only prints a warning when it
+  // rejects a file that has a `program` section.
   const sentences =
     messagesAtLevel('ALERT').length > 0 ? messagesAtLevel('ALERT') : messagesAtLevel('WARNING')
   const place = new RegExp(`${name.replaceAll('.', '\\.')}:(\\d+)`, 'g')

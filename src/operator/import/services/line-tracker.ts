@@ -80,7 +80,7 @@ export class LineTracker {
 
   /**
    * Reports every line that the importer hasn't handled, with the effect and advice of the first
-   * matching `OmissionRule` rule.
+   * matching `OmissionRule`.
    * @returns all differences, including those that were reported earlier
    */
   reportUnhandled(tableFor: (line: FileLine) => readonly OmissionRule[]): ImportDifference[] {
@@ -103,7 +103,7 @@ function formatLine({ key, value }: FileLine, withValue: boolean): string {
 }
 
 /**
- * Creates a `OmissionRule` rule.
+ * Creates an `OmissionRule`.
  * @param keys regular expressions for the keys, separated by whitespace
  */
 export function createOmissionRule(keys: string, effect: ImportEffect, advice: string): OmissionRule {

@@ -76,8 +76,9 @@ export function resolveUserName(
 }
 
 /**
- * Chooses the user for programs whose file specifies no user. Root must not run commands from a file
- * that another user can change.
+ * Chooses the user to run a program as, if the imported file doesn't specify one. If a user other than
+ * root can change the file, the program runs as that user (or as `nobody`), because the user could
+ * otherwise run commands as root.
  * @returns undefined if only root can change the file
  */
 export function chooseUserForFile(
@@ -162,7 +163,7 @@ const LISTEN_OPTION =
 const ANY_ADDRESS = /(?:^|[ =])(0\.0\.0\.0):(\d{2,5})(?= |$)/
 /**
  * Matches `-p PORT`, but only for well-known servers. For other programs, such as ssh, `-p` is the port
- * of another host.
+ * to connect to on another host.
  */
 const SHORT_OPTION =
   /\b(?:puma|rails|rackup|unicorn|thin|next|flask|daphne|http-server|serve|memcached)\b.* -p ()(\d{2,5})(?= |$)/

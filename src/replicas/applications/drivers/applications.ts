@@ -194,8 +194,8 @@ export class Applications {
   }
 
   /**
-   * Returns true if the service's application isn't currently moving to a new release, which means that
-   * any change to the service is a rollback.
+   * Returns true unless a deploy is testing a new release of the service's application on this host.
+   * Outside of such a test, any change to the service is treated as a rollback.
    */
   isRollingBack(service: string): boolean {
     return this.#all.get(getApplicationPrefix(service))?.isTryingNewRelease === false
@@ -245,7 +245,7 @@ export class Applications {
 
   /**
    * Records that root allows this host to run a deploy of the application.
-   * @throws any error from `Application.offer`
+   * @throws any error from `Application.recordOffer`
    */
   recordOffer(name: string, deploy: Omit<Deploy, 'atMs'>): Promise<void> {
     return this.#getOrOpen(name).recordOffer({ ...deploy, atMs: this.#deps.clock.wallMs() })
@@ -317,7 +317,7 @@ export class Applications {
    * Handles a lease request from a deploy job. When a lease is opened, the response also describes the
    * release's services and domains.
    * @throws NotFoundError if the application was never deployed on this host
-   * @throws any error from `Application.startControlLoop`
+   * @throws any error from `Application.handleLeaseRequest`
    */
   async handleLeaseRequest(request: LeaseRequest): Promise<LeaseReport> {
     const { application: name, stage, release } = request

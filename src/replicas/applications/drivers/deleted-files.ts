@@ -71,9 +71,9 @@ async function isOnDisk(files: readonly DeletedFile[], disk: string): Promise<bo
 }
 
 /**
- * Identifies the disk that contains `path` by the disk's size. The device number can't be used, because
- * each writable layer has its own device number, whereas a layer does report the size of the underlying
- * disk.
+ * Identifies the disk that contains `path` by its total size. The device number wouldn't work, because
+ * each writable layer has its own device number. A layer does, however, report the size of the disk
+ * that it is stored on.
  */
 async function identifyDisk(path: string): Promise<string> {
   const { blocks, bsize } = await statfs(path)

@@ -36,9 +36,9 @@ import { listReplicaContainers, type DataPlace } from './data-place.ts'
 import { readCompleteReleases } from './application-files.ts'
 
 /**
- * Limits how many cache and temporary files are checked for a SQLite header, by the total length of
- * their paths. The limit is doubled for files whose size is a multiple of 512 bytes, as the size of a
- * SQLite database is.
+ * Cache and temporary files are checked for a SQLite header until their paths add up to this many
+ * characters. Files whose size is a multiple of 512 bytes are checked up to twice that limit, because
+ * every SQLite database has such a size.
  */
 const SCRATCH_LENGTH_MAX = 2_000_000
 const LINKS_MAX = 8
@@ -105,7 +105,8 @@ export function findLastLayer(place: DataPlace): string | undefined {
   if (id === undefined || !existsSync(paths.layer(id))) return undefined
   if (readCompleteReleases(place.stateDir, place.application)[0]?.origin)
     return realpathSync(paths.layer(id))
-  // Search the layers by name, because the symlink may already point to a new layer.
+  // The application was removed, so the symlink may already point to a new layer. Search the layers by
+  // name instead.
   const layers = readdirSync(paths.layers)
     .filter(name => name.startsWith(`${id}.`))
     .sort()
@@ -210,9 +211,10 @@ export function findLastRelease(place: DataPlace): Release | undefined {
 }
 
 /**
- * Returns a function that tests whether a file in a layer came from a release, rather than from the
- * running application. A layer also contains release files that were only opened for writing, and the
- * assets of other releases. Without an overlay file system, it contains all of the release's files.
+ * Returns a function that tests whether a file in a writable layer came from a release, rather than
+ * being written by the application. A release's file ends up in the layer as soon as it is opened for
+ * writing, and the layer also holds the assets of other releases. Without an overlay file system, the
+ * layer contains all of the release's files.
  */
 export function createReleaseFileMatcher(layer: string): (entry: FileEntry) => boolean {
   const treesDirectory = resolve(layer, '../../trees')

@@ -20,8 +20,8 @@ export function gidsInUse(): Set<number> {
 }
 
 /**
- * Kills the processes that an application's previous releases left running. A process is spared if a
- * root process is still waiting for it, as is the case with `muster run`.
+ * Kills the processes that an application's previous releases left running. A process is spared if it
+ * descends from a root process other than init, as a command that was started with `muster run` does.
  * @param userName the application's user
  * @param layers the writable layers whose processes must keep running
  */

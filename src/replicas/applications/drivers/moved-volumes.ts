@@ -1,6 +1,6 @@
 /**
- * A table in the shared state that tells a host that missed a deploy when its data is now in use on
- * another host.
+ * A table in the shared state that lists which host each volume is in use on. From it, a host that
+ * missed a deploy learns that another host has taken over its data.
  */
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
@@ -48,10 +48,10 @@ export class MovedVolumes {
   }
 
   /**
-   * Returns true if this host missed a deploy that uses one of this host's volumes on another host. It
-   * doesn't matter which of the two copies is newer.
-   * @param inCluster the number of the cluster's last deploy. An entry with a higher number is ignored,
-   *   so the next deploy also invalidates a forged entry.
+   * Returns true if this host missed a deploy, and that deploy uses another host's copy of a volume
+   * that this host also has. It doesn't matter which of the two copies is newer.
+   * @param inCluster the number of the cluster's last deploy. An entry with a higher deploy number must
+   *   be forged and is ignored, so a forged entry can't stay in effect beyond the next deploy.
    */
   hasVolumeMovedAway(
     application: string,

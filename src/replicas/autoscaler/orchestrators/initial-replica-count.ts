@@ -6,9 +6,10 @@ const REJOIN_MS = 3_000
 const DISCOVERY_MS = 35_000
 
 /**
- * Determines how many replicas a pool has when its load balancer starts. The orchestrator isn't called
- * until that number is known, because an earlier call would only ask for `min` replicas, and would
- * remove the servers that the load balancer hasn't seen yet. This class is pure.
+ * Determines how many replicas a pool already has when its load balancer starts. The orchestrator isn't
+ * called until that number is known. An earlier call would only ask for `min` replicas, so the
+ * orchestrator would remove running servers that the load balancer hasn't discovered yet. This class is
+ * pure.
  */
 export class InitialReplicaCount {
   readonly #endMsMax: number

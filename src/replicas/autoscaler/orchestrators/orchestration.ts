@@ -194,8 +194,8 @@ export class Orchestration {
     const { replicas, autoscaler } = orchestrator.state
     pool.orchestratorReplicas = replicas
     if (before === undefined) first.setFromOrchestrator(replicas, nowMs)
-    // Keep replicas that someone else started for `down_after`, just like replicas that the traffic
-    // needed.
+    // If someone else started replicas, treat them as if the traffic had needed them, so that they keep
+    // running for the `down_after` period.
     const isForeign = before === undefined || (replicas > before && replicas > calls.desired)
     if ((isForeign || autoscaler !== undefined) && overrides.get(name) === undefined)
       scaling.raiseTo(name, replicas)
@@ -215,12 +215,12 @@ export class Orchestration {
         const living = all.filter(
           server => isReadyOrDrainedAlive(server) || server.state === 'entering',
         )
-        // Also count the announced servers, because on a busy load balancer they reach HAProxy long
-        // after they were announced.
+        // Also count the servers that members announce, because a busy load balancer can take a long
+        // time to add them to HAProxy.
         const announced = listAnnouncedServers(others).filter(server => server.pool === name)
         first.observe(Math.max(living.length, announced.length), nowMs)
-        // Skip this if the count was set with `muster scale`, because it then says nothing about the
-        // traffic.
+        // Keep the existing replicas as if the traffic had needed them, unless their count was set with
+        // `muster scale` and so says nothing about the traffic.
         if (overrides.get(name) === undefined) scaling.raiseTo(name, first.number)
         continue
       }
@@ -230,8 +230,8 @@ export class Orchestration {
         localWanted,
         ...others.map(member => readWantedReplicas(member, name)),
       )
-      // Never exceed this load balancer's `max`, because any member can send any number, and cloud
-      // providers bill per machine.
+      // Never exceed this load balancer's `max`, because a malicious member could request any number of
+      // replicas, and cloud providers bill per machine.
       const desired = Math.min(overrides.get(name) ?? wanted, scale.max)
       numbers.set(name, desired)
       const view = {

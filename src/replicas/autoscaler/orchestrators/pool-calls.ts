@@ -25,8 +25,9 @@ export interface PoolView {
  */
 const FAILURES_PER_RANK = 2
 /**
- * How long a load balancer waits before its first call after taking over. This gives the other load
- * balancers time to learn about the new caller, and the new caller time to learn about their last call.
+ * How long a load balancer waits after taking over the orchestrator calls before it makes its first
+ * call. In that time, the other load balancers learn that it has taken over, and it learns about their
+ * last call.
  */
 const TAKEOVER_MS = 1_000
 /** How long servers can be missing before an alert is raised. Machines can take this long to start. */
@@ -75,7 +76,7 @@ export class PoolCalls {
 
   /**
    * Decides whether to call the orchestrator with `view.desired` now.
-   * @returns true if the caller must start the call, and then report its result with `recordCallResult`
+   * @returns true if the call must be made now. Report its result with `recordCallResult`.
    */
   decideWhetherToCall(view: PoolView, nowMs: number): boolean {
     this.#view = view
@@ -85,8 +86,9 @@ export class PoolCalls {
     if (this.#isCalling) return false
     const caller = this.#chooseCaller()
     if (caller.name !== this.#self || view.others.some(({ isCalling }) => isCalling)) {
-      // Cap the failure count while the current caller is healthy, so that old failures don't keep this
-      // load balancer from taking over if that caller starts to fail.
+      // Another load balancer makes the calls. While that one is healthy, cap this load balancer's own
+      // failure count, so that old failures don't keep it from taking over if the other one starts to
+      // fail.
       if (caller.rank === 0) this.#failures = Math.min(this.#failures, FAILURES_PER_RANK)
       this.#callerSinceMs = undefined
       this.#schedule.forgetSuccess()

@@ -10,9 +10,9 @@ const READ_INTERVAL_MS = 2_000
  */
 const TOLERATED_FAILURES = 1
 /**
- * If someone changes the replica count within this time after a call, the change counts as a revert.
- * Argo CD and Flux revert changes this quickly, whereas a later change comes from a deploy or an
- * operator.
+ * If someone else changes the replica count within this time after Muster set it, that counts as
+ * reverting Muster's change. Argo CD and Flux revert changes this quickly, whereas a later change comes
+ * from a deploy or an operator.
  */
 const REVERT_MS = 180_000
 const REVERTS_MAX = 3

@@ -62,7 +62,10 @@ interface Entry extends Pick<Release, 'hosts' | 'volumes'> {
   readonly watch: DataWatch
   readonly settings: BackupSettings | undefined
   readonly tasks: readonly Task[]
-  /** The wall clock time since which the application's tasks have been able to run. */
+  /**
+   * When this entry was created, by the wall clock. If a volume has no backup yet, the backup's
+   * lateness is measured from this time.
+   */
   readonly sinceMs: number
   /** The names of the tasks that the operator has requested. */
   readonly wanted: Set<string>
@@ -85,8 +88,8 @@ const PASS_MS = 1_000
 /** The delay before the first scheduled task, because the services need the CPU after a boot. */
 const STARTUP_DELAY_MS = 60_000
 /**
- * A new snapshot is copied onward immediately, but at most once in this interval, so that another
- * member can't trigger copies any faster.
+ * A new snapshot is pulled or uploaded right away, but at most once in this interval, so that a
+ * malicious member can't trigger constant copying by announcing new snapshots.
  */
 const COPY_INTERVAL_MS_MIN = 10_000
 const LATE_AFTER_START_MS = 600_000
@@ -95,8 +98,9 @@ export class Backups {
   readonly #deps: BackupsDeps
   readonly #entries = new Map<string, Entry>()
   /**
-   * Maps `APPLICATION/IP/KIND` to the time of the last copy of each volume on that host. Don't trust
-   * these times, because any member can forge them.
+   * Maps `APPLICATION/IP/KIND` to the time at which each volume of the host at `IP` was last copied.
+   * `KIND` is `snapshot`, `pull` or `upload`. Don't trust these times, because any member can forge
+   * them.
    */
   readonly #times: Table<Record<string, number>>
   readonly #startedAtMs: number

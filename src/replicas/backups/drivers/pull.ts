@@ -26,8 +26,9 @@ interface Piece {
 type ReadPiece = (piece: Piece) => Promise<{ size: number; base64: string }>
 
 /**
- * The limit on unauthenticated connections. It is larger than the listen backlog, so that restic's
- * request is read before a flood of connections can evict restic's connection.
+ * The maximum number of connections that haven't authenticated yet. Beyond it, the oldest one is
+ * closed. The limit is larger than the listen backlog, so that restic can authenticate before a flood
+ * of other connections pushes its connection out.
  */
 const UNAUTHENTICATED_MAX = 256
 
@@ -82,8 +83,8 @@ export async function pullSnapshot(
       failed.abort(failure),
     )
   })
-  // Any local process can connect. When the limit is reached, a new connection therefore evicts the
-  // oldest connection that hasn't sent the secret yet.
+  // Any local process can connect, and could use up all connections to lock restic out. At the limit, a
+  // new connection therefore replaces the oldest one that hasn't sent the secret yet.
   server.on('connection', socket => {
     unauthenticated.add(socket.on('close', () => unauthenticated.delete(socket)))
     const [oldest = socket] = unauthenticated

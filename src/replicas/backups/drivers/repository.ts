@@ -79,9 +79,9 @@ export class Repository {
   }
 
   /**
-   * Waits for the repository's lock, and signals the agent to cancel its current task, because a
-   * compromised application could make that task run indefinitely. Returns undefined if `signal`
-   * aborts.
+   * Waits for the repository's lock, and signals the agent to cancel the backup task that holds it.
+   * Just waiting isn't enough, because a compromised application could make that task run indefinitely.
+   * Returns undefined if `signal` aborts.
    */
   waitForLock(signal: AbortSignal): Promise<FileLock | undefined> {
     const attempt = () => {

@@ -21,7 +21,7 @@ interface Source {
   readonly directory: AppDirectory
   /** The database server's container. Every backup method except `files` requires it. */
   readonly container: Container | undefined
-  /** If true, a dump is aborted as soon as it blocks another query. */
+  /** If true, the database dump is aborted as soon as it blocks one of the application's queries. */
   readonly yields: boolean
 }
 

@@ -166,8 +166,9 @@ export class Tasks {
     extendTimeout(bytes)
     const container = await findRunningServer(place, volume.name)
     if (method !== 'files' && container === undefined) throw new Error('its database is not running')
-    // A dump normally aborts when it blocks a query. It stops doing so once it keeps failing and the
-    // backup is late, so that an application that locks a table every minute still gets backed up.
+    // A dump normally aborts as soon as it blocks one of the application's queries. Once dumps keep
+    // failing and the backup is late, let the dump run anyway, so that an application that locks a
+    // table every minute still gets backed up.
     const keepsFailing = (last?.failures ?? 0) >= FAILURES_MIN
     const yields =
       !keepsFailing ||

@@ -96,8 +96,9 @@ const PAUSE_MS = { min: 100, max: 10_000 }
  */
 const JOIN_WAIT_MS = 10_000
 /**
- * How long an agent that sees no other member waits before starting a run that was due before the agent
- * started. Another host may already have done that run, and only tries to join every 30 seconds.
+ * If a run became due before this agent started, and the agent sees no other member, it waits this long
+ * before starting the run. Another host may already have done the run, and it can take that host 30
+ * seconds to reconnect and say so.
  */
 const MISSED_RUN_WAIT_MS = 45_000
 /**
@@ -314,12 +315,13 @@ export class Cron {
   }
 
   /**
-   * Claims a run in the shared state, and starts it. Never rejects.
+   * Writes to the shared state that this host is starting a run, and then starts it. Never rejects.
    *
-   * The shared state is synchronized twice. The first sync fetches runs that this host hasn't heard of.
-   * The second sync makes two hosts that claimed the run at the same time agree on the winner.
-   * @returns The new run, or undefined if `mayStart` returns false after the first sync or another host
-   *   won.
+   * The shared state is synchronized before and after that write. The first sync fetches runs that this
+   * host hasn't heard of. If two hosts write at the same time, the second sync makes them agree on
+   * which one goes ahead.
+   * @returns The new run, or undefined if `mayStart` returns false after the first sync, or if another
+   *   host goes ahead instead.
    */
   async #claimAndRun(own: LocalService, actor: string, mayStart: () => boolean, dueMs?: number) {
     const { node, clock, state, supervisor, applications, eventLog } = this.#deps

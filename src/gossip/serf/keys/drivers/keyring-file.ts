@@ -47,8 +47,9 @@ export function lastGoodKeyringPath(path: string): string {
 }
 
 /**
- * Saves a last-good copy of `keyring`. If the keyring file is damaged, the file is also set aside and
- * rewritten from `keyring`. Never throws.
+ * Saves `keyring` as the last-good copy, which the agent falls back on if the keyring file gets
+ * damaged. If the keyring file is already damaged, it is moved aside and rewritten from `keyring`.
+ * Never throws.
  */
 export async function repairKeyringFile(path: string, keyring: Keyring, log: Log): Promise<void> {
   try {

@@ -87,8 +87,9 @@ export class RpcConnection {
       encodeRequestBody(command, body),
     ])
     return new Promise((resolve, reject) => {
-      // A timeout closes the whole connection, because if the response arrived later, `#hasBody` could
-      // no longer tell whether a body follows its header.
+      // A timeout closes the whole connection. Only the pending call tells `#hasBody` whether a
+      // response's header is followed by a body, so a response that arrived after the timeout couldn't
+      // be parsed.
       const onTimeout = () => this.end(new RpcTimedOutError(command, timeoutMs))
       const timer = timeoutMs === 0 ? undefined : this.#clock.after(timeoutMs, onTimeout)
       const expectsBody = RESPONSES_WITH_BODY.has(command)

@@ -173,7 +173,8 @@ class Connection {
         const response = await this.#dispatcher.perform(step.request)
         const written = this.#write(response.bytes)
         // `followUp` can usually run immediately, because anything it sends is queued behind the
-        // response. For `leave`, however, it stops the agent, so the response must be sent first.
+        // response. But the `followUp` of `leave` stops the agent, so in that case the response must be
+        // sent first.
         if (step.request.command === 'leave') await written
         response.followUp?.()
         await written

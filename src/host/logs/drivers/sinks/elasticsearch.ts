@@ -182,8 +182,8 @@ class ElasticsearchSink implements LogSink<LogRecord> {
   }
 
   /**
-   * Logs each warning only once. The agent's own log is shipped too, so warning about every page would
-   * keep producing new pages forever.
+   * Logs each warning only once. The agent's own log is shipped too, so a warning about every page of
+   * lines would itself become a new page, and the cycle would never end.
    */
   #warnOnce(message: string, problem: string): void {
     if (!this.#warnings.has(message)) this.#log.warn({ sink: this.name, problem }, message)

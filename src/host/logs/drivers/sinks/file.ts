@@ -78,7 +78,8 @@ async function appendIfItFits(lines: Buffer, { path, max_bytes }: Settings): Pro
     const stats = await file.stat()
     if (!stats.isFile()) throw new Error(`${path} is not a regular file`)
     if (stats.nlink > 1) throw new Error(`${path} has more than one hard link; remove the extra link`)
-    // In a shared directory, another user could create the file first and then read all the logs.
+    // Refuse a file that belongs to someone else. In a shared directory, a malicious user could create
+    // the file first in order to read all the logs.
     if (stats.uid !== process.geteuid?.() && stats.uid !== 0)
       throw new Error(
         `${path} belongs to another user; remove it, or change its owner to the agent's user`,

@@ -47,8 +47,9 @@ export function otlpSink(
     const request = { path: PATH, signal }
     const body = JSON.stringify(toOtlp(records))
     const { value, status, headers } = await target.post(request, 'application/json', body, Response)
-    // Some web servers respond to every unknown path with an empty 200. Loki's empty response is a 204,
-    // so it passes this check.
+    // Don't take an empty 200 as a confirmation unless it has an OTLP content type, because some web
+    // servers send one for every unknown path. Loki's confirmation is empty too, but it is accepted
+    // because its status is 204.
     if (value === undefined && status === 200 && !/json|protobuf/.test(headers['content-type'] ?? ''))
       throw new Error(`${url}${PATH} returned 200, but not a valid OTLP response`)
     return countRejected(value, records.length)
@@ -66,10 +67,11 @@ export function otlpSink(
       return await post(records, signal)
     } catch (failure) {
       if (!hasStatus(failure, 400)) throw failure
-      // A port that expects TLS or protobuf also responds with 400. To rule that out, send an empty
-      // request, which such a port rejects too.
+      // A 400 can also mean that the port expects TLS or protobuf, in which case the records aren't at
+      // fault. To find out, send an empty request. If that fails too, the error is thrown and the
+      // records are kept.
       await post([], signal).catch((second: unknown) => {
-        if (!hasStatus(second, 422)) throw second // Loki's response to an empty request
+        if (!hasStatus(second, 422)) throw second // Loki rejects an empty request with 422 even when it works
       })
       return { count: records.length, reason: failure.message }
     }

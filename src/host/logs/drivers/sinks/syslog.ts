@@ -14,8 +14,9 @@ interface SyslogOptions {
 
 /**
  * The maximum length of one message's text. Muster splits longer lines itself, because if `logger`
- * split them, it would parse a priority at the start of each piece. An application could then inject
- * `<0>`, which syslog broadcasts to all terminals.
+ * split them, it would parse a priority at the start of each piece. A malicious application could then
+ * start a piece with `<0>`, the emergency priority, so that syslog broadcasts its text to all
+ * terminals.
  */
 const TEXT_BYTES_MAX = 4_096
 

@@ -28,8 +28,8 @@ const CANNOT_READ =
   'cannot read a log, so it is not shipped; trying again. The other logs are still being shipped'
 
 /**
- * Combines all the logs that one sink receives into a single source. Each page is shared equally among
- * the logs that have a backlog.
+ * Combines all the logs that one sink receives into a single source. The space in each page of records
+ * is divided equally among the logs that have unsent lines.
  */
 export class AllLogs implements LogSource<LogRecord> {
   /** True once the services have exited, so that no more lines will be written. */
@@ -80,15 +80,17 @@ export class AllLogs implements LogSource<LogRecord> {
       const file = this.#files.stat(log)
       const share = this.#getTimeShare(log)
       if (this.#isFullyRead(log, file, before) || (share.pauseMs > 0 && !this.isComplete)) continue
-      // Every log gets a minimum share even if the page is full, so that a quiet log never waits for a
-      // busy one.
+      // Let each log add at least `PART_BYTES_MIN` even if the page is already full, so that a quiet
+      // log doesn't have to wait for a busy one. This only stops once the page has reached twice its
+      // normal size.
       const roomBytes = Math.max(PART_BYTES_MIN, Math.min(shareBytes, PAGE_BYTES - bytes))
       const query = { after: before.get(log), bytesMax: bytes < 2 * PAGE_BYTES ? roomBytes : 0, wallMs }
       const read = () =>
         this.#withReader(log, reader =>
           readPagePart(reader, new RecordFactory(this.#host, log, reader.generation), query),
         )
-      // The access log isn't throttled, because it serves all applications.
+      // The time spent on reading a log is rate-limited, except for the access log, which contains the
+      // requests of all applications.
       const part = log === ACCESS_LOG ? read() : share.runAndChargeTime(read)
       if (file !== undefined && part?.next.offset === file.size)
         this.#fullyReadCtimeMs.set(log, file.ctimeMs)

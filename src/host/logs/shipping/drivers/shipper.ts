@@ -112,7 +112,8 @@ export class Shipper {
   async #removeSink(name: string): Promise<void> {
     await this.#copies.get(name)?.stop()
     this.#copies.delete(name)
-    // Keep the saved position, because the settings can still change while the agent starts.
+    // If shipping hasn't started yet, keep the sink's saved position, because the settings can still
+    // change while the agent starts and the sink may come back.
     if (this.#host === undefined) return
     await rm(positionPath(this.#files, name), { force: true }).catch(() => undefined)
   }

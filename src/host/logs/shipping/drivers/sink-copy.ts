@@ -148,7 +148,8 @@ export class SinkCopy {
   }
 
   /**
-   * Saves the position. Never rejects, so that a full disk does not cause repeated or delayed lines.
+   * Saves the position. A failure is only logged, because rejecting would make a full disk cause lines
+   * to be sent twice or late.
    */
   async #savePositions(position: string): Promise<void> {
     try {

@@ -38,8 +38,8 @@ const CODE_DIRECTORY = /\/(app|src|dist|public|html|conf(ig|\.d)?|db|database|pr
  */
 const FILE_LOOKUPS_MAX = 100
 /**
- * Limits how many of a volume's cache and temporary files are checked for a SQLite header. The limit is
- * the total length of their paths.
+ * Limits how many of a volume's cache and temporary files are checked for a SQLite header. Files are
+ * only checked until their paths add up to this many characters.
  */
 const SCRATCH_LENGTH_MAX = 4_000_000
 /** The time within which Docker is expected to populate a new volume from the image. */
@@ -68,8 +68,8 @@ export async function findDataInVolumes(container: InspectedContainer, configure
   for (const { Name: volume, Source, Destination: path } of listAnonymousVolumes(container)) {
     const isInherited = container.HostConfig.Mounts?.some(mount => mount.Source === volume)
     const isWritten = isInherited ? () => true : (entry: FileEntry) => wasWritten(entry, container)
-    // Search each kept subdirectory separately, because the new settings may keep only part of the
-    // volume.
+    // The new settings may declare only some of the volume's subdirectories as data (`named.kept`), so
+    // search each of those separately.
     const parts = [...named.kept.filter(part => part !== path && isWithin(path, part)), path]
     const examples = await findExampleDataFiles(
       new AppDirectory(Source),
@@ -81,8 +81,8 @@ export async function findDataInVolumes(container: InspectedContainer, configure
         new Map(parts.filter(part => classifyPath(part, named) === 'data').map(part => [part, part])),
     )
     for (const part of parts) {
-      // A running server counts as having data, because Redis keeps its data in memory and may only
-      // write it on shutdown.
+      // If a server such as Redis is running with this directory, assume that it holds data even if no
+      // file was found, because the server may only write its data on shutdown.
       const willSave =
         container.State.Running && named.kept.includes(path) && runsServerAt(container.Config, part)
       const example = examples.get(part) ?? (willSave ? path : undefined)
@@ -156,8 +156,9 @@ export async function findScratchLocations(
 }
 
 /**
- * Adapts the configured paths to a specific container. Adds the `ephemeral` paths with which the
- * container was started, and removes the `kept` paths at which it already has a writable mount.
+ * Adapts the paths that a service's settings declare as data (`kept`) or as `ephemeral` to a specific
+ * container. Adds the `ephemeral` paths with which the container was started, and removes the `kept`
+ * paths at which it already has a writable mount.
  */
 export function resolveContainerPaths(
   container: InspectedContainer,

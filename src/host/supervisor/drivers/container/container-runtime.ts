@@ -103,8 +103,9 @@ export class ContainerRuntime implements Runtime {
   /** The stopped container whose files the next start reuses. */
   #previousContainer: InspectedContainer | undefined
   /**
-   * True from the moment the previous container is restarted until it becomes ready. A stale pid file
-   * or a deleted network can prevent it from becoming ready.
+   * True if a stopped container was started again and hasn't become ready since. If this is still true
+   * at the next start, a new container is created, because the old one may be unusable, for example due
+   * to a stale pid file or a deleted network.
    */
   #hasRestartFailed = false
   /** Resolves when the containers of earlier runs have been removed. */
@@ -174,7 +175,8 @@ export class ContainerRuntime implements Runtime {
       const taggedImageId = await readImageId(this.#docker, requestedSpec.image ?? '')
       const id = await this.#chooseImage(requestedSpec, this.#previousContainer?.Image ?? taggedImageId)
       if (this.#previousContainer?.Image !== id) this.#previousContainer = undefined
-      // The tag may now point to a newer image. If so, refer to the chosen image by its ID.
+      // If the image's tag no longer points to the chosen image, for example because a newer one was
+      // pulled, refer to the chosen image by its ID.
       const spec = id === taggedImageId ? requestedSpec : { ...requestedSpec, image: id }
       const instance = await this.#guard.startServiceIfSafe(this.#volumeUserOf(requestedSpec), () =>
         this.#docker.starts.run(() => this.#start(spec, record, signal)),
@@ -319,7 +321,9 @@ export class ContainerRuntime implements Runtime {
       return withContainer(record ?? createProcessRecord(this.#spec, NO_PROCESS), running)
     } catch (failure) {
       this.#deps.log.warn({ reason: messageOf(failure) }, "cannot list a service's containers")
-      // Trust the record, because an agent in a container can never see the process.
+      // An empty `startTime` means that the agent can't see the container's process, as is the case
+      // when the agent runs in a container. Without Docker there is then no way to check the record, so
+      // trust it.
       return saved?.startTime === '' ? saved : undefined
     }
   }

@@ -67,8 +67,8 @@ export function buildCreateOptions(
 
 /**
  * Returns the security options of a container. An application's containers lose the `NET_RAW`
- * capability, because it would let one container take over another's address on the same bridge through
- * ARP spoofing.
+ * capability, because a compromised container could use it for ARP spoofing, and so take over the
+ * address of another container on the same bridge.
  */
 export function buildSecurityOptions({
   application,

@@ -142,7 +142,7 @@ export class ReplicaContainers {
   /**
    * Removes a stopped container unless it holds data that must be kept. As in Compose, files outside
    * volumes are discarded when a service's settings change. An application's container is the
-   * exception: it is kept until a deploy sets it aside.
+   * exception: if it has such files, it is kept until a deploy sets it aside (see `ASIDE_PREFIX`).
    */
   async #removeUnlessNeeded(
     spec: ServiceSpec,
@@ -159,8 +159,9 @@ export class ReplicaContainers {
     const isReplaced = isCopied || (next !== undefined && spec.application === undefined)
     if (!isReplaced) {
       const { data, scratch } = await classifyLayerFiles(this.#docker, container, named)
-      // After a deploy, even caches and logs are kept for a week. After a plain restart they aren't,
-      // because the old containers would pile up.
+      // A container that a deploy replaced is kept for a week even if it only has caches and logs
+      // (`scratch`). After a plain restart, such files don't count, because the old containers would
+      // pile up.
       const isRestart =
         next !== undefined && parseRecordLabel(container)?.specHash === computeSpecHash(spec)
       const awaitsDeploy = spec.application !== undefined && !spec.isRun && !isRestart

@@ -7,10 +7,10 @@ const SHARE_BYTES = 1.25 * 2 ** 20
 const BALLAST_BYTES = 8 * SHARE_BYTES
 
 /**
- * Frees disk space for a new log if the disk is full, because many programs crash when they can't write
- * a line, and a new log has no old lines to delete. The space comes from shrinking a ballast file next
- * to the logs, as in CockroachDB. If the disk has plenty of space, the ballast file is refilled
- * instead. Never throws.
+ * Makes sure that a new log can be written even if the disk is full, because many programs crash when
+ * they can't write a line. A new log has no old lines to delete, so the space comes from shrinking a
+ * ballast file, which exists only to hold spare disk space, as in CockroachDB. If the disk has plenty
+ * of space, the ballast file is refilled instead. Never throws.
  */
 export function makeRoomForLog(logPath: string): void {
   const path = join(dirname(logPath), 'ballast')

@@ -79,7 +79,8 @@ export class DeathWatch {
     try {
       if (this.#statm !== undefined)
         return readSync(this.#statm, FIRST_BYTE, 0, 1, 0) === 1 && FIRST_BYTE[0] !== 0x30
-      // The caller then uses `isAlive` to verify that this is the right process.
+      // Open the file for the next check, but return false this time, so that the caller verifies with
+      // `isAlive` that the pid still belongs to the same process.
       this.#statm = openSync(`/proc/${this.#identity.pid}/statm`, 'r')
     } catch {
       // The process has exited.

@@ -100,8 +100,8 @@ export async function launch(spec: ServiceSpec, paths: ServicePaths, clock: Cloc
     // directory stays inaccessible to the user.
     if (uid !== undefined && isRoot()) fchownSync(log, uid, -1)
     const stdout = open(stdoutPath(spec, paths), 'a')
-    // HAProxy clears `O_APPEND`, and would then overwrite the oldest lines. Writing one byte moves the
-    // file offset to the end.
+    // HAProxy turns off `O_APPEND` on its standard output, so it would write from the start of the file
+    // and overwrite the oldest lines. Writing one byte now moves the file offset to the end.
     if (spec.stdoutLog !== undefined) writeSync(stdout, '\n')
     const fifo = open(paths.fifo, 'r+') // Opening it write-only would block until there is a reader.
     if (hasShim) writeFileSync(paths.status, '', { mode: 0o600 })
@@ -114,7 +114,8 @@ export async function launch(spec: ServiceSpec, paths: ServicePaths, clock: Cloc
     ]
     const { fd } = spec.ready
     while (fd !== undefined && stdio.length < fd) stdio.push('ignore')
-    // This may renumber the FIFO and the lock, whose descriptor numbers don't matter.
+    // Inserting the readiness file at `fd` may shift the FIFO and the lock to higher descriptor
+    // numbers, which is harmless.
     if (fd !== undefined) stdio.splice(fd, 0, open(paths.ready, 'w'))
     const [program = file, ...programArgs] = [
       ...(hasShim ? shimCommand(paths.status) : []),
@@ -166,7 +167,8 @@ async function assertCanRun(spec: ServiceSpec, searchPath = '/usr/bin:/bin'): Pr
     .filter(path => existsSync(path))
   const [program] = candidates
   if (program === undefined) throw new Error('there is no such program (ENOENT)')
-  if (candidates.length > 1) return // Skip the checks, because the first executable match will be used.
+  // With several matches on the PATH, the first may not be the one that runs, so skip the checks.
+  if (candidates.length > 1) return
   accessSync(program, constants.X_OK)
   const text = await readRegularFile(program, SCRIPT_BYTES_MAX).catch(() => '')
   const [, interpreter] = /^#![ \t]*([^ \t\n]{1,255})/.exec(text) ?? []

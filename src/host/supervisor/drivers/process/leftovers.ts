@@ -68,7 +68,8 @@ export function killLeftovers(
 ): void {
   killScopes(findScopes({ application, label: computeScopeLabel(paths.lock) }))
   if (application === undefined || !hasSlices()) killMarkedProcesses(computeProcessMark(paths.lock))
-  // `su` and `sudo` can reset the limit that serves as the mark.
+  // Also kill the processes that hold the service's lock, because `su` and `sudo` can reset the
+  // RLIMIT_LOCKS value that marks the service's processes.
   if (existsSync(paths.lock)) killLockHolders(paths)
 }
 

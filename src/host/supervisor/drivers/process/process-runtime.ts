@@ -123,8 +123,9 @@ export class ProcessRuntime implements Runtime {
       return this.#adopt(record)
     if (record !== undefined)
       this.#deps.log.info({ pid: record.pid }, 'a service exited while the agent was down')
-    // If the recorded process has exited, any process that holds the lock is a leftover child, unless
-    // it is a new HAProxy process.
+    // Look for an unrecorded main process only if there is no record. If the recorded process has
+    // exited, any process that holds the lock is just a leftover child. HAProxy (`keepWhenChanged`) is
+    // an exception, because the lock holder may be a new HAProxy process.
     const mayBeUnrecorded = record === undefined || this.#spec.keepWhenChanged === true
     const holder = mayBeUnrecorded ? await this.#findLockHolder() : undefined
     if (holder !== undefined) return this.#adopt(holder)
@@ -274,9 +275,9 @@ export class ProcessRuntime implements Runtime {
   }
 
   /**
-   * Handles the exit of the shim.
+   * Handles the exit of the shim, the parent shell that saves the service's exit status.
    * @param shimStatus the shim's exit status, which is a copy of the service's. Undefined if the shim
-   *   was adopted or killed
+   *   was killed, or was started by a previous agent
    */
   #onShimExit(identity: ProcessIdentity, shimStatus: number | undefined): void {
     const status = consumeExitStatus(this.#paths.status) ?? shimStatus
@@ -310,7 +311,8 @@ export class ProcessRuntime implements Runtime {
     if (exited === undefined || this.#isReleased) return
     this.#process = undefined
     this.#child = undefined
-    // The load balancer manages HAProxy's processes itself.
+    // Don't search for leftover processes of a `keepWhenChanged` service such as HAProxy, because the
+    // load balancer code manages those processes itself.
     this.#mayHaveLeftovers = this.#spec.keepWhenChanged !== true
     let cause = reason
     try {

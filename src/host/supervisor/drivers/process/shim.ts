@@ -19,9 +19,10 @@ import type { ServiceReason } from '../../reason.ts'
 import type { ServiceSpec } from '../../spec.ts'
 
 /**
- * The part of the script that lets the shim survive signals. It is needed because `pkill -f app` also
- * matches the shim, whose command line contains the service's command. The shim catches these signals
- * rather than ignoring them, because the service would inherit an ignored signal.
+ * The part of the script that lets the shim survive signals. It is needed because a command like
+ * `pkill -f app` also hits the shim, whose command line contains the service's command. The shim
+ * catches these signals rather than ignoring them, because the service would otherwise inherit the
+ * setting and ignore them too.
  */
 const TRAP_SIGNALS = 'trap : HUP INT QUIT ABRT USR1 USR2 PIPE ALRM TERM'
 /**
@@ -89,9 +90,9 @@ export function consumeExitStatus(path: string): number | undefined {
 
 /**
  * Converts the status that the shim wrote to the reason for the exit. A shell reports a signal as 128
- * plus the signal's number, so 143 can mean either a real exit status or SIGTERM. If `restart.success`
- * or `restart.stop_on` lists one of the two meanings, that meaning is used. Otherwise, the exit counts
- * as a failure.
+ * plus the signal's number, so 143 can mean either that the program exited with status 143 or that
+ * SIGTERM killed it. If `restart.success` or `restart.stop_on` lists the status or the signal, the
+ * listed interpretation is used. Otherwise, the exit counts as a failure.
  * @param wasSignalled true if the agent told the process to stop
  */
 export function interpretShimStatus(

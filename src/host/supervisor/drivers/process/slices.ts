@@ -19,8 +19,8 @@ import { hasLimits, type ServiceSpec } from '../../spec.ts'
 const CGROUPS = '/sys/fs/cgroup'
 const ROOT_SLICE = 'muster.slice'
 /**
- * The pseudo application name for the slice of services that are defined in the agent's configuration
- * and have a resource limit. No real application can have this name.
+ * The name that stands in for an application in the slice of the host's own services, which are those
+ * that the agent's configuration defines with a resource limit. No real application can have this name.
  */
 const HOST_APPLICATION = '_host'
 /**

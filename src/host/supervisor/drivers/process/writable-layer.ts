@@ -28,16 +28,18 @@ import { shellQuote, findSystemProgram } from '../../../../base/tools/index.ts'
 
 /**
  * The range of group IDs for writable layers. These groups have no names, and Debian doesn't allocate
- * their IDs. The firewall can see a socket's group, and blocks the cloud metadata service for IDs from
- * `firstWithoutMetadata` upward, so it doesn't need a list of releases or builds.
+ * their IDs. A layer that must not reach the cloud metadata service gets an ID from
+ * `firstWithoutMetadata` upward. The firewall blocks sockets with those group IDs, so it doesn't need a
+ * list of releases or builds.
  */
 export const LAYER_GIDS = { first: 60_400, firstWithoutMetadata: 60_578, last: 61_183 }
 
 /** The host directories that every user can write to. */
 const TEMPORARY_DIRECTORIES = ['/tmp', '/var/tmp', '/run/lock']
 /**
- * The D-Bus directory is hidden because systemd exposes the command lines of all processes over D-Bus.
- * Both systemd and cron could also be used to start a process outside the layer.
+ * The D-Bus directory is hidden from a layer's processes, because systemd exposes the command lines of
+ * all processes over D-Bus. A malicious process could also use systemd to start a process outside its
+ * layer. cron's directory is hidden for the same reason.
  */
 const DBUS = '/run/dbus'
 const HIDDEN_DIRECTORIES = ['/home', '/root', '/run/user', '/dev/mqueue', '/var/spool/cron', DBUS]
@@ -181,7 +183,8 @@ function buildIsolationMounts(layer: string, { uid, noNewPrivileges }: LayerUser
 }
 
 function prepareSessionsDirectory(layer: string, uid: number): string | undefined {
-  if (existsSync(`${layer}/data`)) return undefined // Builds don't get access to the application's data.
+  // Only a build's layer has `data`, and builds must not see the application's sessions.
+  if (existsSync(`${layer}/data`)) return undefined
   const directory = resolvePhpSessionsDirectory(basename(dirname(dirname(layer))))
   if (directory === undefined || !tryCreateDirectory(directory, 0o700)) return undefined
   chownSync(directory, uid, 0)

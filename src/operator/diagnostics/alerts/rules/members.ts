@@ -167,8 +167,8 @@ export function evaluateMemberFailureRule(about: MemberCase): MemberAlert | unde
 }
 
 /**
- * Returns an alert that explains why a member's server is not in a pool, or undefined if no reason is
- * found.
+ * Returns an alert that explains why the server that a member announces is missing from its pool.
+ * Returns undefined if no reason is found.
  */
 export function evaluateTagsRule(about: MemberCase): MemberAlert | undefined {
   const { member, server } = about
@@ -207,7 +207,10 @@ const collectPoolNames = memoize(
   (pools: Case['facts']['pools']) => new Set(pools.map(({ name }) => name)),
 )
 
-/** Returns the name of the pool's application if no live load balancer has that application. */
+/**
+ * Returns the name of the application that the pool belongs to, if that application isn't deployed on
+ * any live load balancer. Otherwise returns undefined.
+ */
 function findUnroutedApplication({
   facts,
   pool,

@@ -159,7 +159,8 @@ export function evaluateNodeRule(facts: Facts): NodeAlert[] {
     const evidence = say`${hasOtherKey ? 'a different cluster key' : 'a network partition'}: ${count(cluster.failedTogether, 'member')} failed together (${cluster.failed})`
     alerts.push({ code: 'partitioned', evidence })
   }
-  // A host with a different cluster key did respond, so don't claim that nobody responded.
+  // Don't raise `alone` if a host with a different cluster key was found, because that alert claims
+  // that no host responded.
   if (cluster.isAlone && !hasOtherKey) alerts.push({ code: 'alone' })
   const balancers = facts.members.filter(({ tags }) => isBalancer(tags))
   if (balancer === undefined && balancers.length > 0 && cluster.balancers.length === 0)

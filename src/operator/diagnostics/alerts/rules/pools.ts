@@ -27,7 +27,9 @@ export const POOL_ALERTS: AlertTypes<PoolAlert> = {
   'pool-empty': {
     topic: 'pool',
     severity: 'critical',
-    forMs: 5_000, // Requests are held in the meantime, and most restarts finish sooner than this.
+    // Wait 5 s before firing, because most restarts finish sooner, and requests wait for a server in
+    // the meantime.
+    forMs: 5_000,
     subject: subjectName,
     summary: ({ facts, name }) => say`Pool ${getPoolTitle(facts, name)} has no server`,
     description: about => {

@@ -129,8 +129,8 @@ export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }
   },
   'connections-full': {
     topic: 'server',
-    // Critical only if all connections are in use, because a single client address can't take the last
-    // free connections.
+    // The alert is critical only if all connections are in use. A single client address can't take the
+    // last free connections, so one client alone can't make the alert critical.
     severity: ({ full }) => (full !== undefined && full.used >= full.max ? 'critical' : 'warning'),
     summary: ({ node, refused }) =>
       say`HAProxy on ${node} ${refused > 0 ? 'is refusing connections' : 'is close to its connection limit'}`,

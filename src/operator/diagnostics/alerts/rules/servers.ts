@@ -196,8 +196,9 @@ function chooseServerAlertCode(about: ServerCase) {
   if (isManuallyOutOfRotation(about)) return 'changed-by-hand'
   if (detection?.detector === 'outlier' || why === 'ejected') return 'outlier'
   if (state === 'drain' && why === 'ejected-flapping') return 'flapping'
-  // Skip `unclaimed-unread`, because a separate alert reports that the pool's server list has not been
-  // read yet.
+  // A server is *unclaimed* if it is in HAProxy although no member or server list announces it. Skip
+  // `unclaimed-unread`, because a separate alert reports that the pool's server list has not been read
+  // yet.
   if (why.startsWith('unclaimed') && why !== 'unclaimed-unread') return 'unclaimed'
   if (isDownAndMissingFromList(about) || (state === 'down' && classifyCheckFailure(about)))
     return 'check-fails'

@@ -91,8 +91,8 @@ export const SERVICE_ALERTS: AlertTypes<ServiceAlert> = {
     summary: about => formatServiceSummary(about, 'is not ready'),
     description: about => {
       const { probe, stateAgeMs } = about.service
-      // Quote the body only if the probe failed. A successful response arrived after the service's
-      // reason was recorded, so it doesn't explain that reason.
+      // Quote the response body only if the probe failed. If the probe passed, the service has
+      // recovered since it was reported as not ready, so the body doesn't explain the problem.
       const body = probe?.problem ? ifKnown`, body ${quoteLine(probe.body)}` : ''
       return say`${serverAndServiceText(about)} has been running for ${age(stateAgeMs)}, but is not ready${ifKnown`: ${explainNotReady(about)}`}${body}${lastOutputSuffix(about)}`
     },
@@ -194,8 +194,8 @@ function isStoppedOnPurpose(about: ServiceCase): boolean {
 }
 
 /**
- * Returns true if a replica, or an instance that replaces another instance, is starting normally. A
- * replica that starts slowly is a fault only while no other replica is serving.
+ * Returns true if the instance is starting as part of normal scaling or of a replacement. A replica
+ * that takes longer than usual to start still counts, as long as another replica is serving.
  */
 function isPlannedStart(about: Case): boolean {
   const replicas = findReplicasForInstance(about)
@@ -237,8 +237,9 @@ function lastOutputSuffix({ service }: ServiceCase): string {
 }
 
 /**
- * Describes a service that is not running. The message doesn't blame the `restart` setting, because
- * Muster also doesn't restart a job whose exit status is unknown and that may have succeeded.
+ * Describes a service that is not running. The message doesn't name the `restart` setting as the cause,
+ * because there is another possible cause: Muster doesn't restart a job that exited with an unknown
+ * status, since the job may have succeeded.
  */
 export function notRunningText(about: ServiceCase): string {
   const { name, state, pool, reason, restarts, stateAgeMs } = about.service

@@ -75,7 +75,8 @@ export function createApp(config: WebappConfig): Express {
   app.use(
     session({
       name: 'NODESESSID',
-      // Only protects a counter. All servers share it, so that they accept each other's cookies.
+      // A hardcoded secret is fine, because the session only holds a counter. All servers use the same
+      // secret, so that they accept each other's cookies.
       secret: 'sample',
       resave: false,
       saveUninitialized: true,
