@@ -11,7 +11,7 @@ import { apiRequest } from '../../cluster/api/index.ts'
 import { deleteVolume, REPOSITORY_NAME } from '../../deploy/host/index.ts'
 import { checkExportPath, checkImportPath, StoredData } from '../../deploy/index.ts'
 import { normalizePath } from '../../host/volumes/index.ts'
-import { createDataPlace, listVolumeUses } from '../../replicas/applications/index.ts'
+import { createApplicationStorage, listVolumeUses } from '../../replicas/applications/index.ts'
 import { APPLICATION_NAME } from '../../replicas/applications/schema.ts'
 import { shortIdOf } from '../../replicas/backups/index.ts'
 import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
@@ -94,14 +94,14 @@ export async function deleteLocalVolume(typed: string, options: VolumesOptions):
     'GET /internal/application',
     { application },
   )
-  const place = createDataPlace(stateDir, application, dockerSocket)
+  const storage = createApplicationStorage(stateDir, application, dockerSocket)
   const context = {
     ip,
     signal: createInterruptSignal(),
     onLine: (line: string) => printMessage(printable(line)),
   }
   await confirmAndDelete(`${volume} of ${application} on ${node}`, volume, options, request =>
-    deleteVolume(place, request, context),
+    deleteVolume(storage, request, context),
   )
 }
 

@@ -42,10 +42,10 @@ export {
 } from './release-set.ts'
 export {
   listReplicaContainers,
-  type DataPlace,
-  createDataPlace,
+  type ApplicationStorage,
+  createApplicationStorage,
   findRunningServer,
-} from './drivers/data-place.ts'
+} from './drivers/application-storage.ts'
 export {
   findLayerData,
   findWrittenFiles,

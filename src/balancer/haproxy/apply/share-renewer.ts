@@ -58,11 +58,17 @@ export class ShareRenewer {
     await Promise.all(
       [...pools]
         .filter(isOpen)
-        .map(pool => this.#watch(pool, findBusiestServer(pool, sample, servers), config)),
+        .map(pool =>
+          this.#renewWhileResponsive(pool, findBusiestServer(pool, sample, servers), config),
+        ),
     )
   }
 
-  async #watch(pool: string, server: Address | undefined, config: BalancerConfig): Promise<void> {
+  async #renewWhileResponsive(
+    pool: string,
+    server: Address | undefined,
+    config: BalancerConfig,
+  ): Promise<void> {
     const { clock, control } = this.#deps
     const settings = config.pools[pool]
     if (settings === undefined || server === undefined) return

@@ -146,18 +146,18 @@ export class MemberPings {
   #trackMember({ name, ip, port, status, tags }: SerfMember): void {
     const before = this.#members.get(name)
     const hasFailed = status === 'failed'
-    const isSamePlace = before?.address.ip === ip && before.address.port === port
+    const isSameAddress = before?.address.ip === ip && before.address.port === port
     const isContainer = isContainerAgent(tags)
-    if (isSamePlace && before.hasFailed === hasFailed && before.isContainer === isContainer) return
+    if (isSameAddress && before.hasFailed === hasFailed && before.isContainer === isContainer) return
     before?.abort.abort()
-    const hasJustAnswered = isSamePlace && before.last === 'answered'
+    const hasJustAnswered = isSameAddress && before.last === 'answered'
     const pinged: PingedMember = {
       address: { ip, port },
       hasFailed,
       isContainer,
       sinceMs: this.#deps.clock.nowMs(),
       isConfirmed: !hasFailed && (hasJustAnswered || !this.#deps.hasClusterKey),
-      last: hasFailed && isSamePlace && before.last === 'refused' ? 'refused' : undefined,
+      last: hasFailed && isSameAddress && before.last === 'refused' ? 'refused' : undefined,
       abort: new AbortController(),
     }
     this.#members.set(name, pinged)

@@ -23,7 +23,7 @@ import {
 } from '../../../host/volumes/index.ts'
 import type { Engine } from '../../../host/volumes/schema.ts'
 import {
-  type DataPlace,
+  type ApplicationStorage,
   findRunningServer,
   readCompleteReleases,
   readReleaseIfAny,
@@ -39,7 +39,7 @@ import { Disk } from './disk.ts'
  * An application's volumes and backup repository on this host. The caller must hold the repository's
  * lock while it reads a snapshot.
  */
-export interface Stores extends DataPlace {
+export interface Stores extends ApplicationStorage {
   readonly repository: Repository
 }
 
@@ -207,7 +207,7 @@ function findOffsiteLocation({ repository }: Stores, { isOffsite }: SnapshotCopy
  * @param image The image that wrote the files, if it is known.
  */
 function findServerForDump(
-  { stateDir, application }: DataPlace,
+  { stateDir, application }: ApplicationStorage,
   volume: string,
   image: string | undefined,
 ) {

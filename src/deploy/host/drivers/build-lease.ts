@@ -8,7 +8,7 @@ import { toFullName } from '../../../cluster/tags/tags.ts'
 import { isBindMount } from '../../../host/volumes/index.ts'
 import {
   listReplicaContainers,
-  type DataPlace,
+  type ApplicationStorage,
   LEASE_MS,
   listDeclaredPathsInRelease,
   readRelease,
@@ -23,14 +23,14 @@ const STOP_TIMEOUT_MS = 120_000
 
 export class BuildLease {
   readonly #request: RequestFor<'startDatabases'>
-  readonly #data: DataPlace
+  readonly #data: ApplicationStorage
   readonly #socket: string
   #renewal: NodeJS.Timeout | undefined
   #emptyVolumes: readonly string[] = []
   /** The number of the last completed deploy at the time when the lease was opened. */
   #completedDeployNumber: number | undefined
 
-  constructor(request: RequestFor<'startDatabases'>, data: DataPlace, socket: string) {
+  constructor(request: RequestFor<'startDatabases'>, data: ApplicationStorage, socket: string) {
     this.#request = request
     this.#data = data
     this.#socket = socket

@@ -7,7 +7,7 @@ import { listContainers } from '../../../base/docker/index.ts'
 import { measureDiskUsage, printable, UsageError } from '../../../base/tools/index.ts'
 import { DATA_DIR, isBindMount, measureDirectoryUsage } from '../../../host/volumes/index.ts'
 import {
-  type DataPlace,
+  type ApplicationStorage,
   findStoredVolumes,
   readRelease,
   readRunningRelease,
@@ -38,11 +38,11 @@ const DOCKER_TIMEOUT_MS = 30_000
  *   mount. Docker's errors are passed on.
  */
 export async function deleteVolume(
-  place: DataPlace,
+  storage: ApplicationStorage,
   { name, isDryRun }: RequestFor<'deleteVolume'>,
   { ip, signal, onLine }: Context,
 ): Promise<{ bytes?: number }> {
-  const { stateDir, application, volumes } = place
+  const { stateDir, application, volumes } = storage
   const sized = (bytes: number) => (Number.isFinite(bytes) ? { bytes } : {})
   if (isBindMount(name))
     throw new UsageError(`${name} is a bind mount, which Muster never deletes. Delete it manually`)
@@ -54,10 +54,10 @@ export async function deleteVolume(
     await removeRecursively(repository.paths.repository)
     return {}
   }
-  const all = await findStoredVolumes(place, ip, AbortSignal.timeout(DOCKER_TIMEOUT_MS))
+  const all = await findStoredVolumes(storage, ip, AbortSignal.timeout(DOCKER_TIMEOUT_MS))
   const volume = all.find(each => each.name === name)
   if (volume === undefined) throw new UsageError(`${application} has no volume ${printable(name)} here`)
-  assertUnused(volume, place)
+  assertUnused(volume, storage)
   // Docker refuses to delete a volume that any container uses, even a stopped one.
   const holders =
     name === DATA_DIR
@@ -71,7 +71,7 @@ export async function deleteVolume(
   if (isDryRun) return volume.directory ? sized(await measureDirectoryUsage(volume.directory)) : {}
   if (holders.length > 0)
     await setContainersAside(
-      place,
+      storage,
       [],
       { named: {}, moved: [], onLine },
       holders.map(({ Id }) => Id),
@@ -82,7 +82,7 @@ export async function deleteVolume(
 
 /** Deletes this host's copy of a snapshot, if it has one, and unpins it. */
 export async function deleteSnapshot(
-  { stateDir, application, volumes }: DataPlace,
+  { stateDir, application, volumes }: ApplicationStorage,
   id: string,
   signal: AbortSignal,
 ) {
@@ -95,7 +95,10 @@ export async function deleteSnapshot(
   repository.delete(id)
 }
 
-function assertUnused(volume: StoredVolume, { stateDir, application, volumes }: DataPlace): void {
+function assertUnused(
+  volume: StoredVolume,
+  { stateDir, application, volumes }: ApplicationStorage,
+): void {
   const { complete, offers } = readSavedApplication(stateDir, application)
   const running = readRunningRelease(stateDir, application)
   if (complete.length > 0 && running === undefined)

@@ -9,7 +9,7 @@ import {
 } from '../../../host/volumes/index.ts'
 import {
   listApplications,
-  type DataPlace,
+  type ApplicationStorage,
   readRunningRelease,
   readVolumes,
 } from '../../../replicas/applications/index.ts'
@@ -23,12 +23,12 @@ import type { Agent } from '../../protocol/survey.ts'
  * @param copied The volumes for which a copy is already staged.
  */
 export async function inspectVolumes(
-  place: DataPlace,
+  storage: ApplicationStorage,
   next: Readonly<Record<string, readonly string[]>>,
   measured: readonly string[] = [],
   copied: readonly string[] = [],
 ): Promise<Agent['found']> {
-  const { stateDir, application, volumes } = place
+  const { stateDir, application, volumes } = storage
   // Throws if the file is damaged, which must stop the deploy rather than hide the volumes.
   volumes.readRecords()
   const known = readVolumes(stateDir, application).volumes.map(({ name }) => name)
@@ -51,7 +51,7 @@ export async function inspectVolumes(
       lacksBytes:
         newImage &&
         (copied.includes(name) ? 0 : await volumes.measureMissingSpaceForCopy(state, 'staging')),
-      sharedWith: listApplicationsSharingPath(place, name),
+      sharedWith: listApplicationsSharingPath(storage, name),
       credentials: record?.credentials,
       bytes: Number.isFinite(bytes) ? bytes : undefined,
       postgresMajor: newImage && directory && (await readPostgresMajor(directory)),
@@ -78,7 +78,7 @@ async function detectImageChange(
 }
 
 function listApplicationsSharingPath(
-  { stateDir, application, volumes }: DataPlace,
+  { stateDir, application, volumes }: ApplicationStorage,
   name: string,
 ): string[] {
   const writesThere = (other: string) =>

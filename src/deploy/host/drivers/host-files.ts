@@ -39,8 +39,8 @@ import {
 } from '../../../host/volumes/index.ts'
 import {
   listReplicaContainers,
-  type DataPlace,
-  createDataPlace,
+  type ApplicationStorage,
+  createApplicationStorage,
   findLastLayer,
   listDeclaredPathsInRelease,
   readReleaseIfAny,
@@ -95,7 +95,7 @@ const FREEZE_INTERVAL_MS = 100
 export class HostFiles {
   readonly paths: ReturnType<typeof applicationPaths>
   readonly trees: TreeStore
-  readonly data: DataPlace
+  readonly data: ApplicationStorage
   readonly transfers: Transfers
   readonly #stateDir: string
   readonly #application: string
@@ -109,7 +109,7 @@ export class HostFiles {
   #freezing: NodeJS.Timeout | undefined
 
   constructor(stateDir: string, application: string, dockerSocket?: string) {
-    this.data = createDataPlace(stateDir, application, dockerSocket)
+    this.data = createApplicationStorage(stateDir, application, dockerSocket)
     this.transfers = new Transfers(this.data, ({ release, movedFiles: moved }, onLine) =>
       this.setAsideWrittenFiles({
         named: listDeclaredPathsInRelease(this.#readRelease(release)),

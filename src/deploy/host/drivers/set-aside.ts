@@ -36,7 +36,7 @@ import type { MovedFiles } from '../../../host/volumes/schema.ts'
 import {
   listReplicaContainers,
   findLayerData,
-  type DataPlace,
+  type ApplicationStorage,
   isWrittenVolume,
   findLastLayer,
   listLayerDirectories,
@@ -84,21 +84,21 @@ const BLOCK_BYTES = 4_096
  * @throws if the writable layer no longer exists, or if the container is still running
  */
 export async function readWrittenFiles(
-  place: DataPlace,
+  storage: ApplicationStorage,
   { replica, paths }: MovedFiles,
 ): Promise<WrittenArchive[]> {
   if (replica !== PROCESSES) {
-    const [container] = (await listReplicaContainers(place)).get(replica) ?? []
+    const [container] = (await listReplicaContainers(storage)).get(replica) ?? []
     // If the container is gone, there is nothing to move, because the agent only removes containers
     // that hold no data.
     if (container === undefined) return []
     if (container.State.Running) throw new Error(`${replica} is still running`)
     return paths.map(path => ({
       into: '.',
-      read: signal => readFromContainer(place, container, `${path}/.`, signal),
+      read: signal => readFromContainer(storage, container, `${path}/.`, signal),
     }))
   }
-  const layer = findLastLayer(place)
+  const layer = findLastLayer(storage)
   if (layer === undefined) throw new Error('the files that the application wrote no longer exist')
   mountLayer(layer)
   const home = listLayerDirectories(layer)['~/']
@@ -106,7 +106,7 @@ export async function readWrittenFiles(
   // included.
   const code = new AppDirectory(`${layer}/current/app`)
   // The targets of these symlinks are already in the volume.
-  const exceptLinksTo = place.volumes.resolveMountSource(DATA_DIR)
+  const exceptLinksTo = storage.volumes.resolveMountSource(DATA_DIR)
   return paths.map(path => {
     const isInHome = path.startsWith('~/')
     const pathsWithSuffixes = SQLITE_SUFFIXES.map(suffix => (isInHome ? path.slice(2) : path) + suffix)
@@ -122,7 +122,7 @@ export async function readWrittenFiles(
  * @returns false if the files couldn't be saved, in which case the layer must not be deleted
  */
 export async function setLayerAside(
-  place: DataPlace,
+  storage: ApplicationStorage,
   layer: string,
   release: Release | undefined,
   options: SetAsideOptions,
@@ -140,8 +140,12 @@ export async function setLayerAside(
     const scratch = found
       ? await findScratchFiles(directories, entry => isScratch(entry.path) && !isReleased(entry))
       : []
-    await saveDataFiles(place, { replica: PROCESSES, paths, copy: copy(paths) }, options)
-    await saveScratchFiles(place, { replica: PROCESSES, paths: scratch, copy: copy(scratch) }, options)
+    await saveDataFiles(storage, { replica: PROCESSES, paths, copy: copy(paths) }, options)
+    await saveScratchFiles(
+      storage,
+      { replica: PROCESSES, paths: scratch, copy: copy(scratch) },
+      options,
+    )
     // Mark the layer as set aside (its files are saved), but only if it has been used. An unused layer
     // may belong to another deploy that is about to start.
     if (found?.length !== 0 || scratch.length > 0 || existsSync(`${layer}/complete`))
@@ -164,19 +168,19 @@ export async function setLayerAside(
  * @throws if a request to Docker fails
  */
 export async function setContainersAside(
-  place: DataPlace,
+  storage: ApplicationStorage,
   wanted: readonly Release[],
   options: SetAsideOptions,
   only?: readonly string[],
 ): Promise<void> {
-  for (const [replica, containers] of await listReplicaContainers(place)) {
-    const name = toFullName(place.application, serviceOfReplica(replica))
+  for (const [replica, containers] of await listReplicaContainers(storage)) {
+    const name = toFullName(storage.application, serviceOfReplica(replica))
     const services = wanted.flatMap(({ settings }) => settings.services[name] ?? [])
     for (const [index, container] of containers.entries()) {
       const isNeeded = index === 0 && services.some(service => isNeededBy(service, container))
       if (only?.includes(container.Id) === false || container.State.Running || isNeeded) continue
       await setContainerAside(
-        place,
+        storage,
         replica,
         container,
         index === 0 ? options : { ...options, moved: [] },
@@ -190,12 +194,12 @@ export async function setContainersAside(
 }
 
 async function setContainerAside(
-  place: DataPlace,
+  storage: ApplicationStorage,
   replica: string,
   container: InspectedContainer,
   options: SetAsideOptions,
 ): Promise<void> {
-  const { docker } = place.volumes
+  const { docker } = storage.volumes
   // An earlier attempt to save this container's files failed. Don't retry, because that could fill the
   // disk again.
   if (isSetAside(container))
@@ -212,13 +216,13 @@ async function setContainerAside(
   }
   const copyOut = async (all: readonly string[], files: AppDirectory, signal: AbortSignal) => {
     for (const path of all)
-      await unpackFiles(readFromContainer(place, container, path, signal), files, {
+      await unpackFiles(readFromContainer(storage, container, path, signal), files, {
         into: `.${posix.dirname(path)}`,
         signal,
       })
   }
   const paths = choosePathsToSave(left, replica, options)
-  await saveDataFiles(place, { replica, paths, copy: (...to) => copyOut(paths, ...to) }, options)
+  await saveDataFiles(storage, { replica, paths, copy: (...to) => copyOut(paths, ...to) }, options)
 
   const isScratch = createScratchMatcher(
     resolveContainerPaths(container, named),
@@ -234,7 +238,7 @@ async function setContainerAside(
     await copyPaths(directories, listed, files, prefix => `.${prefix}`, signal)
     await copyOut(fetched, files, signal)
   }
-  await saveScratchFiles(place, { replica, paths: [...listed, ...fetched], copy }, options)
+  await saveScratchFiles(storage, { replica, paths: [...listed, ...fetched], copy }, options)
   await removeContainer(docker, container)
 }
 
@@ -245,11 +249,11 @@ interface FilesToSave {
 }
 
 async function saveDataFiles(
-  place: DataPlace,
+  storage: ApplicationStorage,
   saved: FilesToSave,
   { onLine }: SetAsideOptions,
 ): Promise<void> {
-  const snapshot = await saveSnapshot(place, saved, 'set-aside')
+  const snapshot = await saveSnapshot(storage, saved, 'set-aside')
   if (snapshot === undefined) return
   const { paths } = saved
   const names = `${paths
@@ -267,11 +271,11 @@ async function saveDataFiles(
  * warning, and the layer or container can still be removed.
  */
 async function saveScratchFiles(
-  place: DataPlace,
+  storage: ApplicationStorage,
   saved: FilesToSave,
   { onLine }: SetAsideOptions,
 ): Promise<void> {
-  await saveSnapshot(place, saved, 'scratch').catch(failure =>
+  await saveSnapshot(storage, saved, 'scratch').catch(failure =>
     onLine(
       `warning: the old release's caches, logs and temporary files could not be saved: ${messageOf(failure)}`,
     ),
@@ -279,7 +283,7 @@ async function saveScratchFiles(
 }
 
 async function saveSnapshot(
-  { stateDir, application, volumes }: DataPlace,
+  { stateDir, application, volumes }: ApplicationStorage,
   { replica, paths, copy }: FilesToSave,
   reason: 'set-aside' | 'scratch',
 ) {
@@ -356,7 +360,7 @@ function chooseSmallestFiles(files: readonly { path: string; bytes: number }[]):
  * container's file system.
  */
 async function* readFromContainer(
-  { volumes }: DataPlace,
+  { volumes }: ApplicationStorage,
   { Id }: InspectedContainer,
   path: string,
   signal: AbortSignal,

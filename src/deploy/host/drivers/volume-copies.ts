@@ -6,7 +6,7 @@ import { listContainers } from '../../../base/docker/index.ts'
 import { formatBytes, poll } from '../../../base/tools/index.ts'
 import { copyFiles, hasFiles } from '../../../host/volumes/index.ts'
 import type { DirectorySnapshot } from '../../../host/volumes/schema.ts'
-import type { DataPlace } from '../../../replicas/applications/index.ts'
+import type { ApplicationStorage } from '../../../replicas/applications/index.ts'
 import { shortIdOf } from '../../../replicas/backups/index.ts'
 import { setContainersAside } from './set-aside.ts'
 
@@ -20,7 +20,7 @@ const SHUTDOWN_WAIT_MS = 120_000
  *   fails
  */
 export async function snapshotVolume(
-  { volumes }: DataPlace,
+  { volumes }: ApplicationStorage,
   description: Pick<DirectorySnapshot, 'volume' | 'generation' | 'reason' | 'removal'>,
 ): Promise<DirectorySnapshot | undefined> {
   const { volume } = description
@@ -43,11 +43,11 @@ export async function snapshotVolume(
  * Does nothing if the volume is lost or empty.
  */
 export async function resetUnusedVolume(
-  place: DataPlace,
+  storage: ApplicationStorage,
   volume: string,
   onLine: (line: string) => void,
 ): Promise<void> {
-  const { volumes } = place
+  const { volumes } = storage
   // A rollback doesn't wait for its containers to exit, so a database may still be shutting down.
   if (await volumes.findWriter(volume)) {
     onLine(`waiting for the container that uses the volume ${volume} to stop`)
@@ -56,11 +56,11 @@ export async function resetUnusedVolume(
       timeoutMs: SHUTDOWN_WAIT_MS,
     })
   }
-  const snapshot = await snapshotVolume(place, { volume, generation: 0, reason: 'replaced' })
+  const snapshot = await snapshotVolume(storage, { volume, generation: 0, reason: 'replaced' })
   if (snapshot === undefined) return
   const holders = await listContainers(volumes.docker, { volume: [volumes.resolveMountSource(volume)] })
   await setContainersAside(
-    place,
+    storage,
     [],
     { named: {}, moved: [], onLine },
     holders.map(({ Id }) => Id),

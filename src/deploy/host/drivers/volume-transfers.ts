@@ -21,7 +21,7 @@ import {
 } from '../../../host/volumes/index.ts'
 import type { MovedFiles, PendingCommit, VolumeImage } from '../../../host/volumes/schema.ts'
 import {
-  type DataPlace,
+  type ApplicationStorage,
   readRelease,
   readSavedApplication,
   readVolumes,
@@ -66,9 +66,9 @@ export class Transfers {
   #reading: { pieces: AsyncGenerator<Piece>; stop: AbortController } | undefined
   #writing: { stream: PassThrough; stop: AbortController; staged: Promise<void> } | undefined
 
-  constructor(place: DataPlace, onMoved: OnMoved) {
-    this.#stores = { ...place, repository: new Repository(place.stateDir, place.application) }
-    this.#replacement = new Replacement(place.volumes)
+  constructor(storage: ApplicationStorage, onMoved: OnMoved) {
+    this.#stores = { ...storage, repository: new Repository(storage.stateDir, storage.application) }
+    this.#replacement = new Replacement(storage.volumes)
     this.#onMoved = onMoved
   }
 
@@ -142,7 +142,7 @@ export class Transfers {
   async beginWrite({ volume, format, importFor }: RequestFor<'beginWrite'>, work: Work): Promise<void> {
     await this.#endStreams()
     await this.#takeLock(work)
-    const owner = importFor && (await this.#findOwner(volume, this.#readRelease(importFor)))
+    const owner = importFor && (await this.#resolveImportUser(volume, this.#readRelease(importFor)))
     const stream = new PassThrough().on('error', () => undefined)
     const stop = new AbortController()
     const staged = this.#stage(
@@ -312,7 +312,7 @@ export class Transfers {
     return images
   }
 
-  async #findOwner(volume: string, release: Release): Promise<string | undefined> {
+  async #resolveImportUser(volume: string, release: Release): Promise<string | undefined> {
     const { image, user } =
       Object.values(release.settings.services).find(({ mounts }) =>
         filterWritableMounts(mounts).some(mount => mount.volume === volume),

@@ -9,7 +9,7 @@ import { getCompletedDeployNumber } from '../../../cluster/tags/index.ts'
 import type { Serf } from '../../../gossip/serf/index.ts'
 import { measureDirectoryUsage } from '../../../host/volumes/index.ts'
 import type { StoredVolume, VolumeList } from '../responses.ts'
-import { createDataPlace } from './data-place.ts'
+import { createApplicationStorage } from './application-storage.ts'
 import {
   listApplications,
   readReleaseIfAny,
@@ -49,7 +49,7 @@ export class DataReports {
    * @throws NotFoundError if the application was never deployed on this host
    */
   async fetchClusterVolumes(application: string, isQuick = false): Promise<VolumeList> {
-    const { stateDir, serf, peers } = this.#requireDataPlace(application)
+    const { stateDir, serf, peers } = this.#requireStorage(application)
     const table = readVolumes(stateDir, application)
     const placed = readSavedOrEmpty(stateDir, application)
       .complete.flatMap(({ release }) =>
@@ -102,11 +102,11 @@ export class DataReports {
    * @throws NotFoundError if the application was never deployed on this host
    */
   listLocalVolumes(application: string, isQuick = false): Promise<StoredVolume[]> {
-    const place = this.#requireDataPlace(application)
+    const storage = this.#requireStorage(application)
     return this.#shareSearch(`${application} ${isQuick}`, async () => {
       const signal = AbortSignal.timeout(chooseMeasureTimeoutMs(isQuick))
       const queue = new JobQueue(MEASURE_CONCURRENCY)
-      const stored = await findStoredVolumes(place, place.serf.local().ip, signal)
+      const stored = await findStoredVolumes(storage, storage.serf.local().ip, signal)
       const describe = async ({
         directory,
         ...volume
@@ -115,7 +115,7 @@ export class DataReports {
           directory && !signal.aborted
             ? await measureDirectoryUsage(directory, 'bytes', signal)
             : Infinity
-        const isStopped = volume.state === 'used' && place.isFenced(application)
+        const isStopped = volume.state === 'used' && storage.isFenced(application)
         return {
           ...volume,
           ...(isStopped && { state: 'unused', usedBy: [] }),
@@ -139,12 +139,12 @@ export class DataReports {
     return this.#searches.get(key) as Promise<T>
   }
 
-  #requireDataPlace(application: string) {
+  #requireStorage(application: string) {
     if (!listApplications(this.#deps.stateDir).includes(application))
       throw new NotFoundError('that application was never deployed here')
     return {
       ...this.#deps,
-      ...createDataPlace(this.#deps.stateDir, application, this.#deps.dockerSocket),
+      ...createApplicationStorage(this.#deps.stateDir, application, this.#deps.dockerSocket),
     }
   }
 }

@@ -32,7 +32,7 @@ import {
   PROCESSES,
   serviceOfReplica,
 } from '../declared-paths.ts'
-import { listReplicaContainers, type DataPlace } from './data-place.ts'
+import { listReplicaContainers, type ApplicationStorage } from './application-storage.ts'
 import { readCompleteReleases } from './application-files.ts'
 
 /**
@@ -59,7 +59,7 @@ const SOURCE_CODE_FILE =
  *   release that wrote the files always apply too.
  */
 export async function findWrittenFiles(
-  place: DataPlace,
+  storage: ApplicationStorage,
   named: DeclaredPathsByService = {},
 ): Promise<WrittenFiles[]> {
   const summarize = (replica: string, paths: Promise<readonly WrittenPath[]>): Promise<WrittenFiles> =>
@@ -73,20 +73,24 @@ export async function findWrittenFiles(
       }),
       failure => ({ replica, paths: [], problem: messageOf(failure) }),
     )
-  const release = findLastRelease(place)
-  const layer = findLastLayer(place)
+  const release = findLastRelease(storage)
+  const layer = findLastLayer(storage)
   const searches = layer ? [summarize(PROCESSES, findLayerData(layer, release, named[PROCESSES]))] : []
   const images = Object.entries(release?.settings.services ?? {}).filter(([, { image }]) => image)
   const mayBePurged = release === undefined && Object.keys(named).some(name => name !== PROCESSES)
   try {
     for (const [replica, [last]] of images.length > 0 || mayBePurged
-      ? await listReplicaContainers(place)
+      ? await listReplicaContainers(storage)
       : [])
       if (last && !isSetAside(last))
         searches.push(
           summarize(
             replica,
-            findContainerData(place.volumes.docker, last, named[serviceOfReplica(replica)] ?? NO_PATHS),
+            findContainerData(
+              storage.volumes.docker,
+              last,
+              named[serviceOfReplica(replica)] ?? NO_PATHS,
+            ),
           ),
         )
   } catch (failure) {
@@ -99,11 +103,11 @@ export async function findWrittenFiles(
  * Returns the directory of the writable layer in which the application's processes last ran. Returns
  * undefined if there is no such layer, or if its files have been set aside.
  */
-export function findLastLayer(place: DataPlace): string | undefined {
-  const paths = applicationPaths(place.stateDir, place.application)
-  const id = findLastRelease(place)?.writableLayer
+export function findLastLayer(storage: ApplicationStorage): string | undefined {
+  const paths = applicationPaths(storage.stateDir, storage.application)
+  const id = findLastRelease(storage)?.writableLayer
   if (id === undefined || !existsSync(paths.layer(id))) return undefined
-  if (readCompleteReleases(place.stateDir, place.application)[0]?.origin)
+  if (readCompleteReleases(storage.stateDir, storage.application)[0]?.origin)
     return realpathSync(paths.layer(id))
   // The application was removed, so the symlink may already point to a new layer. Search the layers by
   // name instead.
@@ -206,8 +210,8 @@ export async function findLayerData(
 }
 
 /** Returns the most recent release that had services and whose deploy completed. */
-export function findLastRelease(place: DataPlace): Release | undefined {
-  return readCompleteReleases(place.stateDir, place.application).find(release => release?.origin)
+export function findLastRelease(storage: ApplicationStorage): Release | undefined {
+  return readCompleteReleases(storage.stateDir, storage.application).find(release => release?.origin)
 }
 
 /**

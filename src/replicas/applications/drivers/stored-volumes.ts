@@ -10,7 +10,7 @@ import {
 } from '../../../host/volumes/index.ts'
 import type { StoredVolume } from '../responses.ts'
 import type { Release } from '../schema.ts'
-import type { DataPlace } from './data-place.ts'
+import type { ApplicationStorage } from './application-storage.ts'
 import { readRunningRelease, readVolumes } from './application-files.ts'
 
 /**
@@ -19,8 +19,8 @@ import { readRunningRelease, readVolumes } from './application-files.ts'
  * @param ip this host's address in the cluster
  * @param signal aborts the request to Docker
  */
-export async function findStoredVolumes(place: DataPlace, ip: string, signal: AbortSignal) {
-  const { stateDir, application, volumes } = place
+export async function findStoredVolumes(storage: ApplicationStorage, ip: string, signal: AbortSignal) {
+  const { stateDir, application, volumes } = storage
   const tableVolumes = readVolumes(stateDir, application).volumes.filter(volume => volume.ip === ip)
   const running = readRunningRelease(stateDir, application)
   const inDocker = await volumes.listInDocker(signal).catch(() => undefined)

@@ -8,7 +8,7 @@ import { readSliceUsage } from '../../../host/supervisor/index.ts'
 import { AppDirectory, DATA_DIR, measureDirectoryUsage } from '../../../host/volumes/index.ts'
 import type { OwnUsage } from '../responses.ts'
 import { applicationPaths } from '../schema.ts'
-import { createDataPlace } from './data-place.ts'
+import { createApplicationStorage } from './application-storage.ts'
 import { listApplications } from './application-files.ts'
 import { findStoredVolumes } from './stored-volumes.ts'
 
@@ -75,13 +75,13 @@ export class UsageMeter {
 
   async #measureDisk(application: string, measured: Measured): Promise<void> {
     const { stateDir, ip, clock, dockerSocket } = this.#deps
-    const place = createDataPlace(stateDir, application, dockerSocket)
+    const storage = createApplicationStorage(stateDir, application, dockerSocket)
     const home = new AppDirectory(applicationPaths(stateDir, application).directory)
     const count = async () => {
       const signal = AbortSignal.timeout(DISK_MEASUREMENT_MS.max)
       const volumes: { name: string; bytes: number }[] = []
       let diskBytes = await measureDirectoryUsage(home, 'bytes', signal)
-      for (const { name, directory } of await findStoredVolumes(place, ip, signal)) {
+      for (const { name, directory } of await findStoredVolumes(storage, ip, signal)) {
         if (directory === undefined) continue
         const bytes = await measureDirectoryUsage(directory, 'bytes', signal)
         volumes.push({ name, bytes })

@@ -25,8 +25,8 @@ import type { SharedState, Table } from '../../../cluster/state/index.ts'
 import type { Serf } from '../../../gossip/serf/index.ts'
 import {
   type Applications,
-  type DataPlace,
-  createDataPlace,
+  type ApplicationStorage,
+  createApplicationStorage,
   readRunningRelease,
 } from '../../applications/index.ts'
 import type { Release, Volume } from '../../applications/schema.ts'
@@ -42,7 +42,7 @@ import { listSnapshots } from './restic.ts'
 import { TaskRun } from './task-run.ts'
 import { type CopyKind, type Task, type TaskDeps, Tasks } from './tasks.ts'
 
-interface BackupsDeps extends Omit<TaskDeps, 'ip' | 'nodeAt' | 'place'> {
+interface BackupsDeps extends Omit<TaskDeps, 'ip' | 'nodeAt' | 'storage'> {
   readonly stateDir: string
   readonly dockerSocket: string
   readonly serf: Pick<Serf, 'local' | 'members'>
@@ -57,7 +57,7 @@ interface BackupsDeps extends Omit<TaskDeps, 'ip' | 'nodeAt' | 'place'> {
  */
 interface Entry extends Pick<Release, 'hosts' | 'volumes'> {
   readonly stamp: string
-  readonly place: DataPlace
+  readonly storage: ApplicationStorage
   readonly repository: Repository
   readonly watch: DataWatch
   readonly settings: BackupSettings | undefined
@@ -155,7 +155,7 @@ export class Backups {
    */
   buildReport(application: string) {
     const entry = this.#requireEntry(application)
-    const { repository, place, watch, wanted } = entry
+    const { repository, storage, watch, wanted } = entry
     const { runs } = repository.catalog
     const { name: node, ip } = this.#deps.serf.local()
     const problems = entry.tasks.flatMap(({ name: task }) =>
@@ -167,7 +167,7 @@ export class Backups {
     const isWatching = this.#watching === application || this.#isInspectionDue(entry)
     const isBusy = wanted.size > 0 || this.#running.has(repository) || isWatching
     return {
-      snapshots: repository.listAll(place.volumes, ip),
+      snapshots: repository.listAll(storage.volumes, ip),
       problems,
       warnings: warnings.slice(0, 100),
       dataOutside: watch.getUndeclaredDataState(),
@@ -356,7 +356,7 @@ export class Backups {
     const { log } = this.#deps
     const entry = [...this.#entries.values()].find(each => this.#isInspectionDue(each))
     if (entry === undefined || this.#watching !== undefined) return
-    const { application } = entry.place
+    const { application } = entry.storage
     this.#watching = application
     void entry.watch
       .inspect()
@@ -366,13 +366,14 @@ export class Backups {
       .then(() => (this.#watching = undefined))
   }
 
-  #isInspectionDue({ watch, place }: Entry): boolean {
+  #isInspectionDue({ watch, storage }: Entry): boolean {
     const { clock, applications, supervisor } = this.#deps
-    if (this.#isStopped || applications.reportOf(place.application).lease) return false
+    if (this.#isStopped || applications.reportOf(storage.application).lease) return false
     const cannotStart = supervisor
       .services()
       .some(
-        ({ spec, reason }) => spec.application === place.application && reason?.code === 'not-started',
+        ({ spec, reason }) =>
+          spec.application === storage.application && reason?.code === 'not-started',
       )
     return watch.isDue(clock.nowMs(), cannotStart)
   }
@@ -454,12 +455,12 @@ export class Backups {
     before: Entry | undefined,
   ): Omit<Entry, 'stamp'> {
     const { stateDir, dockerSocket, serf, clock } = this.#deps
-    const place = createDataPlace(stateDir, name, dockerSocket)
+    const storage = createApplicationStorage(stateDir, name, dockerSocket)
     const release = readRunningRelease(stateDir, name)
     const settings = repository.readSettings()
     const deps = {
       ...this.#deps,
-      place,
+      storage,
       ip: serf.local().ip,
       nodeAt: (ip?: string) => this.#findLiveNode(ip),
     }
@@ -476,14 +477,14 @@ export class Backups {
       if (!volumes?.some(volume => volume.ip === ip))
         for (const row of this.#times.entries())
           if (row.name.startsWith(`${name}/${ip}/`)) void this.#times.delete(row.name)
-    const watch = new DataWatch(place, repository, {
+    const watch = new DataWatch(storage, repository, {
       release: isFenced ? undefined : release,
       ip: deps.ip,
       intervalMs: Math.min(INTERVAL_MS, settings?.interval ?? Infinity),
       clock,
     })
     return {
-      place,
+      storage,
       repository,
       watch,
       settings,

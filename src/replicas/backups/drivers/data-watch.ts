@@ -8,7 +8,7 @@ import { toShortName } from '../../../cluster/tags/tags.ts'
 import { DATA_DIR, hasFiles } from '../../../host/volumes/index.ts'
 import {
   suggestDataSettings,
-  type DataPlace,
+  type ApplicationStorage,
   findWrittenFiles,
   listDeclaredPathsInRelease,
   readVolumes,
@@ -43,7 +43,7 @@ const LARGE_SHARE = 1 / 20
  * creates a new `DataWatch`, which clears the alerts.
  */
 export class DataWatch {
-  readonly #place: DataPlace
+  readonly #storage: ApplicationStorage
   readonly #repository: Repository
   readonly #release: Release | undefined
   readonly #ip: string
@@ -57,11 +57,11 @@ export class DataWatch {
 
   /** @param options.intervalMs the longest pause between two searches for data outside the volumes */
   constructor(
-    place: DataPlace,
+    storage: ApplicationStorage,
     repository: Repository,
     options: { release: Release | undefined; ip: string; intervalMs: number; clock: Clock },
   ) {
-    this.#place = place
+    this.#storage = storage
     this.#repository = repository
     this.#release = options.release
     this.#ip = options.ip
@@ -114,7 +114,7 @@ export class DataWatch {
     if (!isSearchDue) return
     const release = this.#release
     const written = release?.origin
-      ? await findWrittenFiles(this.#place, listDeclaredPathsInRelease(release))
+      ? await findWrittenFiles(this.#storage, listDeclaredPathsInRelease(release))
       : []
     this.#writtenFileAlerts = [
       ...written.flatMap(each => this.#buildWrittenFileAlerts(each)),
@@ -130,7 +130,7 @@ export class DataWatch {
       this.#searchAtMs = Math.max(this.#searchAtMs, nowMs + pauseMs)
       this.#isSearchComplete = written.every(({ problem }) => problem === undefined)
     }
-    await this.#place.volumes.snapshots.deleteExpired(this.#clock.wallMs())
+    await this.#storage.volumes.snapshots.deleteExpired(this.#clock.wallMs())
   }
 
   /**
@@ -138,7 +138,7 @@ export class DataWatch {
    * that directory, but it is only backed up on a host that runs a service with the `data` setting.
    */
   async #findUndeclaredData(): Promise<BackupAlert[]> {
-    const { application, stateDir, volumes } = this.#place
+    const { application, stateDir, volumes } = this.#storage
     const generation = readVolumes(stateDir, application).volumes.find(
       ({ name, ip }) => name === DATA_DIR && ip === this.#ip,
     )?.generation
@@ -151,7 +151,7 @@ export class DataWatch {
 
   /** Returns an alert for each lost volume on this host, and pins that volume's latest snapshot. */
   async #findLostVolumes(): Promise<BackupAlert[]> {
-    const { application, volumes } = this.#place
+    const { application, volumes } = this.#storage
     const localVolumes = this.#release?.origin
       ? (this.#release.volumes ?? []).filter(({ ip }) => ip === this.#ip)
       : []
@@ -168,7 +168,7 @@ export class DataWatch {
   }
 
   #checkSnapshotSize(): BackupAlert[] {
-    const { application, stateDir, volumes } = this.#place
+    const { application, stateDir, volumes } = this.#storage
     const all = this.#repository.listAll(volumes, this.#ip)
     const bytes = sumOf(
       all.filter(({ isPinned, reason }) => isPinned || reason),
@@ -201,7 +201,7 @@ export class DataWatch {
     return [
       {
         code: 'data-outside-volume',
-        application: this.#place.application,
+        application: this.#storage.application,
         service,
         paths: names,
       },

@@ -45,7 +45,7 @@ async function host(hasBucket = false) {
   const deps = {
     clock,
     log: silentLog,
-    place: { stateDir, application: 'wiki', volumes: store },
+    storage: { stateDir, application: 'wiki', volumes: store },
     ip: '::1',
     peers: undefined as never,
     nodeAt: () => undefined,

@@ -3,7 +3,11 @@ import { type Clock, type Log, ProgramError, sleep } from '../../../base/tools/i
 import type { Peers } from '../../../cluster/peers/index.ts'
 import { supportsSqlDump } from '../../../host/volumes/index.ts'
 import type { Engine } from '../../../host/volumes/schema.ts'
-import { type DataPlace, findRunningServer, findDatabaseServer } from '../../applications/index.ts'
+import {
+  type ApplicationStorage,
+  findRunningServer,
+  findDatabaseServer,
+} from '../../applications/index.ts'
 import type { Release, Volume } from '../../applications/schema.ts'
 import {
   DAY_MS,
@@ -23,7 +27,7 @@ import { scanVolume, takeSnapshot } from './snapshot.ts'
 export interface TaskDeps {
   readonly clock: Clock
   readonly log: Log
-  readonly place: DataPlace
+  readonly storage: ApplicationStorage
   readonly peers: Pick<Peers, 'ask'>
   readonly ip: string
   /** Returns the name of the alive member that has the given IP address, if there is one. */
@@ -141,8 +145,8 @@ export class Tasks {
     settings: BackupSettings,
     { last, signal, extendTimeout, withDiskLimit }: RunContext,
   ) {
-    const { clock, place, ip } = this.#deps
-    const { volumes } = place
+    const { clock, storage, ip } = this.#deps
+    const { volumes } = storage
     const method = this.#findDatabaseEngine(volume)
     const latest = this.#findLatestBackup(volume)
     // `open` verifies the volume, because an empty or unrelated directory must never become the latest
@@ -164,7 +168,7 @@ export class Tasks {
       return digest
     }
     extendTimeout(bytes)
-    const container = await findRunningServer(place, volume.name)
+    const container = await findRunningServer(storage, volume.name)
     if (method !== 'files' && container === undefined) throw new Error('its database is not running')
     // A dump normally aborts as soon as it blocks one of the application's queries. Once dumps keep
     // failing and the backup is late, let the dump run anyway, so that an application that locks a

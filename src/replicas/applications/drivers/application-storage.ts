@@ -10,17 +10,17 @@ import { findDatabaseServer } from '../volume-usage.ts'
 import { readRunningRelease } from './application-files.ts'
 
 /** Identifies one application on this host, and gives access to its volumes. */
-export interface DataPlace {
+export interface ApplicationStorage {
   readonly stateDir: string
   readonly application: string
   readonly volumes: Volumes
 }
 
-export function createDataPlace(
+export function createApplicationStorage(
   stateDir: string,
   application: string,
   dockerSocket = '/var/run/docker.sock',
-): DataPlace {
+): ApplicationStorage {
   const { directory } = applicationPaths(stateDir, application)
   const volumes = new Volumes({
     application,
@@ -35,7 +35,7 @@ export function createDataPlace(
  * Maps each replica name, such as `web.2`, to the replica's containers, most recently started first.
  * @throws if the request to Docker fails
  */
-export async function listReplicaContainers({ stateDir, application, volumes }: DataPlace) {
+export async function listReplicaContainers({ stateDir, application, volumes }: ApplicationStorage) {
   const all = await listContainers(volumes.docker, {
     label: [`${LABELS.agent}=${join(stateDir, 'services')}`],
     name: [`${application}_`],
@@ -56,11 +56,13 @@ export async function listReplicaContainers({ stateDir, application, volumes }: 
  * @throws if the request to Docker fails
  */
 export async function findRunningServer(
-  place: DataPlace,
+  storage: ApplicationStorage,
   volume: string,
 ): Promise<Container | undefined> {
-  const server = findDatabaseServer(volume, readRunningRelease(place.stateDir, place.application))
+  const server = findDatabaseServer(volume, readRunningRelease(storage.stateDir, storage.application))
   if (server === undefined) return undefined
-  const [container] = (await listReplicaContainers(place)).get(toShortName(server.name)) ?? []
-  return container?.State.Running ? { socket: place.volumes.dockerSocket, id: container.Id } : undefined
+  const [container] = (await listReplicaContainers(storage)).get(toShortName(server.name)) ?? []
+  return container?.State.Running
+    ? { socket: storage.volumes.dockerSocket, id: container.Id }
+    : undefined
 }
