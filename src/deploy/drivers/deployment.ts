@@ -274,8 +274,8 @@ export class Deployment implements DeployDriver, Disposable {
       })
       await runOnEachHost(steps, ({ host, input }) => trees.build(host, input.build, holders, onLine))
     } finally {
-      // Only report a failure if none of the builds succeeded. A successful build won't run again, so
-      // any database tables that it created must be kept.
+      // `hasFailed` makes the hosts reset the new database volumes, so set it only if no build succeeded.
+      // A successful build won't run again, so any tables that it created must be kept.
       const hasFailed = trees.built.length === builtBefore
       await runOnEachHost(databases, ({ host }) =>
         callHost(work, host, 'stopDatabases', { hasFailed }, { signal: undefined }),

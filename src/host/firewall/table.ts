@@ -127,17 +127,17 @@ export function parseMetadataCounters(listing: string): string {
  * - The `first` chain blocks the known ports. It runs before Docker's DNAT (priority -100), so a
  *   published port still looks like a port of this host. `fib daddr oifname` matches packets that a
  *   neighboring host routes directly to a container.
- * - Any other port of an application is recognized by its user, which the kernel only knows for
- *   outgoing packets. The `answer` chain therefore stops the application's first response to an
- *   untrusted host.
+ * - An application may also listen on ports that Muster doesn't know. These are recognized by the Unix
+ *   user that owns the socket, which the kernel only knows for outgoing packets. The `answer` chain
+ *   therefore stops the application's first response to an untrusted host.
  * - The `incoming` chain then rejects further connections to that TCP port, unless it is public.
  *   Without this step, a flood of connections would make the kernel respond with SYN cookies, which
  *   belong to no user and would get past `answer`.
- * - A response never causes a UDP port to be blocked, because any user can send from a port that
- *   another user has bound.
+ * - UDP ports are never blocked in this way. Any user can send from a UDP port that another user has
+ *   bound, so one application could otherwise get another application's port blocked.
  * - The `owner` chain allows only a server's own user to accept connections on the server's port. A
- *   process that hijacked the port could evade that check by triggering SYN cookies, so they are only
- *   let through while the real server is ready.
+ *   process that hijacked the port could evade that check by triggering SYN cookies, so SYN cookies
+ *   are only let through while the real server is ready.
  * - Only handshakes are rejected, so established connections stay open. A fragment that is too short to
  *   contain the TCP flags counts as a SYN.
  * - For UDP, the `asked` and `heard` sets record which side sent the first packet. They replace

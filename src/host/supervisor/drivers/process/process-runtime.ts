@@ -123,9 +123,10 @@ export class ProcessRuntime implements Runtime {
       return this.#adopt(record)
     if (record !== undefined)
       this.#deps.log.info({ pid: record.pid }, 'a service exited while the agent was down')
-    // Look for an unrecorded main process only if there is no record. If the recorded process has
-    // exited, any process that holds the lock is just a leftover child. HAProxy (`keepWhenChanged`) is
-    // an exception, because the lock holder may be a new HAProxy process.
+    // If no PID was saved, the previous agent may have been killed just after it started the service, so
+    // look for a process that holds the service's lock file. If the saved process has exited, however,
+    // a lock holder is only one of its leftover children and must not be adopted. The exception is
+    // HAProxy (`keepWhenChanged`), where the lock holder may be a new HAProxy process.
     const mayBeUnrecorded = record === undefined || this.#spec.keepWhenChanged === true
     const holder = mayBeUnrecorded ? await this.#findLockHolder() : undefined
     if (holder !== undefined) return this.#adopt(holder)
