@@ -1,7 +1,7 @@
 /** Makes schema/openapi.json from the table in `src/cluster/api/routes.ts`. */
 import * as z from 'zod'
 import * as responses from '../src/cluster/api/responses/index.ts'
-import type { Caller, PublicRoute } from '../src/cluster/api/route.ts'
+import type { CallerKind, PublicRoute } from '../src/cluster/api/route.ts'
 import { ROUTES } from '../src/cluster/api/routes.ts'
 
 type Schema = z.core.JSONSchema.JSONSchema
@@ -15,7 +15,7 @@ interface Parameter {
 
 const SCHEMAS = '#/components/schemas/'
 const MEDIA_TYPES = { json: 'application/json', metrics: 'text/plain', events: 'text/event-stream' }
-const CALLERS: Readonly<Record<Exclude<Caller, 'balancer'>, string>> = {
+const CALLERS: Readonly<Record<Exclude<CallerKind, 'balancer'>, string>> = {
   socket:
     "A local user who can open the agent's Unix socket, `/run/muster/agent.sock`, which means root or the agent's user. No key is needed.",
   metrics: 'A key from `muster dashboard --metrics`.',
@@ -27,7 +27,7 @@ const CALLERS: Readonly<Record<Exclude<Caller, 'balancer'>, string>> = {
   cluster:
     'Another agent, which connects to port 7947 using TLS 1.3 with a key derived from the cluster key or the balancer key. If `cluster.allow_commands_from` is set, only those addresses may send commands.',
 }
-const KEYED_CALLERS: readonly Caller[] = ['metrics', 'viewer', 'operator', 'link']
+const KEYED_CALLERS: readonly CallerKind[] = ['metrics', 'viewer', 'operator', 'link']
 const NODE: Parameter = {
   name: 'node',
   required: false,

@@ -2,14 +2,14 @@ import { type Clock, deferred, type Log, messageOf, type Scope } from '../base/t
 import type { HostConditions } from '../host/announce/index.ts'
 import type { Serf } from '../gossip/serf/index.ts'
 import type { ServiceReason, Supervisor } from '../host/supervisor/index.ts'
-import type { Configuring } from './apply/configuring.ts'
+import type { ConfigManager } from './apply/configuring.ts'
 import { listOtherBalancers } from '../cluster/tags/index.ts'
 import type { Components } from './component.ts'
 import { type HostServices, computeBudgetWaitMs } from './services/services.ts'
 
 interface AgentParts {
   readonly node: string
-  readonly configuring: Configuring
+  readonly configuring: ConfigManager
   readonly clock: Clock
   readonly log: Log
   /** The time limit for `stop`, in milliseconds, or undefined if there is no limit. */
@@ -27,7 +27,7 @@ interface AgentParts {
  */
 export class Agent {
   readonly node: string
-  readonly configuring: Configuring
+  readonly configuring: ConfigManager
   readonly #parts: AgentParts
   readonly #ended = deferred()
   readonly ended = this.#ended.promise

@@ -29,7 +29,7 @@ import {
 } from '../base/tools/index.ts'
 import type { EventLog } from '../base/event-log/index.ts'
 import type { Serf } from '../gossip/serf/index.ts'
-import type { Balancing } from './balancer/balancing.ts'
+import type { BalancerWiring } from './balancer/balancing.ts'
 import type { AgentConfig } from '../config/index.ts'
 import { listOtherBalancers } from '../cluster/tags/index.ts'
 
@@ -118,7 +118,7 @@ export class Dashboard {
    * recorded in the event log. For an operator's login link, only the actions taken with the link are
    * recorded, not its creation.
    */
-  handlers(serf: Serf, balancing: Balancing | undefined): Partial<Handlers> {
+  handlers(serf: Serf, balancing: BalancerWiring | undefined): Partial<Handlers> {
     const keys = this.#keys
     const record = (actor: string, flags: string) =>
       this.#record({ actor, command: `dashboard ${flags}`, outcome: 'done' })
@@ -158,7 +158,7 @@ export class Dashboard {
   async #findAddresses(
     role: Role,
     serf: Serf,
-    balancing: Balancing | undefined,
+    balancing: BalancerWiring | undefined,
   ): Promise<Pick<NewKey, 'address' | 'origin' | 'problems'>> {
     const { api, dashboard } = this.#config
     const isForTraefik = role === 'traefik' && api.traefik !== undefined
@@ -188,7 +188,7 @@ export class Dashboard {
    * Returns the dashboard's public HTTPS origin, or undefined if HAProxy's configuration file has no
    * route to the dashboard.
    */
-  async #findPublicOrigin(balancing: Balancing): Promise<string | undefined> {
+  async #findPublicOrigin(balancing: BalancerWiring): Promise<string | undefined> {
     const { host } = this.#config.dashboard
     if (host === undefined || this.#proxySocket === undefined) return undefined
     const settings = balancing.settings()

@@ -6,7 +6,7 @@ import type { ServiceStatus, Supervisor } from '../host/supervisor/index.ts'
 import type { Applications } from '../replicas/applications/index.ts'
 import { EMPTY_RELEASE } from '../replicas/applications/schema.ts'
 import type { Cron } from '../replicas/cron/index.ts'
-import type { Balancing } from './balancer/balancing.ts'
+import type { BalancerWiring } from './balancer/balancing.ts'
 import { createHaproxyProcess } from './balancer/haproxy-process.ts'
 import { readOpenRequests } from './balancer/open-requests.ts'
 import { toCertificateReport } from './certificates/report.ts'
@@ -23,7 +23,7 @@ interface StatusDeps {
   readonly pid: number
   readonly serf: Serf
   readonly supervisor: Supervisor
-  readonly balancing: Balancing | undefined
+  readonly balancing: BalancerWiring | undefined
   readonly sources: Sources
   readonly applications: Pick<Applications, 'reports'>
   readonly schedules: Pick<Cron, 'reports'>
@@ -111,7 +111,7 @@ function findRecentCrash(service: ServiceStatus, nowMs: number) {
  * @param missing The servers that aren't in HAProxy because their services aren't ready.
  */
 async function buildBalancerReport(
-  balancing: Balancing,
+  balancing: BalancerWiring,
   supervisor: Supervisor,
   missing: readonly { readonly pool: string; readonly server: ServerReport }[],
 ): Promise<BalancerReport> {

@@ -5,14 +5,14 @@
  */
 export {
   type Docker,
-  Draft,
+  DraftConfig,
   type ImageConfig,
   listOpenQuestions,
   type Question,
   type Site,
   splitAnswer,
 } from './detect/draft.ts'
-export { Project, type Requirement } from './detect/project.ts'
+export { Project, type VersionRequirement } from './detect/project.ts'
 export { proposeApplication, SOURCE_KINDS, type SourceKind } from './detect/propose.ts'
 export {
   type Declaration,

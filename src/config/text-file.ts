@@ -19,7 +19,7 @@ import { type ConfigProblem, HIDDEN_PROBLEM, PROBLEMS_SHOWN } from './problems.t
 export type Path = readonly PropertyKey[]
 
 /** The place where a value or a key was written, such as `muster.yaml:6:5`, and an excerpt. */
-export type Place = Required<Pick<ConfigProblem, 'where' | 'details'>>
+export type SourceLocation = Required<Pick<ConfigProblem, 'where' | 'details'>>
 
 /**
  * Settings from a file, flags or environment variables that haven't been validated yet. They have the
@@ -32,7 +32,7 @@ export interface SettingsSource {
    * @param wrongKey A key in the map at `path`. If it is given, the place of that key is returned
    *   instead.
    */
-  place(this: void, path: Path, wrongKey?: string): Place | undefined
+  place(this: void, path: Path, wrongKey?: string): SourceLocation | undefined
   readonly problems: readonly ConfigProblem[]
   readonly warnings: readonly string[]
 }
@@ -64,7 +64,7 @@ export function parseText(name: string, text: string): SettingsSource {
 function parseDocumentText(name: string, text: string): SettingsSource {
   const lines = new LineCounter()
   const document = parseDocument(text, { lineCounter: lines, uniqueKeys: true, prettyErrors: false })
-  const placeOf: PlaceOf = (start, end) => buildExcerpt(name, text, lines, start, end)
+  const placeOf: LocateRange = (start, end) => buildExcerpt(name, text, lines, start, end)
   const errors = [...document.errors, ...findUnsupportedNodes(document)]
   if (errors.length > 0) {
     const problems = errors.map(({ message, pos }, index) =>
@@ -151,9 +151,9 @@ function invalidSource(name: string, message: string): SettingsSource {
   return { ...EMPTY_SOURCE, problems: [{ path: '', where: name, message }] }
 }
 
-type PlaceOf = (start: number, end: number) => Place
+type LocateRange = (start: number, end: number) => SourceLocation
 
-function locateSetting(document: Document.Parsed, placeOf: PlaceOf, path: Path, wrongKey?: string) {
+function locateSetting(document: Document.Parsed, placeOf: LocateRange, path: Path, wrongKey?: string) {
   let value: ParsedNode | Node | null = document.contents
   let underlined = value
   for (const step of wrongKey === undefined ? path : [...path, wrongKey]) {
@@ -183,7 +183,7 @@ function buildExcerpt(
   lines: LineCounter,
   start: number,
   end: number,
-): Place {
+): SourceLocation {
   const { line, col } = lines.linePos(Math.min(start, text.length))
   const lineText = text.slice(lines.lineStarts[line - 1], lines.lineStarts[line]).replace(/\r?\n$/, '')
   const where = `${name}:${line}:${col}`

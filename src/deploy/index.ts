@@ -26,7 +26,7 @@ export {
   releaseText,
   type Remark,
   remarkText,
-  type Wording,
+  type MessageContext,
 } from './plan/sentences.ts'
 export { stepText } from './plan/step-text.ts'
 export { type Goal, type Plan, type Step, withoutInput } from './plan/steps.ts'

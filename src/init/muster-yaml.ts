@@ -1,12 +1,12 @@
 import { stringify } from 'yaml'
 import { formatAddress } from '../base/tools/index.ts'
 import { GOSSIP_PORT } from './options.ts'
-import type { Setup } from './plan.ts'
+import type { ResolvedInitOptions } from './plan.ts'
 
 /**
  * Returns the text of the agent's configuration file, with comments for the person who will edit it.
  */
-export function renderAgentConfig(setup: Setup): string {
+export function renderAgentConfig(setup: ResolvedInitOptions): string {
   const sections = [
     '# Configuration of the Muster agent on this host. After editing it, run muster plan and then muster apply.',
     ...(setup.name === undefined ? [] : [`node:\n  name: ${toYamlScalar(setup.name)}\n`]),
@@ -17,7 +17,7 @@ export function renderAgentConfig(setup: Setup): string {
   return sections.join('\n')
 }
 
-function clusterSection(setup: Setup): string {
+function clusterSection(setup: ResolvedInitOptions): string {
   const { join, key, balancerKey } = setup
   const lines = ['cluster:', ...addressLines(setup)]
   if (join.length > 0) lines.push('  join: # only one of these hosts needs to be reachable')
@@ -34,7 +34,7 @@ function clusterSection(setup: Setup): string {
   return [...lines, ''].join('\n')
 }
 
-function addressLines({ bind, interface: name, gossipPort: port }: Setup): string[] {
+function addressLines({ bind, interface: name, gossipPort: port }: ResolvedInitOptions): string[] {
   if (name === undefined)
     return [
       `  bind: ${toYamlScalar(formatAddress({ ip: bind, port }))} # the address at which other hosts reach this host`,
@@ -45,7 +45,7 @@ function addressLines({ bind, interface: name, gossipPort: port }: Setup): strin
   ]
 }
 
-function balancerSection({ listen }: Setup): string {
+function balancerSection({ listen }: ResolvedInitOptions): string {
   return `balancer:
   frontends:
     http:

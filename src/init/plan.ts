@@ -9,13 +9,13 @@ export interface InitPlan {
   /** The reasons to refuse the setup. If there are any, nothing is written. */
   readonly problems: readonly InitProblem[]
   readonly notes: readonly Note[]
-  readonly setup: Setup
+  readonly setup: ResolvedInitOptions
 }
 
 /**
  * The options of `muster init`, completed with the values that were detected or generated on this host.
  */
-export interface Setup extends InitOptions {
+export interface ResolvedInitOptions extends InitOptions {
   readonly bind: string
   /**
    * The network interface that has the address `bind`. If set, the agent uses whichever address the
@@ -92,7 +92,7 @@ function listHaproxyProblems({ force }: InitOptions, host: InitHostFacts): InitP
   return host.hasOwnHaproxyConfig && !force ? [{ code: 'own-haproxy' }] : []
 }
 
-function listClusterProblems(setup: Setup, host: InitHostFacts): InitProblem[] {
+function listClusterProblems(setup: ResolvedInitOptions, host: InitHostFacts): InitProblem[] {
   const { bind, key, name } = setup
   if (bind === '') return [{ code: 'no-ip' }]
   const { peer = '', state, members = [] } = host.cluster ?? {}
@@ -115,7 +115,7 @@ function suggestFreeName(name: string, taken: ReadonlySet<string>): string {
   return `${stem}-${next}`
 }
 
-function listNotes(setup: Setup, { ips, ports, cluster }: InitHostFacts): Note[] {
+function listNotes(setup: ResolvedInitOptions, { ips, ports, cluster }: InitHostFacts): Note[] {
   const { bind, gossipPort, key } = setup
   const notes: Note[] = []
   const holder = ports.get(GOSSIP_PORT) ?? ports.get(GOSSIP_PORT + 1)

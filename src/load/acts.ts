@@ -1,5 +1,5 @@
 import { Histogram } from './histogram.ts'
-import { type Kind, KINDS } from './kinds.ts'
+import { type RequestKind, KINDS } from './kinds.ts'
 
 /** The statistics for one kind of request, or for all kinds together. */
 export interface KindStats {
@@ -36,13 +36,13 @@ export interface ActStats extends KindStats {
   /** How many of the requests in `atKills` were POSTs. */
   readonly postsAtKills: number
   /** The statistics for each kind of request that was sent during the act. */
-  readonly kinds: Readonly<Partial<Record<Kind, KindStats>>>
+  readonly kinds: Readonly<Partial<Record<RequestKind, KindStats>>>
 }
 
 /**
  * The running totals for one kind of request in one act. See `KindStats` for the meaning of the fields.
  */
-export interface Counts {
+export interface KindTotals {
   readonly histogram: Histogram
   sent: number
   good: number
@@ -59,7 +59,7 @@ export interface Counts {
 export interface Act {
   readonly name: string
   readonly firstSequence: number
-  readonly counts: Readonly<Record<Kind, Counts>>
+  readonly counts: Readonly<Record<RequestKind, KindTotals>>
 }
 
 /**
@@ -67,16 +67,19 @@ export interface Act {
  * @param firstSequence the sequence number of the act's first request
  */
 export function newAct(name: string, firstSequence: number): Act {
-  const counts = Object.fromEntries(KINDS.map(kind => [kind, newCounts()])) as Record<Kind, Counts>
+  const counts = Object.fromEntries(KINDS.map(kind => [kind, newCounts()])) as Record<
+    RequestKind,
+    KindTotals
+  >
   return { name, firstSequence, counts }
 }
 
-function newCounts(): Counts {
+function newCounts(): KindTotals {
   return { histogram: new Histogram(), sent: 0, good: 0, lost: 0, unknown: 0, doubled: 0, atKills: 0 }
 }
 
 /** Adds `counts` to `total`, modifying `total` in place. */
-export function addCounts(total: Counts, counts: Counts): void {
+export function addCounts(total: KindTotals, counts: KindTotals): void {
   for (const key of ['sent', 'good', 'lost', 'unknown', 'doubled', 'atKills'] as const)
     total[key] += counts[key]
   total.histogram.add(counts.histogram)
@@ -96,7 +99,7 @@ export function computeActStats({ name, counts }: Act): ActStats {
   }
 }
 
-function computeKindStats({ histogram, ...counts }: Counts): KindStats {
+function computeKindStats({ histogram, ...counts }: KindTotals): KindStats {
   const p50Ms = histogram.quantileMs(0.5)
   const p99Ms = histogram.quantileMs(0.99)
   return { ...counts, latencies: { p50Ms, p99Ms, maxMs: histogram.maxMs } }

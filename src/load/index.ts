@@ -6,9 +6,9 @@
  * ledgers then reveal which requests were executed twice.
  */
 export { collectExecutedIds } from './drivers/collect-executed.ts'
-export { type Load, startLoad } from './drivers/load.ts'
+export { type LoadGenerator, startLoad } from './drivers/load.ts'
 export type { LoadConfig } from './drivers/load-config.ts'
-export { isPost, type Kind, KINDS } from './kinds.ts'
+export { isPost, type RequestKind, KINDS } from './kinds.ts'
 export type { ProcessLag } from './lag-meter.ts'
 export { type LoadStats, RequestLog } from './request-log.ts'
 export type { ActStats, KindStats } from './acts.ts'

@@ -8,8 +8,8 @@
  * - `websocket`: a message that must be echoed exactly once, and in order.
  */
 export const KINDS = ['close', 'keep-alive', 'post', 'browser', 'websocket'] as const
-export type Kind = (typeof KINDS)[number]
+export type RequestKind = (typeof KINDS)[number]
 
-export function isPost(kind: Kind): kind is 'post' | 'browser' {
+export function isPost(kind: RequestKind): kind is 'post' | 'browser' {
   return kind === 'post' || kind === 'browser'
 }

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
-import { Pace } from './pace.ts'
+import { RequestPacer } from './pace.ts'
 
 test('the rate does not depend on the tick interval, and at most one second of a stall is made up afterward', () => {
-  const pace = new Pace(333, 0)
+  const pace = new RequestPacer(333, 0)
   let sent = 0
   for (let ms = 0; ms <= 10_000; ms += 7) sent += pace.takeDueRequests(ms)
   expect(sent).toBe(Math.floor((9996 * 333) / 1000))
@@ -11,7 +11,7 @@ test('the rate does not depend on the tick interval, and at most one second of a
 })
 
 test('a factor scales the rate up or down', () => {
-  const pace = new Pace(10, 0)
+  const pace = new RequestPacer(10, 0)
   expect([
     pace.takeDueRequests(1000, 8),
     pace.takeDueRequests(2000, 0),

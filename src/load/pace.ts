@@ -8,7 +8,7 @@ const CATCH_UP_MS_MAX = 1000
  * Computes how many requests are due at a fixed rate, regardless of whether earlier requests got a
  * response (open loop).
  */
-export class Pace {
+export class RequestPacer {
   readonly #perMs: number
   #lastMs: number
   /** The number of requests that are due but haven't been sent. It can be fractional. */

@@ -1,6 +1,6 @@
 import { assert } from '../base/tools/index.ts'
 import { type Act, type ActStats, addCounts, newAct, computeActStats } from './acts.ts'
-import { isPost, type Kind, KINDS } from './kinds.ts'
+import { isPost, type RequestKind, KINDS } from './kinds.ts'
 
 /** The result of a request, as the client sees it. */
 export type Outcome =
@@ -30,7 +30,7 @@ export type BadOutcome = Extract<Outcome, { readonly kind: 'bad' }>
 /** A request that didn't get a good response. The field names are part of the JSON output. */
 export interface Failure {
   readonly id: string
-  readonly kind: Kind
+  readonly kind: RequestKind
   /** The act in which the request was sent. */
   readonly act: string
   /** When the request was sent, on the monotonic clock. */
@@ -99,7 +99,7 @@ const ACTS_MAX = 1000
 const NAME_LENGTH_MAX = 100
 
 interface InFlight {
-  readonly kind: Kind
+  readonly kind: RequestKind
   readonly sentAtMs: number
   readonly act: Act
   /** The server at the other end of the connection. Undefined if it is unknown. */
@@ -200,7 +200,7 @@ export class RequestLog {
    * @param atKill for a WebSocket message, true if the connection was open when its server was killed
    * @returns the request's sequence number, which `idOf` converts to an ID
    */
-  recordSent(kind: Kind, nowMs: number, server?: string, atKill = false): number {
+  recordSent(kind: RequestKind, nowMs: number, server?: string, atKill = false): number {
     const sequence = this.#nextSequence++
     const act = this.#acts.at(-1) as Act
     const request = { kind, sentAtMs: nowMs, act, server, killed: [] }
@@ -360,7 +360,7 @@ export class RequestLog {
       this.#byServer.set(server, { good: 1, lastAtMs: nowMs })
   }
 
-  #markGoodPost(sequence: number, kind: Kind): void {
+  #markGoodPost(sequence: number, kind: RequestKind): void {
     if (sequence >= this.#goodPosts.length) {
       // A typed array can't grow, so copy it into a larger one.
       const larger = new Uint8Array(Math.max(sequence + 1, this.#goodPosts.length * 2))

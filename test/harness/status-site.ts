@@ -10,7 +10,7 @@ import { AddressTier } from './address-tier.ts'
 import type { Machine } from './machine-tier.ts'
 import { linesOf } from './tier.ts'
 import { eventually } from './wait.ts'
-import { type Load, startLoad } from '../../src/load/index.ts'
+import { type LoadGenerator, startLoad } from '../../src/load/index.ts'
 
 /** The name of the backup server. */
 export const BACKUP = 'fallback'
@@ -31,7 +31,7 @@ export class Site implements AsyncDisposable {
   readonly tier: AddressTier
   /** The requests of the loads that have ended, with the server that answered. */
   readonly requests: { readonly pool: string; readonly server: string | undefined }[] = []
-  readonly #loads: Load[] = []
+  readonly #loads: LoadGenerator[] = []
 
   private constructor(tier: AddressTier) {
     this.tier = tier
@@ -129,7 +129,7 @@ export class Site implements AsyncDisposable {
         this.#loads.push(this.#load(pool, `http://${tier.ip(host)}:${frontend}/`, rate))
   }
 
-  #load(pool: string, url: string, rate: number): Load {
+  #load(pool: string, url: string, rate: number): LoadGenerator {
     const rates =
       rate > 1 ? { close: rate * 0.4, 'keep-alive': rate * 0.4, post: rate * 0.2 } : { close: 1 }
     const config = {

@@ -18,7 +18,7 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { type AgentStatus, apiRequest, type ServerReport } from '../../src/cluster/api/index.ts'
 import { alertText, Scope, systemClock, systemRandom } from '../../src/base/tools/index.ts'
-import { type Load, type LoadConfig, type LoadStats, startLoad } from '../../src/load/index.ts'
+import { type LoadGenerator, type LoadConfig, type LoadStats, startLoad } from '../../src/load/index.ts'
 import { PORTS, type Ports } from '../../src/sandbox/index.ts'
 import { classicTemplate } from './classic-template.ts'
 import { bareLoopback, openLoopback, type TierHosts } from './namespaces.ts'
@@ -422,7 +422,7 @@ export async function untilReady(balancer: TierAgent, names: readonly string[]):
 }
 
 /** Sends GETs and POSTs to the site, 50 a second unless `config` says otherwise. */
-export function loadOn(tier: Tier, config: Partial<LoadConfig> = {}): Load {
+export function loadOn(tier: Tier, config: Partial<LoadConfig> = {}): LoadGenerator {
   const usual = { url: tier.site, serverHeader: 'x-backend-name', echo: true }
   const rate = config.rates === undefined ? { ratePerSecond: 50 } : {}
   return startLoad({ ...usual, ...rate, ...config }, { clock: systemClock, random: systemRandom })
@@ -432,7 +432,7 @@ export function loadOn(tier: Tier, config: Partial<LoadConfig> = {}): Load {
  * Ends the load and compares it with the ledgers of the servers. It prints the first failures,
  * so that a failed run says what users saw.
  */
-export async function verdictOn(tier: Tier, load: Load): Promise<LoadStats> {
+export async function verdictOn(tier: Tier, load: LoadGenerator): Promise<LoadStats> {
   await load.stop()
   load.reconcile(tier.executed())
   const verdict = load.stats()

@@ -17,7 +17,7 @@ import {
   verdictOn,
 } from '../harness/tier.ts'
 import { eventually } from '../harness/wait.ts'
-import type { Load } from '../../src/load/index.ts'
+import type { LoadGenerator } from '../../src/load/index.ts'
 
 let tier: Tier
 let balancer: TierAgent
@@ -79,20 +79,20 @@ test('a server with a stock Serf agent joins, crashes, restarts and leaves, and 
   }
 })
 
-async function untilServing(load: Load, server: string): Promise<void> {
+async function untilServing(load: LoadGenerator, server: string): Promise<void> {
   await untilReady(balancer, ['web-2', server])
   await load.waitForResponseFrom(server)
 }
 
 /** Kills a server's process, and waits until the load balancer has taken the server out of rotation. */
-async function crash(load: Load, process: string | number): Promise<void> {
+async function crash(load: LoadGenerator, process: string | number): Promise<void> {
   load.recordKillStart()
   await tier.signal(process, 'KILL')
   await untilReady(balancer, ['web-2'])
   load.recordKillEnd()
 }
 
-async function expectNothingLost(load: Load): Promise<void> {
+async function expectNothingLost(load: LoadGenerator): Promise<void> {
   const { lost, doubled, unknown, postsAtKills } = await verdictOn(tier, load)
   expect({ lost, doubled }).toEqual({ lost: 0, doubled: 0 })
   expect(unknown).toBeLessThanOrEqual(postsAtKills)

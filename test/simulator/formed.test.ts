@@ -1,5 +1,5 @@
 import { expect, test, vi } from 'vitest'
-import type { Timing } from '../../src/gossip/memberlist/index.ts'
+import type { ProfileTiming } from '../../src/gossip/memberlist/index.ts'
 import { SimulatedCluster } from './simulated-cluster.ts'
 
 test.each([false, true])(
@@ -74,7 +74,7 @@ test('all members learn of a join, a leave and a crash within twice the theoreti
 
 test('with Lifeguard, slow members declare far fewer healthy members dead than without (arXiv 1707.00788)', () => {
   const slow = ['m1', 'm2', 'm3']
-  const falsePositives = (timing: Partial<Timing>) => {
+  const falsePositives = (timing: Partial<ProfileTiming>) => {
     const cluster = new SimulatedCluster({
       members: 32,
       seed: 1,

@@ -4,7 +4,7 @@ import {
   type Member,
   PROFILES,
   type SwimConfig,
-  type Timing,
+  type ProfileTiming,
 } from '../../src/gossip/memberlist/index.ts'
 import { encodeTags, type Tags } from '../../src/gossip/serf/index.ts'
 import { discordOf, type Expected } from './discord.ts'
@@ -18,7 +18,7 @@ export interface ClusterConfig extends NetworkConfig {
   /** The same seed gives the same run. */
   readonly seed: number
   /** Settings that differ from memberlist's LAN profile. */
-  readonly timing?: Partial<Timing>
+  readonly timing?: Partial<ProfileTiming>
   /**
    * Starts with a formed cluster: all members know each other, and none has to join. Default:
    * false.

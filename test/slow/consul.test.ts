@@ -8,7 +8,7 @@ import { Consul } from '../harness/consul.ts'
 import { Tier } from '../harness/tier.ts'
 import { eventually } from '../harness/wait.ts'
 import { Scope } from '../../src/base/tools/index.ts'
-import type { From } from '../../src/balancer/pool/schema.ts'
+import type { ProviderSelection } from '../../src/balancer/pool/schema.ts'
 import { startConsulProvider } from '../../src/balancer/providers/consul/consul-provider.ts'
 import type { RegistryAccess } from '../../src/balancer/providers/index.ts'
 import { untilListed, untilUnknown } from '../support/follow-provider.ts'
@@ -204,6 +204,10 @@ function at({ address }: Consul): Partial<RegistryAccess> {
   return { settings: { consul: { address: [address] } } }
 }
 
-function follow(scope: Scope, access: Partial<RegistryAccess>, more: Partial<From['consul']> = {}) {
+function follow(
+  scope: Scope,
+  access: Partial<RegistryAccess>,
+  more: Partial<ProviderSelection['consul']> = {},
+) {
   return startConsulProvider({ ...more, service: 'web' }, poolContext(access), scope)
 }

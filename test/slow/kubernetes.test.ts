@@ -13,7 +13,7 @@ import {
   systemClock,
   systemRandom,
 } from '../../src/base/tools/index.ts'
-import type { From } from '../../src/balancer/pool/schema.ts'
+import type { ProviderSelection } from '../../src/balancer/pool/schema.ts'
 import {
   type Provider,
   type RegistryAccess,
@@ -73,7 +73,7 @@ describe('in a shared Kubernetes cluster', () => {
 
   function follow(
     scope: Scope,
-    from: string | NonNullable<From['kubernetes']>,
+    from: string | NonNullable<ProviderSelection['kubernetes']>,
     access?: Partial<RegistryAccess>,
   ) {
     const env = { KUBECONFIG: cluster.kubeconfig('muster') }

@@ -18,7 +18,7 @@ import {
 } from '../harness/tier.ts'
 import { eventually } from '../harness/wait.ts'
 import { Scope } from '../../src/base/tools/index.ts'
-import type { From } from '../../src/balancer/pool/schema.ts'
+import type { ProviderSelection } from '../../src/balancer/pool/schema.ts'
 import type { RegistryAccess } from '../../src/balancer/providers/index.ts'
 import { startNomadProvider } from '../../src/balancer/providers/nomad/nomad-provider.ts'
 import type { Workload } from '../../src/balancer/providers/index.ts'
@@ -237,6 +237,10 @@ function at({ address }: Nomad): Partial<RegistryAccess> {
   return { settings: { nomad: { address: [address] } } }
 }
 
-function follow(scope: Scope, access: Partial<RegistryAccess>, more: Partial<From['nomad']> = {}) {
+function follow(
+  scope: Scope,
+  access: Partial<RegistryAccess>,
+  more: Partial<ProviderSelection['nomad']> = {},
+) {
   return startNomadProvider({ ...more, service: 'web' }, poolContext(access), scope)
 }

@@ -6,7 +6,7 @@ import { randomBytes } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import type { Load } from '../../src/load/index.ts'
+import type { LoadGenerator } from '../../src/load/index.ts'
 import { WEBAPP } from '../harness/programs.ts'
 import {
   loadOn,
@@ -27,7 +27,7 @@ interface Site {
   readonly tier: Tier
   readonly lb: TierAgent
   readonly webs: readonly TierAgent[]
-  readonly load: Load
+  readonly load: LoadGenerator
   /** Installs a new version of the application, given as a shell script, on all hosts. */
   release(script: string): void
 }

@@ -18,7 +18,7 @@ import { isRunningBalancer } from '../../src/deploy/plan/balancers.ts'
 import { findSecrets, mayReceiveSecret, type Request } from '../../src/deploy/plan/secrets.ts'
 import { predictJoinedAgent } from '../../src/deploy/plan/setup.ts'
 import { buildSite } from '../../src/deploy/plan/site.ts'
-import type { Delivery, StepOf, Switch, Transfer } from '../../src/deploy/plan/steps.ts'
+import type { ReleaseUpload, StepOf, Switch, Transfer } from '../../src/deploy/plan/steps.ts'
 import type { RequestFor } from '../../src/deploy/protocol/operations.ts'
 import {
   type Agent,
@@ -575,7 +575,7 @@ export class ModelSite {
       )
   }
 
-  #deliver(session: Session, label: string, delivery: Delivery): void {
+  #deliver(session: Session, label: string, delivery: ReleaseUpload): void {
     const { name } = session.intent.application
     const { trees = [], standbyTrees = [] } = delivery.release
     for (const tree of [...trees, ...standbyTrees])
@@ -666,7 +666,7 @@ export class ModelSite {
   #store(
     label: string,
     name: string,
-    { id, release, salt, acceptsLoss = [] }: Delivery,
+    { id, release, salt, acceptsLoss = [] }: ReleaseUpload,
     built: readonly string[],
   ): void {
     const own = this.#reach(label).application(name)

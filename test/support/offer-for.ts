@@ -3,7 +3,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { expect } from 'vitest'
 import {
   type Docker,
-  Draft,
+  DraftConfig,
   proposeApplication,
   type Question,
   readApplication,
@@ -30,8 +30,8 @@ const RECORDED = `${import.meta.dirname}/compose-outputs.txt`
 export async function offerFor(
   files: Parameters<typeof folderWith>[0],
   answers?: Record<string, string>,
-  client: Partial<Draft['client']> = {},
-  site: Draft['site'] = SITE,
+  client: Partial<DraftConfig['client']> = {},
+  site: DraftConfig['site'] = SITE,
 ) {
   const folder = folderWith(files)
   const project = openProject(folder)
@@ -40,7 +40,7 @@ export async function offerFor(
     expect(check?.(answer)).toBeUndefined()
     return answer
   }
-  const draft = new Draft(site, {
+  const draft = new DraftConfig(site, {
     ask: answers && ask,
     asksAll: false,
     docker: recordedDocker(folder, files),

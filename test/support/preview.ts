@@ -1,7 +1,7 @@
 import { loadTemplate } from '../../src/balancer/haproxy/load-template.ts'
 import { newServer, type WantedServer } from '../../src/balancer/pool/index.ts'
 import { assertRunDir, type BalancerConfig } from '../../src/balancer/haproxy/config/config.ts'
-import { Layout } from '../../src/balancer/haproxy/plan/layout.ts'
+import { ServerLayout } from '../../src/balancer/haproxy/plan/layout.ts'
 
 /** HAProxy needs these files to check a previewed one. */
 export { makeRunFiles } from '../../src/balancer/haproxy/drivers/config-files.ts'
@@ -21,7 +21,7 @@ export async function preview(
   assertRunDir(config)
   const decision = { targetState: 'ready', reason: { code: 'new' } } as const
   const servers = wanted.map(server => ({ ...newServer(server, 0), decision }))
-  const layout = new Layout(config, await loadTemplate(config), DESCRIPTORS)
+  const layout = new ServerLayout(config, await loadTemplate(config), DESCRIPTORS)
   layout.assignSlots(servers)
   return layout.renderFile(servers).text
 }

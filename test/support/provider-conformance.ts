@@ -10,7 +10,7 @@ import {
 } from '../../src/base/tools/index.ts'
 import { findRefusalReason, type WantedServer } from '../../src/balancer/pool/index.ts'
 import type {
-  Listing,
+  ServerListing,
   PoolContext,
   Provider,
   RegistryAccess,
@@ -80,17 +80,17 @@ export function providerConformance(name: string, open: (scope: Scope) => Promis
 function follow(provider: Provider) {
   const all = [provider.list()]
   provider.onChange(() => void all.push(provider.list()))
-  const alive = () => addressesOf(all.at(-1) as Listing, ['alive']).join()
+  const alive = () => addressesOf(all.at(-1) as ServerListing, ['alive']).join()
   const untilAlive = (addresses: readonly string[]) =>
     until(() => alive() === addresses.toSorted().join(), `the list has ${addresses.join(', ')}`)
   return { all, untilAlive }
 }
 
-function serversIn(listing: Listing): readonly WantedServer[] {
+function serversIn(listing: ServerListing): readonly WantedServer[] {
   return 'unknown' in listing ? [] : listing.servers
 }
 
-function addressesOf(listing: Listing, states: readonly WantedServer['liveness'][]): string[] {
+function addressesOf(listing: ServerListing, states: readonly WantedServer['liveness'][]): string[] {
   const servers = serversIn(listing).filter(({ liveness }) => states.includes(liveness))
   return servers.map(formatAddress).sort()
 }

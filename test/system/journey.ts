@@ -10,7 +10,12 @@ import { commit, folderOf, muster, setUpLaptop } from '../booted/laptop.ts'
 import { HOOK, Provider, PUBLIC_NETWORK } from '../booted/provider.ts'
 import { FILES, sh } from '../booted/shell.ts'
 import { eventually, until } from '../harness/wait.ts'
-import { listFailureReasons, type Load, type LoadStats, startLoad } from '../../src/load/index.ts'
+import {
+  listFailureReasons,
+  type LoadGenerator,
+  type LoadStats,
+  startLoad,
+} from '../../src/load/index.ts'
 import { systemClock, systemRandom } from '../../src/base/tools/index.ts'
 import { ROWS_DOMAIN, RowWriter } from './journey-rows.ts'
 
@@ -175,7 +180,7 @@ async function type(command: string, wantedStatus = 0): Promise<string> {
 }
 
 /** Runs a step while requests are open. Only a POST that is open at a kill may fail. */
-async function withoutLoss(title: string, step: (load: Load) => Promise<void>): Promise<void> {
+async function withoutLoss(title: string, step: (load: LoadGenerator) => Promise<void>): Promise<void> {
   say(title)
   const stats = await visit(async load => {
     await untilServed(load)
@@ -206,7 +211,7 @@ function assertNoLoss(stats: LoadStats): void {
 
 /** Sends requests meanwhile, and then compares them with the application's ledger. */
 async function visit(
-  meanwhile: (load: Load) => Promise<void>,
+  meanwhile: (load: LoadGenerator) => Promise<void>,
   timeoutMs = TIMEOUT_MS,
 ): Promise<LoadStats> {
   await using load = startLoad({ ...VISITORS, timeoutMs }, { clock: systemClock, random: systemRandom })
@@ -220,7 +225,7 @@ async function visit(
   return load.stats()
 }
 
-function untilServed(load: Load): Promise<void> {
+function untilServed(load: LoadGenerator): Promise<void> {
   return until(() => load.stats().good >= RESPONSES_MIN, 'the site does NOT answer')
 }
 

@@ -2,11 +2,15 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
-import { type ActivationRequest, PlanStaleError, type Preview } from '../../balancer/haproxy/index.ts'
+import {
+  type ActivationRequest,
+  PlanStaleError,
+  type ChangePreview,
+} from '../../balancer/haproxy/index.ts'
 import type { SettingsWithTemplate } from '../balancer/balancer-config.ts'
-import type { Balancing } from '../balancer/balancing.ts'
+import type { BalancerWiring } from '../balancer/balancing.ts'
 import { type AgentConfig, loadConfig } from '../../config/index.ts'
-import { Configuring } from './configuring.ts'
+import { ConfigManager } from './configuring.ts'
 import type { EventHandlers } from '../../gossip/handlers/index.ts'
 import type { NodeTags } from '../../host/announce/node-tags.ts'
 import type { HostServices } from '../services/services.ts'
@@ -16,7 +20,7 @@ let directory: string
 beforeEach(() => (directory = mkdtempSync(join(tmpdir(), 'configuring-'))))
 afterEach(() => rmSync(directory, { recursive: true, force: true }))
 
-const PREVIEW: Preview = {
+const PREVIEW: ChangePreview = {
   id: '0123456789ab',
   method: 'reload',
   reasons: [],
@@ -40,12 +44,12 @@ class Site {
   readonly orders: ActivationRequest[] = []
   readonly outcomes: string[] = []
   services: string[] = []
-  preview: Preview | Promise<Preview> = PREVIEW
+  preview: ChangePreview | Promise<ChangePreview> = PREVIEW
   /** Rolls back the last change, as the agent does when a new instance fails. */
   undo: ((reason: string) => Promise<void>) | undefined
   written = siteWith('30s')
   applied = { settings: this.written.balancer } as SettingsWithTemplate
-  configuring!: Configuring
+  configuring!: ConfigManager
 
   /** The server timeout in the settings that were last applied to the load balancer. */
   get serverMs(): number | undefined {
@@ -66,11 +70,11 @@ class Site {
       },
     }
     const own = { ownTags: {}, set: () => Promise.resolve() }
-    this.configuring = new Configuring(this.written, {
+    this.configuring = new ConfigManager(this.written, {
       readConfig: () => this.written,
       withReleaseSets: config => config,
       saveFiles: () => Promise.resolve(),
-      balancing: balancing as unknown as Balancing,
+      balancing: balancing as unknown as BalancerWiring,
       eventLog: { append: entry => this.outcomes.push(entry.kind === 'command' ? entry.outcome : '') },
       services: {
         preview: () => ({ services: this.services, newInstances: [] }),

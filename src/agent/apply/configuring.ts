@@ -4,11 +4,11 @@ import type { Certificates } from '../../balancer/acme/index.ts'
 import { type ApplyReport, type PlanReport, RefusedError } from '../../cluster/api/index.ts'
 import { hasCode, JobQueue, messageOf, MusterError } from '../../base/tools/index.ts'
 import { type RaisedAlert, reasonFields } from '../../operator/diagnostics/index.ts'
-import type { ActivationRequest, Preview, Receipt } from '../../balancer/haproxy/index.ts'
+import type { ActivationRequest, ChangePreview, Receipt } from '../../balancer/haproxy/index.ts'
 import { type BalancerProblem, toBalancerProblem } from '../../balancer/haproxy/sentences.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
 import type { SettingsWithTemplate } from '../balancer/balancer-config.ts'
-import type { Balancing } from '../balancer/balancing.ts'
+import type { BalancerWiring } from '../balancer/balancing.ts'
 import { listAcmeDomains } from '../certificates/start-certificates.ts'
 import {
   type AgentConfig,
@@ -50,7 +50,7 @@ interface ConfiguringDeps {
    * invalid. Never throws.
    */
   readonly saveFiles: (config: AgentConfig) => Promise<void>
-  readonly balancing: Balancing | undefined
+  readonly balancing: BalancerWiring | undefined
   readonly certificates?: Certificates | undefined
   readonly eventLog: Pick<EventLog, 'append'>
   readonly services: HostServices
@@ -82,7 +82,7 @@ const SETTINGS_IN_RECEIPT_MAX = 32
  * Owns the agent's active configuration. Applies changes from the configuration files, and rolls back a
  * change that fails.
  */
-export class Configuring {
+export class ConfigManager {
   readonly #deps: ConfiguringDeps
   /**
    * The configuration with which the agent started. Settings that require a restart still have these
@@ -147,7 +147,7 @@ export class Configuring {
    * Activates a release of an application, or removes the application if `releaseSet` is undefined. The
    * services are updated in the background. If they fail, this method doesn't roll back, because the
    * deploy job makes that decision.
-   * @throws ConfigError, TagsTooLargeError, RefusedError, or any error of `Balancing.apply`
+   * @throws ConfigError, TagsTooLargeError, RefusedError, or any error of `BalancerWiring.apply`
    */
   setReleaseSet(application: string, releaseSet: ReleaseSet | undefined, actor: string): Promise<void> {
     const { services } = this.#deps
@@ -175,7 +175,7 @@ export class Configuring {
 
   /**
    * Returns the changes that `apply` would make.
-   * @throws ConfigError, or any error of `Balancing.plan`
+   * @throws ConfigError, or any error of `BalancerWiring.plan`
    */
   async plan(): Promise<PlanReport> {
     const problem = this.#lastProblem
@@ -195,7 +195,7 @@ export class Configuring {
    * @param query Its `user` is `SIGHUP` or `watch` if the request came from a signal or the file
    *   watcher instead of an operator.
    * @param readConfig Reads the new configuration. It is called once the previous change has finished.
-   * @throws ConfigError, TagsTooLargeError, or any error of `Balancing.apply`
+   * @throws ConfigError, TagsTooLargeError, or any error of `BalancerWiring.apply`
    */
   async apply(query: ApplyQuery, readConfig = () => this.readFiles()): Promise<ApplyReport> {
     if (query.dryRun) return { plan: await this.plan(), isApplied: false }
@@ -230,7 +230,7 @@ export class Configuring {
    * Reapplies the load balancer's current settings after the routes from container labels have changed.
    * The configuration files and the HAProxy template aren't read again.
    * @param what The cause of the change, which is recorded in the receipt.
-   * @throws any error of `Balancing.apply`
+   * @throws any error of `BalancerWiring.apply`
    */
   async reapplyBalancer(actor: string, what: string): Promise<void> {
     const { balancing } = this.#deps
@@ -290,11 +290,11 @@ export class Configuring {
     return receipt
   }
 
-  async #planBalancer(next: SettingsWithTemplate | undefined): Promise<Preview | undefined> {
+  async #planBalancer(next: SettingsWithTemplate | undefined): Promise<ChangePreview | undefined> {
     return next && (await this.#deps.balancing?.plan(next))
   }
 
-  #buildPlan(next: AgentConfig, balancerPlan: Preview | undefined): PlanReport {
+  #buildPlan(next: AgentConfig, balancerPlan: ChangePreview | undefined): PlanReport {
     return {
       ...(balancerPlan ?? EMPTY_BALANCER_PLAN),
       settings: listSettingChanges(this.#active.origin.settings, next),

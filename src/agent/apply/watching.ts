@@ -1,11 +1,11 @@
 import { type Deps, type Log, messageOf, type Scope, sleep } from '../../base/tools/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
-import type { Configuring } from './configuring.ts'
+import type { ConfigManager } from './configuring.ts'
 import { type FileVersions, readFileVersions } from './drivers/file-versions.ts'
 
 const POLL_MS = 1_000
 
-type Configurable = Pick<Configuring, 'active' | 'apply'>
+type Configurable = Pick<ConfigManager, 'active' | 'apply'>
 
 /**
  * Implements `balancer.watch`, which reapplies the configuration whenever a configuration file, the

@@ -15,7 +15,7 @@ import type {
   BalancerStatus,
   PassCause,
   ActivationRequest,
-  Preview,
+  ChangePreview,
   Receipt,
   ServerStatistics,
   ServerStatus,
@@ -81,7 +81,7 @@ const ALERTS_MAX = 20
  * Connects this node's load balancer to the providers that discover servers, the routes from container
  * labels, and the drains that operators request.
  */
-export class Balancing implements BalancerForDrains {
+export class BalancerWiring implements BalancerForDrains {
   readonly balancer: Balancer
   readonly drains: BalancerDrains
   readonly metrics: Metrics
@@ -259,7 +259,7 @@ export class Balancing implements BalancerForDrains {
    * side effect, writes the placeholder certificate.
    * @throws any error of `Balancer.plan`
    */
-  async plan(next: SettingsWithTemplate): Promise<Preview> {
+  async plan(next: SettingsWithTemplate): Promise<ChangePreview> {
     await writePlaceholderCertificate(this.#config, next.settings, this.#deps.log)
     const plan = this.#routes.plan(next.settings)
     let preview = await this.#preview(next, plan.settings)
@@ -322,7 +322,7 @@ export class Balancing implements BalancerForDrains {
     )
   }
 
-  #preview(next: SettingsWithTemplate, settings: CompleteBalancerSettings): Promise<Preview> {
+  #preview(next: SettingsWithTemplate, settings: CompleteBalancerSettings): Promise<ChangePreview> {
     return this.balancer.plan(this.#buildConfig(next, settings))
   }
 
@@ -420,7 +420,7 @@ export async function startBalancing(
   deps: StartDeps,
   scope: Scope,
   signal?: AbortSignal,
-): Promise<Balancing> {
+): Promise<BalancerWiring> {
   const haproxy = await import('../../balancer/haproxy/index.ts')
   const { clock, serf, supervisor, eventLogWriter, providers, docker } = deps
   const log = logWithSentences(componentLog(deps.log, 'balancer'))
@@ -451,7 +451,7 @@ export async function startBalancing(
   const paths = haproxy.socketPaths(balancerConfig)
   const endpointsOf = (server: string) => balancer?.findAnnouncedEndpoints(server)
   const longSessions = () => haproxy.readLongSessions(paths, clock)
-  const balancing = new Balancing(config, initial, routes, {
+  const balancing = new BalancerWiring(config, initial, routes, {
     clock,
     log,
     serf,

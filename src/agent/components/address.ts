@@ -1,7 +1,7 @@
 import * as z from 'zod'
 import { join } from 'node:path'
 import { componentLog, memoize, messageOf, MusterError } from '../../base/tools/index.ts'
-import type { Call } from '../../cluster/peers/index.ts'
+import type { QueryDefinition } from '../../cluster/peers/index.ts'
 import { isBalancer } from '../../cluster/tags/index.ts'
 import { toSentence } from '../../operator/diagnostics/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
@@ -15,7 +15,7 @@ import {
 } from '../../balancer/vip/index.ts'
 import type { AddressMessage } from '../../balancer/vip/sentences.ts'
 import type { Applications } from '../../replicas/applications/index.ts'
-import type { Balancing } from '../balancer/balancing.ts'
+import type { BalancerWiring } from '../balancer/balancing.ts'
 import { listClusterHosts, listPoolHosts, listScaleToZeroPools } from '../balancer/pool-hosts.ts'
 import type { StickTables } from '../balancer/stick-tables.ts'
 import { findFrontendPorts } from './applications.ts'
@@ -37,7 +37,7 @@ interface Claim {
  * that it can't reach directly. The recipients don't respond, because a response would need the direct
  * connection that is broken.
  */
-const CLAIM_CALL: Call<Claim, never> = {
+const CLAIM_CALL: QueryDefinition<Claim, never> = {
   name: 'address-claim',
   request: z.object({ balancer: z.string(), ips: z.array(z.string()) }),
   response: z.never(),
@@ -50,7 +50,7 @@ const CLAIM_CALL: Call<Claim, never> = {
  */
 export async function startVirtualIps(
   node: NodeContext,
-  balancing: Balancing | undefined,
+  balancing: BalancerWiring | undefined,
   stickTables: StickTables | undefined,
   applications: Applications,
 ): Promise<SharedAddresses | undefined> {
@@ -152,7 +152,7 @@ function isReady({ state }: { readonly state: string }): boolean {
 
 function collectHealthFacts(
   { node, serf, supervisor }: NodeContext,
-  balancing: Balancing,
+  balancing: BalancerWiring,
   isJoining: boolean,
 ): HealthFacts {
   const { haproxy, pools } = balancing.balancer.status()
@@ -192,7 +192,7 @@ function collectHealthFacts(
  * configuration.
  * @returns false if HAProxy couldn't be reloaded.
  */
-async function endKeepAlive({ balancer }: Balancing, { log }: NodeContext): Promise<boolean> {
+async function endKeepAlive({ balancer }: BalancerWiring, { log }: NodeContext): Promise<boolean> {
   try {
     const causes = [{ what: 'a virtual IP moved, so its clients should reconnect' }]
     await balancer.reload({ actor: 'muster', causes })

@@ -25,8 +25,8 @@ import {
   describeSinglePointsOfFailure,
   UsageMeter,
 } from '../../replicas/applications/index.ts'
-import type { Configuring } from '../apply/configuring.ts'
-import type { Balancing } from '../balancer/balancing.ts'
+import type { ConfigManager } from '../apply/configuring.ts'
+import type { BalancerWiring } from '../balancer/balancing.ts'
 import { readProcessMemoryBytes } from '../drivers/usage.ts'
 import type { NewNode } from './gossip.ts'
 
@@ -52,8 +52,8 @@ export function startReleaseActivation(
     firewall,
     backups,
   }: {
-    configuring: Configuring
-    balancing: Balancing | undefined
+    configuring: ConfigManager
+    balancing: BalancerWiring | undefined
     firewall: Firewall
     backups: Backups
   },
@@ -164,7 +164,7 @@ export function startReleaseActivation(
  * Returns the HTTP and HTTPS ports of the first frontend that listens for HTTP. A port is undefined if
  * there is none.
  */
-export function findFrontendPorts(balancing: Balancing) {
+export function findFrontendPorts(balancing: BalancerWiring) {
   const frontends = Object.values(balancing.settings().frontends)
   const frontend = frontends.find(({ bind, mode }) => bind.length > 0 && mode !== 'tcp')
   const portOf = (binds: readonly string[] = []) =>
@@ -173,7 +173,10 @@ export function findFrontendPorts(balancing: Balancing) {
 }
 
 /** Returns the API handlers that a deploy job uses to evaluate a new release on this load balancer. */
-function createCanaryHandlers({ serf, supervisor }: NewNode, balancing: Balancing): Partial<Handlers> {
+function createCanaryHandlers(
+  { serf, supervisor }: NewNode,
+  balancing: BalancerWiring,
+): Partial<Handlers> {
   const { balancer } = balancing
   const accessLog = new AccessLogReader(supervisor, balancer)
   const serversOf = (pools: readonly string[]) =>
@@ -230,7 +233,7 @@ function createCanaryHandlers({ serf, supervisor }: NewNode, balancing: Balancin
  */
 function keepRequestsOfCurrentServers(
   requests: readonly AccessRecord[],
-  { metrics }: Balancing,
+  { metrics }: BalancerWiring,
 ): AccessRecord[] {
   const byServer = groupBy(requests, ({ pool, address }) => `${pool} ${address}`)
   return [...byServer.values()].flatMap(all => {

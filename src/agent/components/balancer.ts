@@ -4,7 +4,7 @@ import { componentLog } from '../../base/tools/index.ts'
 import type { Maintenance } from '../../balancer/drain/index.ts'
 import type { DockerProvider, Providers } from '../../balancer/providers/index.ts'
 import { assertBalancerCanStart, loadTemplateText } from '../balancer/balancer-config.ts'
-import { type Balancing, startBalancing } from '../balancer/balancing.ts'
+import { type BalancerWiring, startBalancing } from '../balancer/balancing.ts'
 import { StickTables } from '../balancer/stick-tables.ts'
 import { certificateAlerts, describeCertificates } from '../certificates/report.ts'
 import { startCertificateRenewal, startCertificates } from '../certificates/start-certificates.ts'
@@ -16,7 +16,7 @@ import type { HostContext, NodeContext } from './context.ts'
  * are undefined.
  */
 export interface BalancerParts {
-  readonly balancing: Balancing | undefined
+  readonly balancing: BalancerWiring | undefined
   readonly certificates: Certificates | undefined
   readonly certificateMessages: () => readonly CertificateMessage[]
 }
@@ -81,7 +81,7 @@ export async function startBalancer(
  */
 export async function shareStickTables(
   { config, clock, log, serf, peers, scope, components }: NodeContext,
-  balancing: Balancing | undefined,
+  balancing: BalancerWiring | undefined,
 ): Promise<StickTables | undefined> {
   if (balancing === undefined) return undefined
   const { LINKS_MAX, linkTables, socketPaths } = await import('../../balancer/haproxy/index.ts')

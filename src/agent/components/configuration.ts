@@ -1,11 +1,11 @@
 import { type AgentConfig, saveLastGoodConfig } from '../../config/index.ts'
 import type { EventHandlers } from '../../gossip/handlers/index.ts'
 import type { Overrides } from '../../replicas/autoscaler/index.ts'
-import { Configuring } from '../apply/configuring.ts'
+import { ConfigManager } from '../apply/configuring.ts'
 import type { HostServices } from '../services/services.ts'
 import type { BalancerParts } from './balancer.ts'
 import type { NewNode } from './gossip.ts'
-import type { Shipping } from './shipping.ts'
+import type { LogShipping } from './shipping.ts'
 import { startWatchingConfig } from '../apply/watching.ts'
 
 /**
@@ -20,12 +20,12 @@ export async function manageConfiguration(
     services: HostServices
     handlers: EventHandlers
     overrides: Overrides
-    shipping: Shipping
+    shipping: LogShipping
   },
-): Promise<Configuring> {
+): Promise<ConfigManager> {
   const saveFiles = (applied: AgentConfig) => saveLastGoodConfig(applied, node.log)
   await saveFiles(loaded)
-  const configuring = new Configuring(node.config, { ...node, ...parts, saveFiles })
+  const configuring = new ConfigManager(node.config, { ...node, ...parts, saveFiles })
   node.components.add({
     api: {
       'GET /v1/plan': () => configuring.plan(),
@@ -38,6 +38,6 @@ export async function manageConfiguration(
 }
 
 /** Applies changed configuration files automatically, if `balancer.watch` is set. */
-export function watchConfiguration(node: NewNode, configuring: Configuring): void {
+export function watchConfiguration(node: NewNode, configuring: ConfigManager): void {
   startWatchingConfig(configuring, node, node.scope)
 }

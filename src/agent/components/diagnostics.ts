@@ -25,25 +25,25 @@ import { type Overview, requireReplicas } from '../../replicas/autoscaler/index.
 import type { ContainerWatcher } from '../../balancer/providers/index.ts'
 import type { SharedAddresses } from '../../balancer/vip/index.ts'
 import { arrivalText } from '../../balancer/vip/sentences.ts'
-import type { Configuring } from '../apply/configuring.ts'
+import type { ConfigManager } from '../apply/configuring.ts'
 import { readHistory } from '../event-log/event-log-api.ts'
 import { buildAgentStatus } from '../status.ts'
 import { findFrontendPorts } from './applications.ts'
 import type { BalancerParts } from './balancer.ts'
 import type { NodeContext } from './context.ts'
-import type { Shipping } from './shipping.ts'
+import type { LogShipping } from './shipping.ts'
 
 interface DiagnosedParts extends BalancerParts {
   readonly addresses: SharedAddresses | undefined
   readonly applications: Applications
   readonly backups: Backups
-  readonly configuring: Configuring
+  readonly configuring: ConfigManager
   readonly containers: ContainerWatcher | undefined
   readonly drains: OperatorDrains
   readonly deploys: ReportedDeploys
   readonly overview: Overview
   readonly schedules: Cron
-  readonly shipping: Shipping
+  readonly shipping: LogShipping
 }
 
 /**

@@ -2,7 +2,7 @@ import { componentLog, Scope } from '../../base/tools/index.ts'
 import { Firewall } from '../../host/firewall/index.ts'
 import { listApplications } from '../../replicas/applications/index.ts'
 import { builderUserName, applicationUserName } from '../../replicas/applications/schema.ts'
-import type { Configuring } from '../apply/configuring.ts'
+import type { ConfigManager } from '../apply/configuring.ts'
 import type { HostContext, NodeContext } from './context.ts'
 
 /**
@@ -27,7 +27,7 @@ export function prepareFirewall(host: HostContext): Promise<Firewall> {
 export function startFirewallUpdates(
   node: NodeContext,
   firewall: Firewall,
-  configuring: Configuring,
+  configuring: ConfigManager,
 ): void {
   const { serf, supervisor, components } = node
   const { sources } = firewall

@@ -21,7 +21,7 @@ import { collectEarlyEvents, type EventHandlers, startHandlers } from '../../gos
 import type { SerfEvent, SerfMember } from '../../gossip/serf/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
 import type { Agent } from '../agent.ts'
-import type { Balancing } from '../balancer/balancing.ts'
+import type { BalancerWiring } from '../balancer/balancing.ts'
 import type { EventLogWriter } from '../event-log/event-log-writer.ts'
 import { rpcAlerts, startRpc } from '../rpc/rpc.ts'
 import type { HostContext, NodeContext } from './context.ts'
@@ -156,7 +156,11 @@ export async function listenForRpc(node: NewNode, agent: Agent): Promise<void> {
  * Joins the cluster in the background. If the host's IP address changes later, the agent restarts so
  * that it can rejoin.
  */
-export function joinCluster(node: NodeContext, agent: Agent, balancing: Balancing | undefined): void {
+export function joinCluster(
+  node: NodeContext,
+  agent: Agent,
+  balancing: BalancerWiring | undefined,
+): void {
   const { config, serf, scope, components } = node
   startJoining(
     config,

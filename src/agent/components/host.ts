@@ -8,7 +8,7 @@ import { ensureTrustedDirectory, lockRunDir } from '../drivers/run-dir-lock.ts'
 import { type EventLogWriter, startEventLogWriter } from '../event-log/event-log-writer.ts'
 import { startServices } from '../services/services.ts'
 import type { HostContext } from './context.ts'
-import type { Shipping } from './shipping.ts'
+import type { LogShipping } from './shipping.ts'
 import { ALL_ROUTES } from '../routes.ts'
 
 /**
@@ -57,7 +57,7 @@ export async function listenForApiAndDashboard(
 export async function superviseServices(
   host: HostContext,
   writer: EventLogWriter,
-  { keptLines }: Shipping,
+  { keptLines }: LogShipping,
   firewall: Firewall,
 ): Promise<Supervisor> {
   const supervisor = await startServices(host.config, { ...host, keptLines, firewall }, host.scope)

@@ -11,8 +11,8 @@ import {
   watchContainers,
 } from '../../balancer/providers/index.ts'
 import { RouteClaims, SavedRoutes } from '../../balancer/routes/index.ts'
-import type { Configuring } from '../apply/configuring.ts'
-import type { Balancing } from '../balancer/balancing.ts'
+import type { ConfigManager } from '../apply/configuring.ts'
+import type { BalancerWiring } from '../balancer/balancing.ts'
 import type { HostContext, NodeContext } from './context.ts'
 import type { NewNode } from './gossip.ts'
 
@@ -82,7 +82,7 @@ export function followLabelRoutes(
     docker,
     configuring,
     balancing,
-  }: { docker: DockerProvider; configuring: Configuring; balancing: Balancing | undefined },
+  }: { docker: DockerProvider; configuring: ConfigManager; balancing: BalancerWiring | undefined },
 ): void {
   if (balancing === undefined) return
   const usesLabels = () => {

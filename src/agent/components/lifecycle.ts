@@ -2,7 +2,7 @@ import { RefusedError } from '../../cluster/api/index.ts'
 import { isContainerMainProcess } from '../../base/tools/index.ts'
 import type { HostConditions } from '../../host/announce/index.ts'
 import { Agent } from '../agent.ts'
-import type { Configuring } from '../apply/configuring.ts'
+import type { ConfigManager } from '../apply/configuring.ts'
 import type { HostServices } from '../services/services.ts'
 import type { NodeContext } from './context.ts'
 
@@ -12,7 +12,7 @@ const HANDOVER_ENDS_CONTAINER =
 /** Creates the `Agent` object, through which signal handlers and commands shut the agent down. */
 export function createAgent(
   node: NodeContext,
-  parts: { services: HostServices; configuring: Configuring; conditions: HostConditions },
+  parts: { services: HostServices; configuring: ConfigManager; conditions: HostConditions },
 ): Agent {
   const agent = new Agent({ ...node, ...parts, stopTimeoutMs: node.config.stop_timeout })
   const handover = () => {

@@ -7,7 +7,7 @@ import * as z from 'zod'
 import { poll, sleep, StateFile } from '../../base/tools/index.ts'
 import type { DockerProvider } from '../../balancer/providers/index.ts'
 import type { Firewall } from '../../host/firewall/index.ts'
-import type { Balancing } from '../balancer/balancing.ts'
+import type { BalancerWiring } from '../balancer/balancing.ts'
 import type { HostContext, NodeContext } from './context.ts'
 
 /**
@@ -47,7 +47,7 @@ export function expelAbsentMembers(
     docker,
     firewall,
   }: {
-    readonly balancing: Balancing | undefined
+    readonly balancing: BalancerWiring | undefined
     readonly docker: DockerProvider
     readonly firewall: Firewall
   },

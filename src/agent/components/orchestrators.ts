@@ -7,7 +7,7 @@ import {
   type Overrides,
   type Scaling,
 } from '../../replicas/autoscaler/index.ts'
-import type { Balancing } from '../balancer/balancing.ts'
+import type { BalancerWiring } from '../balancer/balancing.ts'
 import type { NewNode } from './gossip.ts'
 
 /**
@@ -17,7 +17,7 @@ import type { NewNode } from './gossip.ts'
 export async function startOrchestration(
   node: NewNode,
   parts: {
-    balancing: Balancing | undefined
+    balancing: BalancerWiring | undefined
     scaling: Scaling | undefined
     overrides: Overrides
     providers: Providers | undefined

@@ -4,7 +4,7 @@ import { probeSite, SiteWatch, WATCHED_SITES } from '../../balancer/probes/index
 import { listAllInterfaceIps, messageOf, poll, StateFile } from '../../base/tools/index.ts'
 import { listAliveBalancers } from '../../cluster/tags/index.ts'
 import { readPublicIps } from '../../replicas/applications/index.ts'
-import type { Balancing } from '../balancer/balancing.ts'
+import type { BalancerWiring } from '../balancer/balancing.ts'
 import type { NodeContext } from './context.ts'
 
 /**
@@ -20,7 +20,7 @@ const REQUEST_TIMEOUT_MS = 3_000
  */
 export async function watchSites(
   node: NodeContext,
-  { balancer }: Balancing,
+  { balancer }: BalancerWiring,
   sites: ConstructorParameters<typeof SiteWatch>[0]['sites'],
 ): Promise<void> {
   const { clock, log, config, serf, peers, supervisor, scope, components } = node

@@ -2,7 +2,7 @@ import { componentLog } from '../../base/tools/index.ts'
 import { Drains } from '../../balancer/drain/index.ts'
 import { loadRegistrations, REGISTRARS, type Registrations } from '../../balancer/providers/index.ts'
 import type { ServiceStatus } from '../../host/supervisor/index.ts'
-import type { Configuring } from '../apply/configuring.ts'
+import type { ConfigManager } from '../apply/configuring.ts'
 import type { HostServices } from '../services/services.ts'
 import type { NewNode } from './gossip.ts'
 import { buildRegistryAccess } from './providers.ts'
@@ -13,7 +13,7 @@ import { buildRegistryAccess } from './providers.ts'
  */
 export function registerServices(
   node: NewNode,
-  { services, configuring }: { readonly services: HostServices; readonly configuring: Configuring },
+  { services, configuring }: { readonly services: HostServices; readonly configuring: ConfigManager },
 ): void {
   const { supervisor, scope, components } = node
   let loading: Promise<Registrations | undefined> | undefined
@@ -48,7 +48,7 @@ export function registerServices(
   update()
 }
 
-async function createRegistrations(node: NewNode, configuring: Configuring) {
+async function createRegistrations(node: NewNode, configuring: ConfigManager) {
   const { serf, tags } = node
   const drains = new Drains(node)
   const isDrained = (service: ServiceStatus) => {

@@ -1,14 +1,14 @@
 import { componentLog } from '../../base/tools/index.ts'
 import type { ReportedDeploys } from '../../replicas/rollout/index.ts'
 import { HostUsage, type Overrides, Scaling } from '../../replicas/autoscaler/index.ts'
-import type { Configuring } from '../apply/configuring.ts'
-import type { Balancing } from '../balancer/balancing.ts'
+import type { ConfigManager } from '../apply/configuring.ts'
+import type { BalancerWiring } from '../balancer/balancing.ts'
 import { findProcesses } from '../services/host-meter.ts'
 import type { NewNode } from './gossip.ts'
 
 interface ScalingParts {
-  readonly balancing: Balancing | undefined
-  readonly configuring: Configuring
+  readonly balancing: BalancerWiring | undefined
+  readonly configuring: ConfigManager
   readonly overrides: Overrides
   readonly deploys: ReportedDeploys
 }

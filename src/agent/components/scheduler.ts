@@ -8,7 +8,7 @@ import {
   replaceOutliers,
   Scheduler,
 } from '../../replicas/scheduler/index.ts'
-import type { Balancing } from '../balancer/balancing.ts'
+import type { BalancerWiring } from '../balancer/balancing.ts'
 import { readMemory } from '../drivers/usage.ts'
 import { measureMemory } from '../services/host-meter.ts'
 import type { NewNode } from './gossip.ts'
@@ -54,7 +54,7 @@ export async function scheduleReplicas(
  * Tells all hosts which members this load balancer's pools allow. The announcement is checked every
  * second, because any member can overwrite the shared state.
  */
-export function announceAllowedServers(node: NewNode, balancing: Balancing | undefined): void {
+export function announceAllowedServers(node: NewNode, balancing: BalancerWiring | undefined): void {
   if (balancing === undefined) return
   const { clock, log, allowed, scope } = node
   scope.run(async signal => {
@@ -77,7 +77,7 @@ export function announceAllowedServers(node: NewNode, balancing: Balancing | und
  * Tells the hosts that run replicas which replicas this load balancer can't reach or considers broken,
  * so that they find out sooner than through gossip's failure detection.
  */
-export function reportLostHosts(node: NewNode, balancing: Balancing | undefined): void {
+export function reportLostHosts(node: NewNode, balancing: BalancerWiring | undefined): void {
   if (balancing === undefined) return
   const { balancer } = balancing
   const onChange = (listener: () => void) => {

@@ -8,7 +8,7 @@ import type { Scheduler } from '../../replicas/scheduler/index.ts'
 import {
   guardHostMemory,
   KILL_REPORTED_MS,
-  KilledStops,
+  StopTimeoutTracker,
   LimitWatch,
   type ServiceReason,
   type ServiceStatus,
@@ -16,9 +16,9 @@ import {
 } from '../../host/supervisor/index.ts'
 import type { SharedAddresses } from '../../balancer/vip/index.ts'
 import { type Applications, DiskWatch } from '../../replicas/applications/index.ts'
-import type { Configuring } from '../apply/configuring.ts'
+import type { ConfigManager } from '../apply/configuring.ts'
 import type { Agent } from '../agent.ts'
-import type { Balancing } from '../balancer/balancing.ts'
+import type { BalancerWiring } from '../balancer/balancing.ts'
 import { readMemoryWithSwap } from '../drivers/usage.ts'
 import { HostMeter, measureMemory } from '../services/host-meter.ts'
 import { handleLogsRequest } from '../services/logs.ts'
@@ -40,7 +40,7 @@ export function manageServices(
     overrides,
     applications,
   }: {
-    balancing: Balancing | undefined
+    balancing: BalancerWiring | undefined
     containers: ContainerWatcher | undefined
     scheduler: Scheduler
     overrides: Overrides
@@ -77,8 +77,8 @@ export function manageServices(
  * Tracks the services that had to be killed because they didn't stop in time. Earlier kills are read
  * from the event log, because services are often killed while an agent is shutting down.
  */
-function trackKilledServices({ clock, supervisor, eventLog, scope }: NodeContext): KilledStops {
-  const kills = new KilledStops()
+function trackKilledServices({ clock, supervisor, eventLog, scope }: NodeContext): StopTimeoutTracker {
+  const kills = new StopTimeoutTracker()
   eventLog
     .read({ kinds: ['service'], sinceMs: clock.wallMs() - KILL_REPORTED_MS, limit: KILL_RECORDS_MAX })
     .then(({ records }) => {
@@ -99,7 +99,7 @@ function trackKilledServices({ clock, supervisor, eventLog, scope }: NodeContext
  */
 export function manageDrains(
   node: NodeContext,
-  balancing: Balancing | undefined,
+  balancing: BalancerWiring | undefined,
   addresses: SharedAddresses | undefined,
 ): OperatorDrains {
   const drains = new OperatorDrains({ ...node, serf: node.allowed })
@@ -118,7 +118,7 @@ export function manageDrains(
 export async function manageDeploys(
   node: NodeContext,
   applications: Applications,
-  configuring: Configuring,
+  configuring: ConfigManager,
 ): Promise<ReportedDeploys> {
   const { config, allowed, peers, scope, components } = node
   const { handlers, reported, stop } = await startDeployHandling(

@@ -9,7 +9,7 @@ import {
   type SinkStatus,
 } from '../../host/logs/index.ts'
 import type { Agent } from '../agent.ts'
-import type { Balancing } from '../balancer/balancing.ts'
+import type { BalancerWiring } from '../balancer/balancing.ts'
 import { createLogFormatters } from '../services/logs.ts'
 import type { HostContext, NodeContext } from './context.ts'
 
@@ -32,8 +32,8 @@ const DOCKER_STOP_MS = 10_000
  * so that no line is deleted until every sink has received it. Because components stop in reverse
  * order, shipping also outlives the services and the event log.
  */
-export async function prepareLogShipping(host: HostContext): Promise<Shipping> {
-  const shipping = new Shipping(host)
+export async function prepareLogShipping(host: HostContext): Promise<LogShipping> {
+  const shipping = new LogShipping(host)
   host.scope.defer(() => shipping.flushAndStop())
   await shipping.configure({})
   return shipping
@@ -42,7 +42,7 @@ export async function prepareLogShipping(host: HostContext): Promise<Shipping> {
 /**
  * Ships this host's logs to the log sinks. The shipping code isn't loaded until a sink is configured.
  */
-export class Shipping {
+export class LogShipping {
   readonly #host: HostContext
   #settings: Settings
   #shipper: Shipper | undefined
@@ -88,7 +88,7 @@ export class Shipping {
    * notified of a stop in reverse order, so shipping is then notified first and can record when the
    * stop began.
    */
-  async start(node: NodeContext, agent: Agent, balancing: Balancing | undefined): Promise<void> {
+  async start(node: NodeContext, agent: Agent, balancing: BalancerWiring | undefined): Promise<void> {
     const { components, clock, eventLog } = node
     components.add({
       prepareToLeave: () => void (this.#stopBeganMs = clock.nowMs()),

@@ -4,7 +4,7 @@ import { Drains, TRAEFIK_CALL } from '../../balancer/drain/index.ts'
 import { createAllowedServerTest, type WantedServer } from '../../balancer/pool/index.ts'
 import { GossipProvider, loadTraefikFeed } from '../../balancer/providers/index.ts'
 import { CompleteReleases } from '../../replicas/applications/index.ts'
-import type { Balancing } from '../balancer/balancing.ts'
+import type { BalancerWiring } from '../balancer/balancing.ts'
 import type { NodeContext } from './context.ts'
 
 /**
@@ -13,7 +13,7 @@ import type { NodeContext } from './context.ts'
  */
 export async function startTraefikProvider(
   node: NodeContext,
-  balancing: Balancing | undefined,
+  balancing: BalancerWiring | undefined,
 ): Promise<void> {
   const { config, clock, serf, peers, scope, components } = node
   const { api, cluster, balancer } = config

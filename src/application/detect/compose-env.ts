@@ -9,7 +9,7 @@ import {
   type ComposeModel,
   unescapeDollars,
 } from './compose-model.ts'
-import type { Draft, Question } from './draft.ts'
+import type { DraftConfig, Question } from './draft.ts'
 import type { Project } from './project.ts'
 import {
   askValue,
@@ -38,7 +38,7 @@ export async function buildComposeEnvFile(
   project: Project,
   rawModel: ComposeModel,
   required: readonly string[],
-  draft: Draft,
+  draft: DraftConfig,
 ): Promise<string> {
   const declared = readEnvFileVariables(project, '.env', draft)
   const passed = Object.values(rawModel.services ?? {}).flatMap(({ environment = {} }) =>
@@ -101,7 +101,7 @@ export async function buildComposeEnvFile(
  * Returns a pattern that matches the secret references that `buildComposeEnvFile` put into the model. The
  * capture group is the secret's name.
  */
-export function buildSecretsPattern(draft: Draft): RegExp {
+export function buildSecretsPattern(draft: DraftConfig): RegExp {
   return new RegExp(`\\$\\$?\\{(${Object.keys(draft.secrets).join('|')})\\}`, 'g')
 }
 
@@ -113,7 +113,7 @@ export async function buildServiceEnvs(
   project: Project,
   services: Record<string, ComposeService>,
   rawModel: ComposeModel,
-  draft: Draft,
+  draft: DraftConfig,
 ): Promise<Record<string, Record<string, string>>> {
   const privateValues = Object.values(readEnvFileVariables(project, '.env', draft)).flatMap(
     ({ value, isPrivate }) => (isPrivate && value ? value : []),
@@ -200,7 +200,7 @@ function findDatabasePassword(name: string, value: string): string | undefined {
 async function choosePasswords(
   services: Record<string, ComposeService>,
   all: Record<string, Variables>,
-  draft: Draft,
+  draft: DraftConfig,
 ): Promise<Map<string, string>> {
   const uses = Object.entries(all).flatMap(([service, variables]) =>
     Object.entries(variables).map(([name, { value, isPrivate }]) => ({
@@ -295,7 +295,7 @@ export async function resolveComposeSecret(
   name: string,
   { secrets, services = {} }: ComposeModel,
   project: Project,
-  draft: Draft,
+  draft: DraftConfig,
 ): Promise<string> {
   const { file = '', environment = '' } = secrets?.[name] ?? {}
   const variable = readEnvFileVariables(project, '.env', draft)[environment]

@@ -22,7 +22,7 @@ import {
   type Mount,
   unescapeDollars,
 } from './compose-model.ts'
-import { type Docker, type Draft, type Service, unlessEmpty, splitAnswer } from './draft.ts'
+import { type Docker, type DraftConfig, type Service, unlessEmpty, splitAnswer } from './draft.ts'
 import { inspectDockerfile } from './image.ts'
 import { askDomains } from './repository-parts.ts'
 import type { Project } from './project.ts'
@@ -55,7 +55,7 @@ interface ServiceConversion {
   readonly name: string
   readonly keys: ComposeService
   readonly project: Project
-  readonly draft: Draft
+  readonly draft: DraftConfig
 }
 
 /**
@@ -63,7 +63,7 @@ interface ServiceConversion {
  * @param isNeeded True if the repository has nothing else that could be deployed. Files that only
  *   define databases or development tools are then returned too.
  */
-export async function findComposeSources(project: Project, isNeeded: boolean, draft: Draft) {
+export async function findComposeSources(project: Project, isNeeded: boolean, draft: DraftConfig) {
   const all = project
     .list()
     .filter(name => /^(docker-)?compose([.-][\w.-]+)?\.ya?ml$/.test(name) && !project.isLink(name))
@@ -139,7 +139,7 @@ function resolveDockerfilePath({
 async function readRawModel(
   files: readonly string[],
   project: Project,
-  { client }: Draft,
+  { client }: DraftConfig,
 ): Promise<ComposeModel> {
   if (client.docker === undefined)
     throw new UsageError(`only Docker can read ${files[0]}, and it is not installed on your machine`)
@@ -155,7 +155,7 @@ async function readRawModel(
 export async function addComposeServices(
   project: Project,
   files: readonly string[],
-  draft: Draft,
+  draft: DraftConfig,
 ): Promise<void> {
   const rawModel = await readRawModel(files, project, draft)
   const names = await chooseServices(rawModel.services ?? {}, draft)
@@ -206,7 +206,7 @@ export async function addComposeServices(
 
 async function chooseServices(
   services: Record<string, ComposeService>,
-  draft: Draft,
+  draft: DraftConfig,
 ): Promise<string[]> {
   const names = Object.keys(services).filter(name => services[name]?.['profiles'] === undefined)
   const isNeedless = ({ image = '', ports, deploy }: ComposeService = {}) =>
@@ -529,7 +529,7 @@ async function convertOneOffServices(readings: readonly ServiceConversion[]): Pr
  */
 async function configureNetworking(
   readings: readonly ServiceConversion[],
-  draft: Draft,
+  draft: DraftConfig,
 ): Promise<void> {
   const candidates = await listWebEndpoints(readings.filter(({ keys }) => !findKnownBackend(keys)))
   const answer = await draft.ask(

@@ -2,8 +2,8 @@
  * Chooses the database and Redis server for an application, and points its environment variables at
  * them.
  */
-import type { Draft } from './draft.ts'
-import type { DatabaseKind, Part } from './plan.ts'
+import type { DraftConfig } from './draft.ts'
+import type { DatabaseKind, DetectedApp } from './plan.ts'
 import { go, ruby } from './languages.ts'
 import { askValue, isRemote, type Variables } from './variables.ts'
 
@@ -93,9 +93,9 @@ function isAddressVariable(name: string): boolean {
  */
 export async function chooseDatabase(
   service: string,
-  part: Part,
+  part: DetectedApp,
   variables: Variables,
-  draft: Draft,
+  draft: DraftConfig,
 ): Promise<DatabaseKind> {
   const { libraries, plan } = part
   const named = Object.entries(variables).flatMap(([name, variable]) =>
@@ -144,7 +144,7 @@ export async function chooseDatabase(
 async function askAboutInMemoryDatabase(
   service: string,
   drivers: readonly string[],
-  draft: Draft,
+  draft: DraftConfig,
 ): Promise<DatabaseKind> {
   const servers = Object.entries(CHOICES).filter(([kind]) => kind in SERVERS && drivers.includes(kind))
   const fact = `${service} keeps its database in memory, so its data won't survive a restart or a deploy.`
@@ -164,9 +164,9 @@ async function askAboutInMemoryDatabase(
  */
 export async function addDatabase(
   kind: DatabaseKind,
-  part: Part,
+  part: DetectedApp,
   variables: Variables,
-  draft: Draft,
+  draft: DraftConfig,
 ): Promise<Record<string, string>> {
   const env: Record<string, string> = {}
   const databaseVariables = selectDatabaseVariables(kind, variables)
@@ -236,7 +236,7 @@ function selectDatabaseVariables(kind: DatabaseKind, variables: Variables) {
 function buildDatabaseUrl(
   kind: keyof typeof SERVERS,
   example: string,
-  { language, libraries }: Part,
+  { language, libraries }: DetectedApp,
   user: string,
   address: string,
 ): string {
@@ -262,9 +262,9 @@ function buildDatabaseUrl(
  */
 export async function addRedis(
   service: string,
-  part: Part,
+  part: DetectedApp,
   variables: Variables,
-  draft: Draft,
+  draft: DraftConfig,
 ): Promise<Record<string, string>> {
   const all = Object.entries(variables)
   const isUrl = (name: string, value: string) =>
@@ -325,7 +325,7 @@ export async function addRedis(
 }
 
 /** Returns the names of the add-ons in Heroku's `app.json`. */
-export function listHerokuAddons({ project }: Part): string[] {
+export function listHerokuAddons({ project }: DetectedApp): string[] {
   const { addons } = project.json<{ addons: (string | { plan?: string } | null)[] }>('app.json')
   return Array.isArray(addons)
     ? addons.map(addon => (typeof addon === 'string' ? addon : String(addon?.plan)))

@@ -4,8 +4,8 @@
  * Django check the result.
  */
 import { posix } from 'node:path'
-import type { Draft, Service } from './draft.ts'
-import type { Needs, Plan } from './plan.ts'
+import type { DraftConfig, Service } from './draft.ts'
+import type { AppRequirements, Plan } from './plan.ts'
 import { findCeleryWorker, GUNICORN, python } from './languages.ts'
 import type { Project } from './project.ts'
 
@@ -62,8 +62,8 @@ async function addProductionSettings(
   directory: string,
   wsgi: string,
   service: Service,
-  { database, env }: Needs,
-  draft: Draft,
+  { database, env }: AppRequirements,
+  draft: DraftConfig,
 ): Promise<void> {
   const code = project.in(directory)
   const named = /DJANGO_SETTINGS_MODULE["'\]]+\s*[,=]\s*["']([\w.]+)/.exec(

@@ -106,7 +106,7 @@ export function splitAnswer(answer: string): string[] {
   return answer.split(/[\s,]+/).filter(Boolean)
 }
 
-export class Draft {
+export class DraftConfig {
   readonly site: Site
   readonly client: ClientMachine
   readonly runtimes: Record<string, string> = {}

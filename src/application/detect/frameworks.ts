@@ -21,11 +21,11 @@ import {
   ruby,
   scriptCommand,
 } from './languages.ts'
-import type { Part, Plan } from './plan.ts'
+import type { DetectedApp, Plan } from './plan.ts'
 import type { Project } from './project.ts'
 import { planSpring } from './spring.ts'
 
-interface Framework extends Pick<Part, 'name' | 'language' | 'isBackend' | 'isGeneric'> {
+interface Framework extends Pick<DetectedApp, 'name' | 'language' | 'isBackend' | 'isGeneric'> {
   /**
    * The framework matches if the project uses any of these libraries. If omitted, it matches every
    * project in its language.
@@ -447,7 +447,7 @@ export function detectPart(
   project: Project,
   site: Site,
   isWanted: (row: Framework) => boolean = () => true,
-): Part | undefined {
+): DetectedApp | undefined {
   for (const row of FRAMEWORKS.filter(each => isWanted(each) && each.language.isUsed(project))) {
     const libraries = row.language.libraries(project)
     const plan =
@@ -463,7 +463,7 @@ export function detectPart(
  * Returns a placeholder for a project that Muster doesn't recognize, so that the user is asked for its
  * build and start commands.
  */
-export function createUnknownPart(project: Project): Part {
+export function createUnknownPart(project: Project): DetectedApp {
   const plan: Plan = {
     web: { command: '', ...TCP_READINESS },
     choosesPort: true,

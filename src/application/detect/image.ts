@@ -4,8 +4,8 @@
  */
 import { posix } from 'node:path'
 import { isWithin } from '../../host/volumes/index.ts'
-import { type Draft, type ImageConfig, type Service, unlessEmpty } from './draft.ts'
-import type { Part } from './plan.ts'
+import { type DraftConfig, type ImageConfig, type Service, unlessEmpty } from './draft.ts'
+import type { DetectedApp } from './plan.ts'
 import { python } from './languages.ts'
 import { limitReplicas, askMigrationCommand, resolveDatabaseEnvAndData } from './needs.ts'
 import { addWorkers, DATA_COMMENT, readProcfile } from './repository-parts.ts'
@@ -26,7 +26,7 @@ interface Image {
 export async function inspectDockerfile(
   dockerfile: string,
   target: string | undefined,
-  { client }: Draft,
+  { client }: DraftConfig,
 ): Promise<Image> {
   const stages = extractStageMetadata(dockerfile, target)
   const config = await client.docker?.image(stages.join(''))
@@ -55,9 +55,9 @@ function extractStageMetadata(dockerfile: string, target?: string): string[] {
 }
 
 export async function addDockerfileService(
-  part: Part,
+  part: DetectedApp,
   dockerfile: string,
-  draft: Draft,
+  draft: DraftConfig,
 ): Promise<void> {
   const { project, plan } = part
   const text = project.root.text(dockerfile)
@@ -144,7 +144,7 @@ async function chooseVolumeDirectories(
   known: readonly string[],
   config: ImageConfig | undefined,
   dockerfile: string,
-  draft: Draft,
+  draft: DraftConfig,
 ): Promise<string[]> {
   const written = [...dockerfile.matchAll(/^\s*WORKDIR\s+(\/\S*)/gim)].at(-1)?.[1]
   const workdir = config?.WorkingDir || written || '/'
@@ -161,7 +161,7 @@ async function chooseVolumeDirectories(
   return [...directories]
 }
 
-export function describeUncheckedSettings({ name, plan }: Part): string {
+export function describeUncheckedSettings({ name, plan }: DetectedApp): string {
   return `DEBUG may be on in this ${name} image. To check its settings at every deploy, use this pre_deploy command: ${plan.check}`
 }
 

@@ -13,8 +13,8 @@ import {
   hasDatabaseAddress,
   detectDatabaseKind,
 } from './databases.ts'
-import type { Draft, Question } from './draft.ts'
-import type { DatabaseKind, Needs, Part } from './plan.ts'
+import type { DraftConfig, Question } from './draft.ts'
+import type { DatabaseKind, AppRequirements, DetectedApp } from './plan.ts'
 import type { Project } from './project.ts'
 import {
   DATA_NAME,
@@ -47,10 +47,10 @@ const PATH_INSIDE_PROJECT = /^(?![/-]|\.\/?$)(?!(.*\/)?\.\.(\/|$))/
  */
 export async function resolveDatabaseEnvAndData(
   service: string,
-  part: Part,
-  draft: Draft,
+  part: DetectedApp,
+  draft: DraftConfig,
   imageEnv?: Record<string, string>,
-): Promise<Needs> {
+): Promise<AppRequirements> {
   const { project, plan, libraries } = part
   const { declared, portVariable } = readDeclaredVariables(part, draft)
   const variables: Variables = {
@@ -116,8 +116,8 @@ export async function resolveDatabaseEnvAndData(
  * application reads its port.
  */
 export function readDeclaredVariables(
-  { project, plan }: Part,
-  draft: Draft,
+  { project, plan }: DetectedApp,
+  draft: DraftConfig,
 ): { declared: Variables; portVariable: string | undefined } {
   const read = (directory: Project) => ({
     ...readEnvFileVariables(directory, '.env', draft),
@@ -173,7 +173,7 @@ function buildVariablesQuestion(
 function findDataLocations(
   variables: Variables,
   database: DatabaseKind,
-  { libraries }: Part,
+  { libraries }: DetectedApp,
   imageEnv: object | undefined,
 ) {
   const env: Record<string, string> = {}
@@ -231,7 +231,12 @@ function containsSourceCode(project: Project, directory: string): boolean {
  * limited to one host, because each host would write its own files, which can't be merged afterwards. A
  * service that keeps other state, such as sessions in memory, is limited to one replica.
  */
-export function limitReplicas(name: string, part: Part, database: DatabaseKind, draft: Draft): void {
+export function limitReplicas(
+  name: string,
+  part: DetectedApp,
+  database: DatabaseKind,
+  draft: DraftConfig,
+): void {
   const service = draft.services[name] ?? {}
   const has = (pattern: RegExp) => part.libraries.find(library => pattern.test(library))
   const mayWriteFiles =
@@ -268,10 +273,10 @@ export function limitReplicas(name: string, part: Part, database: DatabaseKind, 
  */
 export async function askMigrationCommand(
   service: string,
-  { project }: Part,
+  { project }: DetectedApp,
   database: DatabaseKind,
   known: string | undefined,
-  draft: Draft,
+  draft: DraftConfig,
 ): Promise<string | undefined> {
   const hasServer = database === 'postgres' || database === 'mysql'
   const scripts = project

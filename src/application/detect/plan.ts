@@ -1,5 +1,5 @@
 /** The types that describe what framework detection found out about an application. */
-import type { Draft, Service } from './draft.ts'
+import type { DraftConfig, Service } from './draft.ts'
 import type { Language } from './languages.ts'
 import type { Project } from './project.ts'
 import type { Variables } from './variables.ts'
@@ -7,7 +7,7 @@ import type { Variables } from './variables.ts'
 export type DatabaseKind = 'postgres' | 'mysql' | 'file' | 'elsewhere' | 'none'
 
 /** One application within a repository, and the directory that contains it. */
-export interface Part {
+export interface DetectedApp {
   /** The name of the application's framework. */
   readonly name: string
   readonly language: Language
@@ -101,10 +101,10 @@ export interface Plan {
    * Makes the final changes to a service that runs as a process, once its database and environment
    * variables are known.
    */
-  readonly finish?: (service: Service, needs: Needs, draft: Draft) => Promise<void>
+  readonly finish?: (service: Service, needs: AppRequirements, draft: DraftConfig) => Promise<void>
 }
 
-export interface Needs {
+export interface AppRequirements {
   readonly database: DatabaseKind
   readonly env: Record<string, string>
   /**

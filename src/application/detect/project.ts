@@ -7,7 +7,7 @@ import { DockerfileParser } from 'dockerfile-ast'
 import { messageOf, UsageError } from '../../base/tools/index.ts'
 
 /** A version requirement that a file in the repository declares. */
-export interface Requirement {
+export interface VersionRequirement {
   /** The file's path in the repository. */
   readonly from: string
   /** The range of versions, exactly as that file writes it. */
@@ -155,7 +155,7 @@ export class Project {
    * Returns the Node version that the project requires, which applies if `muster.yaml` doesn't set
    * `runtimes.node`. `.nvmrc` and `.node-version` take precedence over `engines` in `package.json`.
    */
-  nodeVersion(): Requirement | undefined {
+  nodeVersion(): VersionRequirement | undefined {
     const files = ['.nvmrc', '.node-version']
     const own = this.findNearestDirectoryWith(...files)
     const name = own?.findFirstExisting(...files) ?? ''
@@ -170,7 +170,7 @@ export class Project {
    * Returns the project's package manager, and the directory that contains its lock file (`locked`).
    * `range` is empty if any version will do.
    */
-  packageManager(): Requirement & {
+  packageManager(): VersionRequirement & {
     readonly name: 'npm' | 'pnpm' | 'yarn' | 'bun'
     readonly locked: Project | undefined
   } {

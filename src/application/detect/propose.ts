@@ -7,12 +7,12 @@ import { messageOf, UsageError } from '../../base/tools/index.ts'
 import { APPLICATION_FILE, readApplication } from '../file/file.ts'
 import { withSecrets } from '../release/secrets.ts'
 import { addComposeServices, findComposeSources, DEV_SERVER_COMMAND } from './compose.ts'
-import type { Draft } from './draft.ts'
+import type { DraftConfig } from './draft.ts'
 import { createUnknownPart } from './frameworks.ts'
 import { addDockerfileService, describeUncheckedSettings } from './image.ts'
 import { html } from './languages.ts'
 import { addParts, findParts } from './repository-parts.ts'
-import type { Part } from './plan.ts'
+import type { DetectedApp } from './plan.ts'
 import { extractInstructions, type Project } from './project.ts'
 
 export const SOURCE_KINDS = ['compose', 'dockerfile', 'code'] as const
@@ -43,7 +43,7 @@ interface Source {
  */
 export async function proposeApplication(
   project: Project,
-  draft: Draft,
+  draft: DraftConfig,
   kind?: SourceKind,
 ): Promise<void> {
   const parts = findParts(project, draft)
@@ -92,7 +92,7 @@ export async function proposeApplication(
   recordDraftProblems(draft)
 }
 
-async function addSubdomains(project: Project, draft: Draft): Promise<void> {
+async function addSubdomains(project: Project, draft: DraftConfig): Promise<void> {
   const { domain, hostname, origin } = draft.site
   for (const { domains } of Object.values(draft.services))
     if (Array.isArray(domains))
@@ -111,7 +111,7 @@ async function addSubdomains(project: Project, draft: Draft): Promise<void> {
  * Validates the draft as a deploy would, and records the problems in `draft.open`. An environment
  * variable that would be read from the user's shell also counts as a problem.
  */
-function recordDraftProblems(draft: Draft): void {
+function recordDraftProblems(draft: DraftConfig): void {
   const variables = new Proxy(draft.secrets, {
     get(secrets, name: string) {
       if (name && !(name in secrets))
@@ -132,9 +132,9 @@ function recordDraftProblems(draft: Draft): void {
 
 async function listSources(
   project: Project,
-  parts: readonly Part[],
+  parts: readonly DetectedApp[],
   needsCompose: boolean,
-  draft: Draft,
+  draft: DraftConfig,
 ): Promise<Source[]> {
   const server = parts.find(({ plan }) => !('static' in plan.web)) ?? createUnknownPart(project)
   const dockerfiles = project.list().filter(name => /^Dockerfile([.-](?!.*ignore)[\w.-]+)?$/.test(name))

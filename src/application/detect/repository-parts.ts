@@ -6,7 +6,7 @@ import { posix } from 'node:path'
 import { isDomainWithPath, messageOf, shell } from '../../base/tools/index.ts'
 import { collectStrings } from '../file/file.ts'
 import { RUNTIME_NAMES } from '../file/runtimes.ts'
-import { type Draft, type Service, unlessEmpty, splitAnswer } from './draft.ts'
+import { type DraftConfig, type Service, unlessEmpty, splitAnswer } from './draft.ts'
 import { detectPart, createUnknownPart } from './frameworks.ts'
 import {
   html,
@@ -24,7 +24,7 @@ import {
   askMigrationCommand,
   resolveDatabaseEnvAndData,
 } from './needs.ts'
-import type { Part } from './plan.ts'
+import type { DetectedApp } from './plan.ts'
 import type { Project } from './project.ts'
 import { buildProductionEnv } from './variables.ts'
 import { listVersionDeclarations, chooseRuntimeVersion } from './versions.ts'
@@ -66,7 +66,7 @@ const FIXED_PORT = /(?:\blisten\(|\bport(?:: number)?\s*:?[=:]|"(?:0\.0\.0\.0)?:
  * Returns the applications in the repository's root and its subdirectories. If nothing is recognized,
  * returns a single unknown part.
  */
-export function findParts(root: Project, { site, notes }: Draft): Part[] {
+export function findParts(root: Project, { site, notes }: DraftConfig): DetectedApp[] {
   const unknown = root.findPaths(UNKNOWN_MANIFEST).map(path => posix.dirname(path))
   const first = unknown.includes('.')
     ? (detectPart(root, site, row => row.language !== node && row.language !== html) ??
@@ -118,7 +118,10 @@ export function findParts(root: Project, { site, notes }: Draft): Part[] {
  * Returns true if a part isn't a separate application, either because the root's build already includes
  * it or because it has nothing to run.
  */
-function isLibrary({ project, language, isGeneric, plan }: Part, rootPart: Part | undefined): boolean {
+function isLibrary(
+  { project, language, isGeneric, plan }: DetectedApp,
+  rootPart: DetectedApp | undefined,
+): boolean {
   if (language !== node)
     return (
       language === rootPart?.language &&
@@ -134,7 +137,7 @@ function isLibrary({ project, language, isGeneric, plan }: Part, rootPart: Part 
   )
 }
 
-export async function addParts(parts: readonly Part[], draft: Draft): Promise<void> {
+export async function addParts(parts: readonly DetectedApp[], draft: DraftConfig): Promise<void> {
   const roles = await askRoles(parts, draft)
   const used = parts.filter(part => roles.get(part) !== 'none')
   // All services are built together, so track the steps that were already added. A shared step, such as
@@ -144,10 +147,10 @@ export async function addParts(parts: readonly Part[], draft: Draft): Promise<vo
   // Sort a workspace's static sites last. The first service builds the whole workspace, and therefore
   // gets the environment variables of all the others. If that service were a static site, the server's
   // secrets would be copied to every host.
-  const isLate = ({ project, plan }: Part) =>
+  const isLate = ({ project, plan }: DetectedApp) =>
     Number('static' in plan.web && !!findWorkspaceRoot(project))
   const running = used.filter(part => !helpers.includes(part)).sort((a, b) => isLate(a) - isLate(b))
-  const envOfPages = async (part: Part) =>
+  const envOfPages = async (part: DetectedApp) =>
     buildProductionEnv(describePart(part), readDeclaredVariables(part, draft).declared, {}, draft)
   const shared: Record<string, string> = {}
   for (const part of helpers.filter(({ project }) => project.path !== running[0]?.project.path))
@@ -188,11 +191,14 @@ export async function addParts(parts: readonly Part[], draft: Draft): Promise<vo
   addRuntimes(used, draft)
 }
 
-function describePart({ project, name }: Part): string {
+function describePart({ project, name }: DetectedApp): string {
   return `${project.path === '.' ? 'the top directory' : `${project.path}/`} (${name})`
 }
 
-async function askRoles(parts: readonly Part[], draft: Draft): Promise<Map<Part, Role>> {
+async function askRoles(
+  parts: readonly DetectedApp[],
+  draft: DraftConfig,
+): Promise<Map<DetectedApp, Role>> {
   const roles = proposeRoles(parts)
   const lines = [...roles].map(([part, role]) => `\n  ${describePart(part)} ${ROLES[role]}`)
   const question = {
@@ -219,19 +225,19 @@ async function askRoles(parts: readonly Part[], draft: Draft): Promise<Map<Part,
  * Proposes a role for each part. One part becomes the public site. If that part is a frontend, a
  * backend is also made public, as its API.
  */
-function proposeRoles(parts: readonly Part[]): Map<Part, Role> {
+function proposeRoles(parts: readonly DetectedApp[]): Map<DetectedApp, Role> {
   const root = parts.find(({ project }) => project.path === '.')
   const frontend = parts.find(part => part.language === node && !part.isBackend)
   const site = root ?? frontend ?? parts.find(canRun) ?? parts[0]
   const api = site === frontend ? parts.find(part => part.isBackend && canRun(part)) : undefined
   // A server in the root directory usually serves the frontend that a subdirectory builds.
-  const isBuilt = ({ project, language, plan, isGeneric }: Part) =>
+  const isBuilt = ({ project, language, plan, isGeneric }: DetectedApp) =>
     site === root &&
     site !== frontend &&
     language === node &&
     project.manifest.scripts?.['build'] !== undefined &&
     ('static' in plan.web || isGeneric || project.path === '.')
-  const roleOf = (part: Part) =>
+  const roleOf = (part: DetectedApp) =>
     part === site ? 'site' : part === api ? 'paths' : isBuilt(part) ? 'build' : 'none'
   return new Map(parts.map(part => [part, roleOf(part)]))
 }
@@ -240,11 +246,11 @@ function proposeRoles(parts: readonly Part[]): Map<Part, Role> {
  * Returns true if a part looks like something that can be started. A manifest alone isn't enough,
  * because directories of scripts and tests have manifests too.
  */
-function canRun({ isGeneric, language, plan, project }: Part): boolean {
+function canRun({ isGeneric, language, plan, project }: DetectedApp): boolean {
   return !isGeneric || (language === node && plan.web['command'] !== '') || project.has('Procfile')
 }
 
-function addRuntimes(parts: readonly Part[], draft: Draft): void {
+function addRuntimes(parts: readonly DetectedApp[], draft: DraftConfig): void {
   for (const { project, language, libraries } of parts) {
     const native = libraries.flatMap(
       name => (Object.hasOwn(language.native, name) && language.native[name]) || [],
@@ -283,10 +289,10 @@ function addRuntimes(parts: readonly Part[], draft: Draft): void {
  */
 async function askBuildCommand(
   service: string,
-  part: Part,
-  helpers: readonly Part[],
+  part: DetectedApp,
+  helpers: readonly DetectedApp[],
   done: Set<string>,
-  draft: Draft,
+  draft: DraftConfig,
 ): Promise<string | undefined> {
   const steps = [...helpers, part].flatMap(listBuildSteps).flatMap(([directory, all]) => {
     const commands = all.filter(command => command && !done.has(`${directory} ${command}`))
@@ -326,7 +332,7 @@ function listBuildSteps({
   project,
   language,
   plan,
-}: Part): [string, readonly (string | false | undefined)[]][] {
+}: DetectedApp): [string, readonly (string | false | undefined)[]][] {
   const workspace = language === node ? findWorkspaceRoot(project) : undefined
   if (workspace === undefined)
     return [
@@ -352,8 +358,8 @@ function listBuildSteps({
  */
 async function askStartSettings(
   service: string,
-  { project, plan, language }: Part,
-  draft: Draft,
+  { project, plan, language }: DetectedApp,
+  draft: DraftConfig,
 ): Promise<Service> {
   const { web: declared, release: _, ...workers } = readProcfile(project, language)
   const reason = plan.unknown?.command || ''
@@ -387,7 +393,7 @@ async function askStartSettings(
 export async function askDomains(
   service: string,
   defaultAnswer: string,
-  draft: Draft,
+  draft: DraftConfig,
 ): Promise<string[] | undefined> {
   const entriesOf = (answer: string) =>
     splitAnswer(answer).map(word =>
@@ -404,10 +410,10 @@ export async function askDomains(
 
 async function configureProcessService(
   name: string,
-  part: Part,
+  part: DetectedApp,
   domains: string[] | undefined,
   buildEnv: object,
-  draft: Draft,
+  draft: DraftConfig,
 ): Promise<void> {
   const { project, plan, language } = part
   const service = draft.services[name] as Service
@@ -489,10 +495,10 @@ async function configureProcessService(
  */
 function askPort(
   service: string,
-  { project, plan }: Part,
+  { project, plan }: DetectedApp,
   command: string,
   variable: string | undefined,
-  draft: Draft,
+  draft: DraftConfig,
 ): Promise<string> | string {
   if (/\$\{?PORT\b/.test(command) || (!plan.choosesPort && command === plan.web['command']))
     return 'PORT'
@@ -515,10 +521,10 @@ function askPort(
  * `app.json` (Dokku's format).
  */
 export function addWorkers(
-  { project, plan }: Part,
+  { project, plan }: DetectedApp,
   language: Language | undefined,
   serviceOf: (command: string, index: number) => Service,
-  draft: Draft,
+  draft: DraftConfig,
 ): void {
   const { web: _, release: __, ...declared } = readProcfile(project, language)
   const workers = Object.entries(unlessEmpty(declared) ?? plan.workers ?? {}).flatMap(

@@ -2,7 +2,7 @@
 import { posix } from 'node:path'
 import { DockerfileParser } from 'dockerfile-ast'
 import { parseEnvFile } from '../../base/tools/index.ts'
-import { type Draft, type Site, unlessEmpty, splitAnswer } from './draft.ts'
+import { type DraftConfig, type Site, unlessEmpty, splitAnswer } from './draft.ts'
 import type { Project } from './project.ts'
 
 export interface Variable {
@@ -69,7 +69,11 @@ export function isRemote({ value, isPrivate }: Variable): boolean {
  * supplying defaults. A value counts as private only if the env file is untracked and no example file
  * has the same value.
  */
-export function readEnvFileVariables(project: Project, path: string, { client }: Draft): Variables {
+export function readEnvFileVariables(
+  project: Project,
+  path: string,
+  { client }: DraftConfig,
+): Variables {
   const directory = client.files.in(posix.join(project.path, posix.dirname(path)))
   const name = posix.basename(path)
   const isExample = (file: string) =>
@@ -143,7 +147,7 @@ export async function buildProductionEnv(
   owner: string,
   variables: Variables,
   decided: Readonly<Record<string, string>>,
-  draft: Draft,
+  draft: DraftConfig,
 ): Promise<Record<string, string>> {
   const env = { ...decided }
   const settable: Record<string, string> = {}
@@ -196,7 +200,7 @@ export async function buildProductionEnv(
  * name.
  * @returns The string to put in `env`, which is either the escaped value or a reference to a secret.
  */
-export async function askValue(name: string, example: string, draft: Draft): Promise<string> {
+export async function askValue(name: string, example: string, draft: DraftConfig): Promise<string> {
   if (draft.hasSecret(name)) return draft.generateSecret(name)
   if (isSecret(name, '')) {
     const text = `What is the value of ${name}? Press Enter for a random one, which Muster saves in .env.muster.`
@@ -234,7 +238,7 @@ function expandReferences(
  * Converts a value that the user typed to the string to put in `env`. A sensitive value is stored as a
  * secret in the draft, and a reference to that secret is returned.
  */
-export function toEnvValue(name: string, value: string, draft: Draft): string {
+export function toEnvValue(name: string, value: string, draft: DraftConfig): string {
   const isHidden = isSecret(name, value) || URL_PASSWORD.test(value) || /DSN|WEBHOOK/.test(name)
   return isHidden && value !== '' ? draft.storeSecret(name, value) : escapeDollarSigns(value)
 }

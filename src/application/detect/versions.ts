@@ -13,11 +13,11 @@ import {
   RUNTIME_NAMES,
   type RuntimeName,
 } from '../file/runtimes.ts'
-import type { Manifest, Project, Requirement } from './project.ts'
+import type { Manifest, Project, VersionRequirement } from './project.ts'
 
 export type LanguageName = RuntimeName | 'php'
 
-export interface Declaration extends Requirement {
+export interface Declaration extends VersionRequirement {
   readonly language: LanguageName
   /**
    * True if the declaration is only a preference, because the file (such as `.nvmrc`) just records the

@@ -1,19 +1,19 @@
 import { expect, test } from 'vitest'
-import { type Applicant, Limits } from './limits.ts'
+import { type CertificateCandidate, Limits } from './limits.ts'
 
 const MINUTE = 60_000
 const HOUR = 3_600_000
 const NOW = 1e12
 const LETS_ENCRYPT = 'https://acme-v02.api.letsencrypt.org/directory'
 
-const applicant = (host: string, more: Partial<Applicant> = {}) => ({
+const applicant = (host: string, more: Partial<CertificateCandidate> = {}) => ({
   host,
   domain: host,
   isRenewal: false,
   isLikelyToFail: false,
   ...more,
 })
-const many = (count: number, more: Partial<Applicant> = {}) =>
+const many = (count: number, more: Partial<CertificateCandidate> = {}) =>
   Array.from({ length: count }, (_, index) => applicant(`n${index}.test`, more))
 
 test('of 500 new domains, 300 are ordered immediately, and the rest at one every 36 s', () => {

@@ -44,7 +44,7 @@ const SAME_TIME_MS = 10_000
 export type PauseScope = 'all' | 'orders' | 'domain'
 
 /** A host name that needs a certificate. */
-export interface Applicant {
+export interface CertificateCandidate {
   readonly host: string
   /** The registered domain, such as `example.co.uk`. */
   readonly domain: string
@@ -85,7 +85,7 @@ export class Limits {
    * Returns the rate limit that delays the order for a host name the longest, or undefined if the
    * certificate can be ordered now.
    */
-  findLongestWait(applicant: Applicant, nowMs: number): LimitWait | undefined {
+  findLongestWait(applicant: CertificateCandidate, nowMs: number): LimitWait | undefined {
     const buckets = listApplicableBuckets(applicant)
     const pauses = (['all', ...buckets] as const).map(scope => ({
       limit: 'retry-after' as const,
@@ -105,7 +105,7 @@ export class Limits {
    * Predicts the wait for each host name in the queue, assuming that all the host names before it get
    * their certificates. Host names that don't have to wait are omitted.
    */
-  predictWaits(queue: readonly Applicant[], nowMs: number): Map<string, LimitWait> {
+  predictWaits(queue: readonly CertificateCandidate[], nowMs: number): Map<string, LimitWait> {
     const future = new Limits(this.directory)
     future.merge(this.toJSON(), 0)
     const waits = new Map<string, LimitWait>()
@@ -121,14 +121,14 @@ export class Limits {
   }
 
   /** Takes a token from a bucket, if the bucket applies to this certificate authority and host name. */
-  takeToken(bucket: Bucket, applicant: Applicant, nowMs: number): void {
+  takeToken(bucket: Bucket, applicant: CertificateCandidate, nowMs: number): void {
     if (!LETS_ENCRYPT.test(this.directory) || !listApplicableBuckets(applicant).includes(bucket)) return
     const { count, periodMs } = BUCKETS[bucket]
     const key = toLimitKey(bucket, applicant)
     this.#times.set(key, Math.max(this.#times.get(key) ?? 0, nowMs) + periodMs / count)
   }
 
-  pause(scope: PauseScope, applicant: Applicant, untilMs: number): void {
+  pause(scope: PauseScope, applicant: CertificateCandidate, untilMs: number): void {
     this.#times.set(`pause ${toLimitKey(scope, applicant)}`, untilMs)
   }
 
@@ -163,11 +163,11 @@ export class Limits {
   }
 }
 
-function listApplicableBuckets({ isRenewal }: Applicant): readonly Bucket[] {
+function listApplicableBuckets({ isRenewal }: CertificateCandidate): readonly Bucket[] {
   return isRenewal ? ['name', 'failures'] : ['orders', 'domain', 'name', 'failures']
 }
 
-function toLimitKey(scope: Bucket | PauseScope, { host, domain }: Applicant): string {
+function toLimitKey(scope: Bucket | PauseScope, { host, domain }: CertificateCandidate): string {
   if (scope === 'all' || scope === 'orders') return scope
   return `${scope} ${scope === 'domain' ? domain : host}`
 }

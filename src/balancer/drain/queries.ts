@@ -8,7 +8,7 @@ import type { OwnDrain } from './responses.ts'
 import type { Address } from '../../base/tools/index.ts'
 import { isPoolName } from '../../cluster/tags/tags.ts'
 import { isServerName } from '../pool/index.ts'
-import type { Call } from '../../cluster/peers/index.ts'
+import type { QueryDefinition } from '../../cluster/peers/index.ts'
 import type { PoolBelowMinimum } from './sentences.ts'
 
 /**
@@ -124,7 +124,7 @@ const address = {
 const poolBelowMinimum = z.object({ pool, has: count, drained: count, min: count }).optional()
 
 /** Asks a load balancer whether it still uses a service that is stopping. */
-export const SERVICE_CALL: Call<ServiceDrainRequest, ServiceDrainResponse> = {
+export const SERVICE_CALL: QueryDefinition<ServiceDrainRequest, ServiceDrainResponse> = {
   name: 'service-use',
   request: z.object({
     ...address,
@@ -145,7 +145,7 @@ export const SERVICE_CALL: Call<ServiceDrainRequest, ServiceDrainResponse> = {
 }
 
 /** Asks a load balancer how many of a service's uploads and downloads are still in progress. */
-export const TRANSFERS_CALL: Call<Address, { readonly transfers: number }> = {
+export const TRANSFERS_CALL: QueryDefinition<Address, { readonly transfers: number }> = {
   name: 'transfers',
   request: z.object(address),
   response: z.object({ transfers: count }),
@@ -153,7 +153,7 @@ export const TRANSFERS_CALL: Call<Address, { readonly transfers: number }> = {
 }
 
 /** Asks an agent with `api.traefik` whether its Traefik still routes to a stopping service. */
-export const TRAEFIK_CALL: Call<Address, { readonly isInUse: boolean }> = {
+export const TRAEFIK_CALL: QueryDefinition<Address, { readonly isInUse: boolean }> = {
   name: 'traefik-use',
   request: z.object(address),
   response: z.object({ isInUse: z.boolean() }),
@@ -161,7 +161,7 @@ export const TRAEFIK_CALL: Call<Address, { readonly isInUse: boolean }> = {
 }
 
 /** Asks a load balancer about a service in one of its pools. `PoolRequest` lists the questions. */
-export const POOL_CALL: Call<PoolRequest, PoolResponse> = {
+export const POOL_CALL: QueryDefinition<PoolRequest, PoolResponse> = {
   name: 'pool',
   request: z.object({ ...address, phase: z.enum(['in', 'budget', 'last', 'close']), pool }),
   response: z.object({
@@ -180,7 +180,7 @@ export const POOL_CALL: Call<PoolRequest, PoolResponse> = {
  * Asks a load balancer whether its pools would keep `min_servers` without a member's servers. The
  * request is the member's name.
  */
-export const LEAVE_CALL: Call<string, Pick<OwnDrain, 'poolBelowMinimum'>> = {
+export const LEAVE_CALL: QueryDefinition<string, Pick<OwnDrain, 'poolBelowMinimum'>> = {
   name: 'leave',
   request: z.string().refine(isServerName),
   response: z.object({ poolBelowMinimum }),

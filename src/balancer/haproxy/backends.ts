@@ -15,7 +15,7 @@ import type { HaproxyControl } from './drivers/haproxy-control.ts'
 import { listBindAddresses } from './file/config-structure.ts'
 import { isStatisticsPage } from './file/missing-settings.ts'
 import { NO_SITE_POOL, poolOf } from '../pool/index.ts'
-import type { Layout } from './plan/layout.ts'
+import type { ServerLayout } from './plan/layout.ts'
 
 type Loaded = HaproxyControl['loaded']
 
@@ -30,7 +30,7 @@ const TABLES = [CLIENTS_TABLE, STREAMS_TABLE, TURNS_TABLE, LIMITED_TABLE, REFUSE
  */
 export function resolveBackendPool(
   backend: string,
-  layout: Layout,
+  layout: ServerLayout,
   loaded: Loaded,
 ): string | undefined {
   const name = poolOf(backend)

@@ -31,8 +31,8 @@ import {
 import { isNotRunning } from './apply/file-repair.ts'
 import type { ConnectionSample } from './apply/connection-limits.ts'
 import type { CheckChange } from './apply/decisions.ts'
-import type { AcmeTexts, ActivationRequest, Preview, Reconciler } from './apply/reconciler.ts'
-import type { Author, PassCause, Receipt } from './apply/receipts.ts'
+import type { AcmeTexts, ActivationRequest, ChangePreview, Reconciler } from './apply/reconciler.ts'
+import type { ChangeAuthor, PassCause, Receipt } from './apply/receipts.ts'
 import type { BackendTotals } from './drivers/running-totals.ts'
 import type { HaproxyProcess } from './drivers/supervised-process.ts'
 import { type OwnRequest, type OwnResponse, sendOwnRequest } from './drivers/own-request.ts'
@@ -192,7 +192,7 @@ export class Balancer implements AsyncDisposable {
    * @param config defaults to the active configuration
    * @throws BalancerConfigError, TemplateError, RuntimeSocketError
    */
-  async plan(config?: BalancerConfig): Promise<Preview> {
+  async plan(config?: BalancerConfig): Promise<ChangePreview> {
     const compiled = await this.#compile(config)
     const preview = await this.#passes.betweenPasses(() =>
       this.#parts.reconciler
@@ -234,7 +234,7 @@ export class Balancer implements AsyncDisposable {
    * Reloads HAProxy with the active configuration, without rereading the template.
    * @throws ConfigRefusedError, BindError, ReloadFailedError, RuntimeSocketError
    */
-  async reload(author: Author): Promise<void> {
+  async reload(author: ChangeAuthor): Promise<void> {
     const { clock, reconciler } = this.#parts
     await sleep(clock, reconciler.reloadWaitMs(), this.#passes.signal)
     await this.#passes.betweenPasses(() =>
@@ -293,7 +293,7 @@ export class Balancer implements AsyncDisposable {
    * @returns false if the change needs a reload, in which case nothing was changed
    * @throws RuntimeSocketError, UnknownReplyError
    */
-  setFiles(texts: ReadonlyMap<string, string>, author: Author): Promise<boolean> {
+  setFiles(texts: ReadonlyMap<string, string>, author: ChangeAuthor): Promise<boolean> {
     return this.#passes.betweenPasses(() => this.#parts.reconciler.setFiles(texts, author))
   }
 
@@ -304,7 +304,7 @@ export class Balancer implements AsyncDisposable {
    * @returns false if the change needs a reload
    * @throws RuntimeSocketError, UnknownReplyError
    */
-  async setCertificates(texts: AcmeTexts, author: Author): Promise<boolean> {
+  async setCertificates(texts: AcmeTexts, author: ChangeAuthor): Promise<boolean> {
     const { reconciler } = this.#parts
     while (true) {
       const step = await this.#passes.betweenPasses(() =>
@@ -319,7 +319,7 @@ export class Balancer implements AsyncDisposable {
    * maintenance mode. HAProxy is only reloaded if the change can't be made at runtime.
    * @throws RuntimeSocketError, UnknownReplyError, or a system error
    */
-  async setMaintenance(pages: MaintenancePages, author: Author): Promise<void> {
+  async setMaintenance(pages: MaintenancePages, author: ChangeAuthor): Promise<void> {
     const { config } = this.#parts.reconciler.layout
     const path = maintenancePath(config)
     const text = maintenanceMap(pages, config)

@@ -42,7 +42,7 @@ export type {
   ServerCounters,
   ServerStatistics,
 } from './runtime/statistics.ts'
-export type { ActivationRequest, Preview } from './apply/reconciler.ts'
+export type { ActivationRequest, ChangePreview } from './apply/reconciler.ts'
 export type { PassCause, Receipt } from './apply/receipts.ts'
 export { BUILT_IN_TEMPLATES } from './file/built-in-templates.ts'
 export { linkTables, type TableLink } from './drivers/table-link.ts'

@@ -12,7 +12,7 @@ import { endAll, endings, freshPort, rig, web } from '../../../test/support/driv
 import { curl, SITE_IP, STATUS } from '../../../test/support/drivers/site.ts'
 import { chooseSurplusWorkers } from './drivers/haproxy-process.ts'
 import { loadTemplate } from './load-template.ts'
-import { Layout } from './plan/layout.ts'
+import { ServerLayout } from './plan/layout.ts'
 
 afterEach(endAll)
 
@@ -112,9 +112,9 @@ test('workers that were just replaced do not cause a long-running old worker to 
 test('a change to one server re-renders and re-parses only its pool, and gives the same file as a full render', async () => {
   const { config } = await rig(settingsOf({ pools: { web: {}, other: {} } }))
   const render = await loadTemplate(config)
-  const layout = new Layout(config, render, 100_000)
+  const layout = new ServerLayout(config, render, 100_000)
   const before = layout.renderFile([])
-  const fresh = new Layout(config, render, 100_000)
+  const fresh = new ServerLayout(config, render, 100_000)
   for (const each of [layout, fresh]) each.adoptSlot('web', 'slot21', undefined)
   const after = layout.renderFile([])
   const changed = after.structure.filter(section => !before.structure.includes(section))

@@ -22,7 +22,7 @@ import {
   TemplateError,
 } from './config/errors.ts'
 import { loadTemplate } from './load-template.ts'
-import { Layout } from './plan/layout.ts'
+import { ServerLayout } from './plan/layout.ts'
 import { renderSample } from './plan/static-servers.ts'
 import type { PreviousAgentState } from './apply/adoption.ts'
 import { Reconciler } from './apply/reconciler.ts'
@@ -81,7 +81,7 @@ export async function startBalancer(
   const makeControl = deps.makeControl ?? ((...parts) => new HaproxyControl(...parts))
   const control = makeControl(haproxy, paths, clock, log)
   const { render, startProblem } = await loadTemplateOrLastFile(config, control, log)
-  const layout = new Layout(config, render, await readDescriptorLimit())
+  const layout = new ServerLayout(config, render, await readDescriptorLimit())
   const reconciler = new Reconciler(layout, { clock, log, control })
   const wasHaproxyRunning = running !== undefined
   const savedServers = layout.hasUserTemplate ? await control.readSavedServers() : undefined
@@ -250,7 +250,7 @@ export async function assertStartable(
 
 async function renderFileWithoutServers(config: BalancerConfig, render: Render): Promise<string> {
   const settings = { ...config, workerUser: await findWorkerUser(), hasIpv6: await hasIpv6() }
-  return new Layout(settings, render, await readDescriptorLimit()).renderFile([]).text
+  return new ServerLayout(settings, render, await readDescriptorLimit()).renderFile([]).text
 }
 
 /**

@@ -13,13 +13,13 @@ import {
   ALL_POOLS,
   emptyRollup,
   emptyTally,
-  type Load,
+  type LoadCounters,
   type Rollup,
   sampleToRollup,
-  type Tally,
+  type RequestTotals,
 } from './rollup.ts'
 import type { Sample } from './sample.ts'
-import type { Absence } from './sentences.ts'
+import type { MissingTrafficReason } from './sentences.ts'
 import { NO_TRAFFIC, type Series } from './series.ts'
 import { Counts, serializeCounts, type MetricQuery, type TrafficStore } from './traffic-store.ts'
 
@@ -39,7 +39,7 @@ interface ExchangeDeps extends AskDeps {
 type Query = RequestOf<'GET /internal/counts'>
 
 /** Maps each load balancer's name to its traffic counts, or to the reason why they are unavailable. */
-export type AllCounts = ReadonlyMap<string, Counts | Absence>
+export type AllCounts = ReadonlyMap<string, Counts | MissingTrafficReason>
 
 /** A server, with the `id` under which all load balancers report its counts. */
 interface NamedServer {
@@ -52,7 +52,7 @@ interface NamedServer {
 interface PeerQueryState {
   askedAtMs: number
   pending?: { readonly response: Promise<unknown>; readonly servers: boolean } | undefined
-  heard?: { readonly counts: Counts | Absence; readonly untilMs: number }
+  heard?: { readonly counts: Counts | MissingTrafficReason; readonly untilMs: number }
 }
 
 /**
@@ -83,7 +83,7 @@ export class CountsExchange {
   /** The pools for which counts are reported per server. */
   pools: readonly { readonly name: string; readonly servers: readonly NamedServer[] }[] = []
   /** The load of each pool that has a `scale` setting, as of the last sample. */
-  loads: ReadonlyMap<string, Load> = new Map()
+  loads: ReadonlyMap<string, LoadCounters> = new Map()
   readonly #deps: ExchangeDeps
   /** The state of the requests to the other load balancers, keyed by name. */
   readonly #peerQueries = new Map<string, PeerQueryState>()
@@ -264,7 +264,7 @@ function listOtherBalancers({ serf }: AskDeps) {
   const others = serf.members().filter(({ name, tags }) => name !== self && isBalancer(tags))
   const listed = others.map(({ name, status }) => ({
     name,
-    absence: ({ left: 'left', failed: 'silent' } as Record<string, Absence>)[status],
+    absence: ({ left: 'left', failed: 'silent' } as Record<string, MissingTrafficReason>)[status],
   }))
   const rankOf = ({ absence }: (typeof listed)[number]) => (absence === undefined ? 0 : 1)
   // Live load balancers beyond `BALANCERS_MAX` aren't queried. List them anyway, marked as `too-many`,
@@ -286,7 +286,7 @@ async function askBalancer(
   name: string,
   query: Query,
   purpose?: 'scale',
-): Promise<Counts | Absence> {
+): Promise<Counts | MissingTrafficReason> {
   const options = { timeoutMs: RESPONSE_TIMEOUT_MS, purpose }
   const { responses, failures } = await peers.askEach([name], 'GET /internal/counts', query, options)
   const response = responses.get(name)
@@ -296,7 +296,7 @@ async function askBalancer(
   return failure instanceof InvalidResponseError ? 'invalid' : 'silent'
 }
 
-function hasRecentTraffic(counts: Counts | Absence | undefined): boolean {
+function hasRecentTraffic(counts: Counts | MissingTrafficReason | undefined): boolean {
   const tallies = typeof counts === 'object' ? [...(counts.second?.pools.values() ?? [])] : []
   return tallies.some(
     ({ requests, waiting, good, lost, inFlight }) => requests + waiting + good + lost + inFlight > 0,
@@ -307,8 +307,8 @@ function hasRecentTraffic(counts: Counts | Absence | undefined): boolean {
 function buildRateTally(
   series: Series | undefined,
   nowMs: number,
-  { load, meanMs }: { load?: Load | undefined; meanMs?: number | undefined } = {},
-): Tally {
+  { load, meanMs }: { load?: LoadCounters | undefined; meanMs?: number | undefined } = {},
+): RequestTotals {
   const { requests, failed, waiting, responseMs } = series?.metrics ?? NO_TRAFFIC
   const ms = meanMs ?? responseMs
   // Count at least one timed request, so that a slow server's mean response time is reported even while

@@ -21,12 +21,12 @@ export {
   addTally,
   ALL_POOLS,
   emptyTally,
-  type Load,
+  type LoadCounters,
   POOLS_MAX,
   type Rollup,
   startOfStep,
   sumAcrossBalancers,
-  type Tally,
+  type RequestTotals,
 } from './rollup.ts'
 export {
   type BackupServer,

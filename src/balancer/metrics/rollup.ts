@@ -24,7 +24,7 @@ const ZERO_NUMBERS = {
   timedMs: 0,
   /** The length of the period that `times` covers, if it differs from the rollup's period. */
   windowMs: 0,
-  // The remaining fields are the `Load` of a pool that has a `scale` setting. They are documented with
+  // The remaining fields are the `LoadCounters` of a pool that has a `scale` setting. They are documented with
   // the autoscaler's scaling rule, where the field `lost` is called `failed`.
   good: 0,
   lost: 0,
@@ -36,10 +36,10 @@ const ZERO_NUMBERS = {
 type Numbers = typeof ZERO_NUMBERS
 const NUMBER_FIELDS = Object.keys(ZERO_NUMBERS) as (keyof Numbers)[]
 
-export type Load = Pick<Numbers, 'good' | 'lost' | 'inFlight' | 'excess' | 'queued' | 'tunnels'>
+export type LoadCounters = Pick<Numbers, 'good' | 'lost' | 'inFlight' | 'excess' | 'queued' | 'tunnels'>
 
 /** The request counts, response times and failures of a pool, a group of pools or a server. */
-export interface Tally extends Numbers {
+export interface RequestTotals extends Numbers {
   readonly times: Histogram
   failures: readonly RequestFailure[]
   slow: readonly SlowPath[]
@@ -59,7 +59,7 @@ export interface Rollup {
    * The tally of each pool that had requests. The entry `ALL_POOLS` holds the sum of all pools, but its
    * `failures` are only those that belong to no pool.
    */
-  readonly pools: Map<string, Tally>
+  readonly pools: Map<string, RequestTotals>
 }
 
 /** The name that stands for all pools combined. It is not a valid pool name. */
@@ -88,7 +88,7 @@ const TallyJson = z
     z.array(FailureJson).max(FAILURES_MAX),
     z.array(SlowPathJson).max(FAILURES_MAX),
   ])
-  .transform(([pool, numbers, times, failures, slow]): [string, Tally] => {
+  .transform(([pool, numbers, times, failures, slow]): [string, RequestTotals] => {
     const tally = { ...ZERO_NUMBERS, times, failures, slow }
     for (const [index, name] of NUMBER_FIELDS.entries()) tally[name] = numbers[index] ?? 0
     return [pool, tally]
@@ -157,7 +157,10 @@ export function sampleToRollup({
 }
 
 /** Converts a pool's sample to a tally. Returns undefined if the pool was idle. */
-function sampleToTally(sample: PoolSample, responses: readonly TimedResponse[]): Tally | undefined {
+function sampleToTally(
+  sample: PoolSample,
+  responses: readonly TimedResponse[],
+): RequestTotals | undefined {
   const { requests, failed, clientErrors, failures } = sample
   const waiting = sample.waiting + sample.queued
   if (requests + failed + clientErrors + waiting + failures.length + responses.length === 0)
@@ -175,7 +178,7 @@ function sampleToTally(sample: PoolSample, responses: readonly TimedResponse[]):
   return { ...ZERO_NUMBERS, requests, failed, clientErrors, waiting, times, failures, slow }
 }
 
-export function withoutPaths(tally: Tally): Tally {
+export function withoutPaths(tally: RequestTotals): RequestTotals {
   return { ...tally, failures: [], slow: [] }
 }
 
@@ -183,7 +186,7 @@ export function emptyRollup(atMs: number): Rollup {
   return { atMs, measuredMs: 0, isSampled: false, pools: new Map() }
 }
 
-export function emptyTally(): Tally {
+export function emptyTally(): RequestTotals {
   return { ...ZERO_NUMBERS, times: new Map(), failures: [], slow: [] }
 }
 
@@ -194,7 +197,7 @@ export function emptyTally(): Tally {
 export function addRollup(
   sum: Rollup,
   rollup: Rollup,
-  selectPart: (tally: Tally, pool: string) => Tally | undefined = tally => tally,
+  selectPart: (tally: RequestTotals, pool: string) => RequestTotals | undefined = tally => tally,
 ): void {
   sum.measuredMs += rollup.measuredMs
   sum.isSampled ||= rollup.isSampled
@@ -208,8 +211,10 @@ export function addRollup(
 }
 
 /** Adds up the rollups that several load balancers recorded for the same period. */
-export function sumAcrossBalancers(rollups: readonly (Rollup | undefined)[]): Map<string, Tally> {
-  const sums = new Map<string, Tally>()
+export function sumAcrossBalancers(
+  rollups: readonly (Rollup | undefined)[],
+): Map<string, RequestTotals> {
+  const sums = new Map<string, RequestTotals>()
   for (const rollup of rollups)
     for (const [name, tally] of rollup?.pools ?? [])
       sums.set(name, addTally(sums.get(name) ?? emptyTally(), tally))
@@ -217,7 +222,7 @@ export function sumAcrossBalancers(rollups: readonly (Rollup | undefined)[]): Ma
 }
 
 /** Adds `tally` to `sum` in place, and returns `sum`. Both tallies must cover the same period. */
-export function addTally(sum: Tally, tally: Tally): Tally {
+export function addTally(sum: RequestTotals, tally: RequestTotals): RequestTotals {
   const windowMs = Math.max(sum.windowMs, tally.windowMs)
   for (const name of NUMBER_FIELDS) sum[name] += tally[name]
   sum.windowMs = windowMs

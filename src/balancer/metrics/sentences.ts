@@ -35,8 +35,8 @@ const ABSENCES = {
 } as const
 
 /** The reason why a load balancer's traffic is missing from the metrics. */
-export type Absence = keyof typeof ABSENCES
+export type MissingTrafficReason = keyof typeof ABSENCES
 
-export function absenceText(absence: Absence): string {
+export function absenceText(absence: MissingTrafficReason): string {
   return ABSENCES[absence]
 }

@@ -25,7 +25,7 @@ export {
 } from './names.ts'
 export type { TargetState } from './server.ts'
 export type { Reason } from './reason.ts'
-export { type Decided, type MemberStates, type PoolLists, ServerTable } from './server-table.ts'
+export { type ServerDecisions, type MemberStates, type PoolLists, ServerTable } from './server-table.ts'
 export {
   type AdminState,
   createAllowedServerTest,

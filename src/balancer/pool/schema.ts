@@ -228,13 +228,13 @@ export const from = settings({
   return given
 })
 
-export type From = z.output<typeof from>
+export type ProviderSelection = z.output<typeof from>
 
 /**
  * Returns the keys in a pool's `from` setting that refer to an orchestrator, which runs the pool's
  * servers and can scale them.
  */
-export function listOrchestrators(given: From | null | undefined): string[] {
+export function listOrchestrators(given: ProviderSelection | null | undefined): string[] {
   const orchestrators = Object.keys(given ?? {}).filter(key =>
     ['swarm', 'nomad', 'kubernetes'].includes(key),
   )

@@ -36,7 +36,7 @@ export interface PoolLists {
 const FINAL_LIVENESS: ReadonlySet<string> = new Set(['left', 'withdrawn', 'reaped', 'unlisted'])
 
 /** The result of deciding the state of all servers. */
-export interface Decided {
+export interface ServerDecisions {
   /**
    * The servers with their decisions. They are copies, so later changes to the table don't affect them.
    */
@@ -193,7 +193,7 @@ export class ServerTable {
   decide(
     context: Pick<DecisionContext, 'nowMs' | 'joinedAtMs' | 'drainTimeoutMs'>,
     pools?: ReadonlySet<string>,
-  ): Decided {
+  ): ServerDecisions {
     const { nowMs, joinedAtMs, drainTimeoutMs } = context
     if (pools === undefined) this.changedPools.clear()
     const all = this.all(pools)

@@ -4,11 +4,11 @@
  * the interface, and the `Providers` class runs all of a load balancer's providers. Each subdirectory
  * contains one provider.
  */
-import type { Starters } from './pool-providers.ts'
+import type { ProviderStartFunctions } from './pool-providers.ts'
 import type { Registrars } from './registrar.ts'
 
 /** The providers that a pool can name in `from`. Each is loaded only if it is used. */
-export const PROVIDER_STARTERS: Starters = {
+export const PROVIDER_STARTERS: ProviderStartFunctions = {
   file: async (...args) => (await import('./file/file-provider.ts')).startFileProvider(...args),
   consul: async (...args) => (await import('./consul/consul-provider.ts')).startConsulProvider(...args),
   nomad: async (...args) => (await import('./nomad/nomad-provider.ts')).startNomadProvider(...args),
@@ -38,7 +38,7 @@ export { DockerProvider } from './docker/docker-provider.ts'
 export { followRoutes, LABELS_ATTACHMENT, routeAlerts } from './docker/follow-routes.ts'
 export { OtherHosts } from './docker/other-hosts.ts'
 export { GossipProvider } from './gossip/gossip-provider.ts'
-export type { Listing, Provider, RegistryAccess } from './provider.ts'
+export type { ServerListing, Provider, RegistryAccess } from './provider.ts'
 export type { Registrations } from './registrations.ts'
 export { Providers } from './providers.ts'
 export type { Workload, WorkloadState } from './workload.ts'

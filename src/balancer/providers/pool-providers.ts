@@ -14,18 +14,20 @@ import {
 } from '../../base/tools/index.ts'
 import type { BalancerSettings, PassCause } from '../haproxy/index.ts'
 import { type PoolLists, findRefusalReason, type WantedServer } from '../pool/index.ts'
-import type { From } from '../pool/schema.ts'
+import type { ProviderSelection } from '../pool/schema.ts'
 import type { PoolContext, Provider, RegistryAccess, ServerList, StartProvider } from './provider.ts'
 import type { ProviderAlert } from './sentences.ts'
 
 /** Maps each provider key of `from` to its start function. The compiler reports a missing key. */
-export type Starters = {
-  readonly [Name in Exclude<keyof From, 'cluster' | 'loopback'>]: StartProvider<NonNullable<From[Name]>>
+export type ProviderStartFunctions = {
+  readonly [Name in Exclude<keyof ProviderSelection, 'cluster' | 'loopback'>]: StartProvider<
+    NonNullable<ProviderSelection[Name]>
+  >
 }
 
 export interface PoolProvidersDeps extends Deps, Pick<PoolContext, 'findTrustProblem'> {
   readonly access: RegistryAccess
-  readonly starters: Starters
+  readonly starters: ProviderStartFunctions
   /**
    * This node's address in the cluster. If it is a loopback address, the whole cluster runs on one
    * machine.
@@ -233,7 +235,7 @@ export class PoolProviders implements AsyncDisposable {
     )
     const isSameList = this.#savedOrigins.includes(hashListConfig(spec))
     const scope = new Scope()
-    const start = starters[name as keyof Starters] as StartProvider<unknown>
+    const start = starters[name as keyof ProviderStartFunctions] as StartProvider<unknown>
     const provider = await start(
       from,
       {

@@ -17,14 +17,14 @@ export interface Provider {
   /** The value of `source` for each server of this provider. */
   readonly source: Source
   /** Returns the provider's current list. Does not wait, and never throws. */
-  list(): Listing
+  list(): ServerListing
   /**
    * Calls the listener when the result of `list` may have changed.
    * @returns a function that removes the listener
    */
   onChange(listener: (causes: readonly PassCause[]) => void): () => void
 
-  /** Returns alerts for problems that a `Listing` cannot express. */
+  /** Returns alerts for problems that a `ServerListing` cannot express. */
   alerts?(): readonly ProviderAlert[]
   /** Called with the load balancer's settings, at startup and after each change. */
   configure?(settings: BalancerSettings): void
@@ -40,7 +40,7 @@ export interface Provider {
 /**
  * A complete list of servers, or the reason why it is unknown. An error never appears as an empty list.
  */
-export type Listing = ServerList | { readonly unknown: string }
+export type ServerListing = ServerList | { readonly unknown: string }
 
 export interface ServerList {
   /** All servers. A server that is missing here counts as removed. */

@@ -13,7 +13,7 @@ import type { NamedServer } from '../pool/index.ts'
 import { HostAddresses } from './drivers/host-addresses.ts'
 import { ENTRIES_MAX, listHostNames, toServers } from './entries.ts'
 import { LostServers } from './losses.ts'
-import type { Listing, PoolContext, Provider } from './provider.ts'
+import type { ServerListing, PoolContext, Provider } from './provider.ts'
 import type { Entries, Registry } from './registry.ts'
 import type { ProviderAlert } from './sentences.ts'
 import type { Workload } from './workload.ts'
@@ -64,7 +64,7 @@ class RegistryProvider implements Provider {
   readonly #changes: Listeners<readonly PassCause[]>
   readonly #rebuildTimer: TickTimer
   readonly #firstList = deferred()
-  #listing: Listing = { unknown: 'it has not answered yet' }
+  #listing: ServerListing = { unknown: 'it has not answered yet' }
   #listingJson = ''
   /** The last list from the registry. Undefined while calls to the registry fail. */
   #entries: Entries | undefined
@@ -85,7 +85,7 @@ class RegistryProvider implements Provider {
     this.#rebuildTimer = new TickTimer(clock, () => this.#rebuildListing())
   }
 
-  list(): Listing {
+  list(): ServerListing {
     return this.#listing
   }
 
@@ -183,7 +183,7 @@ class RegistryProvider implements Provider {
     this.#publish({ servers, refused: [...refused, ...found.refused], ignored })
   }
 
-  #publish(listing: Listing): void {
+  #publish(listing: ServerListing): void {
     this.#firstList.resolve()
     const json = JSON.stringify(listing) // much faster than a deep comparison for thousands of servers
     if (json === this.#listingJson) return

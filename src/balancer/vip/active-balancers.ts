@@ -12,7 +12,7 @@ import {
 import type { AddressProblem, Move, MoveCause } from './status.ts'
 
 /** A load balancer's announcement that it is active for the virtual IP. */
-export interface Claim {
+export interface ActiveClaim {
   readonly node: string
   /** The time at which the load balancer became active. */
   readonly sinceMs: number
@@ -66,7 +66,11 @@ export class ActiveBalancers {
    * Updates the list of active load balancers from the current claims, and records any conflict.
    * @returns the move, if a different load balancer is now the only active one
    */
-  update(claims: readonly Claim[], others: readonly OtherBalancer[], nowMs: number): Move | undefined {
+  update(
+    claims: readonly ActiveClaim[],
+    others: readonly OtherBalancer[],
+    nowMs: number,
+  ): Move | undefined {
     const active = this.#selectValidClaims(claims, nowMs)
     this.#names = active.map(({ node }) => node).sort()
     if (active.length > 0) this.#lastSeenAtMs = nowMs
@@ -125,7 +129,7 @@ export class ActiveBalancers {
    * supersedes the older ones. If several load balancers are still repeating their claims after
    * `CONFIRM_MS`, the conflict is real, and all of their claims are returned.
    */
-  #selectValidClaims(claims: readonly Claim[], nowMs: number): Claim[] {
+  #selectValidClaims(claims: readonly ActiveClaim[], nowMs: number): ActiveClaim[] {
     const key = JSON.stringify(claims.map(({ node }) => node).sort())
     if (key !== this.#claimants.key) this.#claimants = { key, sinceMs: nowMs }
     const isPlanned = claims.some(({ transfer }) => claims.some(({ node }) => node === transfer?.to))

@@ -18,7 +18,7 @@
  * the clients have moved to the successor.
  */
 import * as z from 'zod'
-import { ActiveBalancers, type Claim } from './active-balancers.ts'
+import { ActiveBalancers, type ActiveClaim } from './active-balancers.ts'
 import { PlannedMove } from './planned-move.ts'
 import { HEALTH } from './health.ts'
 import {
@@ -332,7 +332,7 @@ export class Election {
     this.#incomingTransfer = undefined
   }
 
-  #collectClaims({ self, others, gossipClaims, vrrp }: ElectionView, nowMs: number): Claim[] {
+  #collectClaims({ self, others, gossipClaims, vrrp }: ElectionView, nowMs: number): ActiveClaim[] {
     const toClaim = ({ node, active, heardAtMs, offer: transfer }: OtherBalancer) =>
       active === undefined
         ? []

@@ -14,7 +14,7 @@ import type { OtherBalancer } from './report.ts'
 import { ReportedVrrp } from './reported-vrrp.ts'
 import { DNS } from './schema.ts'
 import type { PartitionFindings, Partition } from './partition.ts'
-import type { Arrival, HookAlert, MoveCause } from './status.ts'
+import type { TrafficTakeover, HookAlert, MoveCause } from './status.ts'
 import type { AddressFacts, WantedVip } from './view.ts'
 
 export interface HookFailoverDeps extends Omit<HookDeps, 'onEnd'> {
@@ -22,7 +22,7 @@ export interface HookFailoverDeps extends Omit<HookDeps, 'onEnd'> {
   readonly balancer: Pick<LocalBalancer, 'others' | 'isStarting' | 'isUnreachable'>
   /** Requests another pass of the control loop. */
   readonly wake: () => void
-  readonly onArrival: (arrival: Arrival) => void
+  readonly onArrival: (arrival: TrafficTakeover) => void
 }
 
 /** The time allowed for a hosting or DNS provider to propagate a change after the hook has exited. */

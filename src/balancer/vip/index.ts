@@ -23,12 +23,12 @@ export { type ClusterHost, type Probes, PartitionDetector } from './partition.ts
 export {
   type AddressProblem,
   type AddressStatus,
-  type Arrival,
+  type TrafficTakeover,
   type HookAlert,
   type Move,
   type MoveRefusal,
   MoveRefusedError,
-  type Obstacle,
+  type HandoverBlocker,
   type VipRole,
   type SharedAddresses,
 } from './status.ts'

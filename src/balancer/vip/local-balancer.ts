@@ -14,7 +14,7 @@ import {
   type VipReport,
 } from './report.ts'
 import type { Partition } from './partition.ts'
-import type { AddressProblem, AddressStatus, Participant } from './status.ts'
+import type { AddressProblem, AddressStatus, VipParticipant } from './status.ts'
 import type { AddressFacts, ElectionView, WantedVip } from './view.ts'
 
 /** The input of one pass. */
@@ -283,7 +283,7 @@ export class LocalBalancer {
 
 type ReportedBalancer = BalancerState & VipReport & { readonly isFresh: boolean }
 
-function toParticipant(balancer: ReportedBalancer): Participant {
+function toParticipant(balancer: ReportedBalancer): VipParticipant {
   const { node: name, role, health, isFresh, isDraining, connections, oldestMs, obstacle } = balancer
   return { name, role, health, isSilent: !isFresh, isDraining, connections, oldestMs, obstacle }
 }

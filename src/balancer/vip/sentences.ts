@@ -16,12 +16,12 @@ import {
 } from '../../base/tools/index.ts'
 import type {
   AddressProblem,
-  Arrival,
+  TrafficTakeover,
   Health,
   HookAlert,
   Move,
   MoveRefusal,
-  Obstacle,
+  HandoverBlocker,
   VipRole,
 } from './index.ts'
 
@@ -248,7 +248,7 @@ const ROLES: Readonly<Record<Exclude<VipRole, 'active'> | 'former active' | 'unk
  * The explanation of each obstacle. Each string continues a sentence that begins with, for example, "on
  * lb-1,".
  */
-const OBSTACLES: Readonly<Record<Obstacle, string>> = {
+const OBSTACLES: Readonly<Record<HandoverBlocker, string>> = {
   'no-nft': 'the nft command is missing. Install the nftables package there',
   'no-ss': 'the ss command is missing. Install the iproute2 package there',
   'nft-refused':
@@ -262,7 +262,7 @@ const OBSTACLES: Readonly<Record<Obstacle, string>> = {
 }
 
 /** Returns the notification text for traffic that has moved to a load balancer. */
-export function arrivalText({ names, to, from, cause, lacking, mayReturn }: Arrival): string {
+export function arrivalText({ names, to, from, cause, lacking, mayReturn }: TrafficTakeover): string {
   const back = mayReturn
     ? ' If the other load balancer is still running, it will take the address back.'
     : ''
@@ -343,7 +343,7 @@ function lookUpText(table: Readonly<Record<string, string>>, code: unknown): str
   return typeof code === 'string' && Object.hasOwn(table, code) ? table[code] : undefined
 }
 
-function moveCauseText({ from, cause }: Pick<Arrival, 'from' | 'cause'>): string | undefined {
+function moveCauseText({ from, cause }: Pick<TrafficTakeover, 'from' | 'cause'>): string | undefined {
   switch (cause) {
     case 'failover':
       return ifKnown`${from} stopped responding or released the address`

@@ -35,10 +35,10 @@ export const OBSTACLES = [
   'bound',
   'hook',
 ] as const
-export type Obstacle = (typeof OBSTACLES)[number]
+export type HandoverBlocker = (typeof OBSTACLES)[number]
 
 /** One load balancer's state for one virtual IP, taken from that load balancer's last report. */
-export interface Participant {
+export interface VipParticipant {
   readonly name: string
   readonly role: VipRole
   readonly health: Health
@@ -59,7 +59,7 @@ export interface Participant {
   readonly connections: number | undefined
   /** The age of the oldest open connection, if HAProxy reports it. */
   readonly oldestMs: number | undefined
-  readonly obstacle: Obstacle | undefined
+  readonly obstacle: HandoverBlocker | undefined
 }
 
 export interface AddressStatus {
@@ -72,7 +72,7 @@ export interface AddressStatus {
   /** The load balancer to which the virtual IP is currently being moved. */
   readonly movingTo: string | undefined
   /** All load balancers that share the virtual IP, including this one, sorted by name. */
-  readonly balancers: readonly Participant[]
+  readonly balancers: readonly VipParticipant[]
 }
 
 /**
@@ -94,7 +94,7 @@ export interface Move {
  * Describes traffic that has moved to this load balancer from another one. If a hook moved the traffic,
  * the provider has confirmed the change.
  */
-export interface Arrival extends Omit<Move, 'cause'> {
+export interface TrafficTakeover extends Omit<Move, 'cause'> {
   readonly cause: MoveCause | undefined
   /** The domains that moved if failover uses DNS, and otherwise the virtual IP. */
   readonly names: readonly string[]
@@ -193,7 +193,7 @@ export type AddressProblem =
    * A planned move to or from `balancer` would break connections. The obstacle `hook` isn't reported,
    * because the operator chose to use a hook.
    */
-  | { readonly code: 'vip-move-breaks'; readonly balancer: string; readonly obstacle: Obstacle }
+  | { readonly code: 'vip-move-breaks'; readonly balancer: string; readonly obstacle: HandoverBlocker }
   /**
    * Another load balancer cannot connect to these ports at this load balancer's own address (`source`).
    */
@@ -247,7 +247,7 @@ export type MoveRefusal =
       readonly code: 'move-breaks'
       readonly ip: string
       readonly balancer: string
-      readonly obstacle: Obstacle
+      readonly obstacle: HandoverBlocker
     }
   /** The previous move, from `from` to `to`, hasn't finished yet. */
   | { readonly code: 'move-running'; readonly ip: string; readonly from: string; readonly to: string }
@@ -287,7 +287,7 @@ export interface SharedAddresses {
    * Calls the listener whenever traffic has moved to this load balancer from another one.
    * @returns a function that removes the listener
    */
-  onTrafficArrival(listener: (arrival: Arrival) => void): () => void
+  onTrafficArrival(listener: (arrival: TrafficTakeover) => void): () => void
   /**
    * Returns the load balancer to which `move` would move the virtual IP, or the reason why it would
    * refuse. Changes nothing.

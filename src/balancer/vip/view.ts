@@ -1,7 +1,7 @@
 /** The input and output of the election for one virtual IP. All times come from `Clock.nowMs`. */
 import type { OtherBalancer, BalancerState } from './report.ts'
 import type { AddressSettings } from './schema.ts'
-import type { Move, Obstacle } from './status.ts'
+import type { Move, HandoverBlocker } from './status.ts'
 
 export type VrrpState = 'MASTER' | 'BACKUP' | 'FAULT'
 
@@ -31,7 +31,7 @@ export interface AddressFacts {
   readonly counted: { readonly open: number; readonly atMs: number } | undefined
   /** The start time of the oldest connection in `counted`, if HAProxy has reported it. */
   readonly oldestSinceMs: number | undefined
-  readonly obstacle: Obstacle | undefined
+  readonly obstacle: HandoverBlocker | undefined
   /** The time at which `failover.hook` directed the traffic to this load balancer. */
   readonly routedSinceMs?: number | undefined
   /**

@@ -18,7 +18,7 @@ import {
   lzwDecompress,
   type MsgpackValue,
   NeedMoreError,
-  Raw,
+  RawValue,
   textFromBytes,
   textToBytes,
   ValueScanner,
@@ -189,7 +189,7 @@ test('fields are decoded as in Go: absent and nil fields are zero values, and an
     asText(undefined),
     asText(null),
     asText(Uint8Array.of(97)),
-    asText(new Raw(Uint8Array.of(98))),
+    asText(new RawValue(Uint8Array.of(98))),
   ]).toEqual(['', '', 'a', 'b'])
   expect([...asBytes([1, 2, 255])]).toEqual([1, 2, 255])
   expect([asUint(null, 9), asBool(null), asFloat(7), asBigUint(7), asFloat(new Float64(1.5))]).toEqual([
@@ -307,7 +307,7 @@ function missingBytes(read: () => unknown): number {
  * become bigints, and maps become sorted entries.
  */
 function plain(value: Decoded): unknown {
-  if (value instanceof Raw) return hex(value.bytes)
+  if (value instanceof RawValue) return hex(value.bytes)
   if (Array.isArray(value)) return value.map(plain)
   if (value instanceof Map)
     return sorted([...value].map(([key, item]) => [hex(textToBytes(key)), plain(item)] as const))

@@ -1,7 +1,7 @@
 import { CodecError, NeedMoreError } from './codec-error.ts'
 import { DEPTH_MAX } from './msgpack-writer.ts'
 import { asBuffer, textFromBytes } from './text.ts'
-import { type Decoded, Float64, Raw } from './values.ts'
+import { type Decoded, Float64, RawValue } from './values.ts'
 
 /**
  * The maximum number of values in a message, which is enough for the state of a cluster with 50,000
@@ -74,7 +74,7 @@ export class MsgpackReader {
     if (length < 0) return this.#readInteger(head)
     const bytes = this.#readBytes(length)
     const isBinary = head >= 0xc4 && head <= 0xc6
-    return isBinary ? bytes : new Raw(bytes) // the old dialect also encodes binary data as strings
+    return isBinary ? bytes : new RawValue(bytes) // the old dialect also encodes binary data as strings
   }
 
   #readKey(): string {

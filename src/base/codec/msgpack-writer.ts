@@ -6,7 +6,7 @@ import { Float64, type MsgpackValue } from './values.ts'
  * The version of the msgpack format. The old dialect lacks the str8 and bin formats, so it encodes
  * binary data as strings.
  */
-export type Dialect = 'old' | 'new'
+export type MsgpackDialect = 'old' | 'new'
 
 /** Maximum depth of nested values. Serf's messages have at most 6 levels. */
 export const DEPTH_MAX = 32
@@ -19,7 +19,11 @@ export const DEPTH_MAX = 32
  * @throws CodecError if a number cannot be encoded exactly, or if the value is nested more than 32
  *   levels deep
  */
-export function encodeMsgpack(value: MsgpackValue, dialect: Dialect, messageType?: number): Uint8Array {
+export function encodeMsgpack(
+  value: MsgpackValue,
+  dialect: MsgpackDialect,
+  messageType?: number,
+): Uint8Array {
   const writer = new MsgpackWriter(dialect)
   if (messageType !== undefined) writer.writeByte(messageType)
   writer.write(value, 0)
@@ -64,7 +68,7 @@ class MsgpackWriter {
   #bytes = Buffer.allocUnsafe(256)
   #length = 0
 
-  constructor(dialect: Dialect) {
+  constructor(dialect: MsgpackDialect) {
     this.#isNewDialect = dialect === 'new'
   }
 

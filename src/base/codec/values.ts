@@ -13,7 +13,7 @@ export class Float64 {
  * A decoded value that is either a string or binary data. The old msgpack dialect uses one format for
  * both, so only the caller knows which it is.
  */
-export class Raw {
+export class RawValue {
   readonly bytes: Uint8Array
   constructor(bytes: Uint8Array) {
     this.bytes = bytes
@@ -51,7 +51,7 @@ export type Decoded =
   | number
   | bigint
   | Float64
-  | Raw
+  | RawValue
   | Uint8Array
   | Decoded[]
   | Map<string, Decoded>
@@ -69,7 +69,7 @@ export function isNil(field: Field): field is null | undefined {
  * @throws CodecError for any type other than a string, binary data or nil
  */
 export function asText(field: Field): string {
-  if (field instanceof Raw) return field.text
+  if (field instanceof RawValue) return field.text
   if (field instanceof Uint8Array) return textFromBytes(field)
   if (isNil(field)) return ''
   throw new CodecError('expected a string')
@@ -80,7 +80,7 @@ export function asText(field: Field): string {
  * input.
  */
 export function asBytes(field: Field): Uint8Array {
-  if (field instanceof Raw) return field.bytes
+  if (field instanceof RawValue) return field.bytes
   if (field instanceof Uint8Array) return field
   if (isNil(field)) return new Uint8Array(0)
   if (Array.isArray(field)) return Uint8Array.from(field, byte => asUint(byte, 255))

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { ipFromBytes, ipToBytes, parseHostPort } from './address.ts'
-import { Feed } from './feed.ts'
+import { BoundedAsyncQueue } from './feed.ts'
 import { seededRandom, shuffle } from './random.ts'
 import { Scope } from './scope.ts'
 
@@ -38,7 +38,7 @@ test('the same seed gives the same shuffle', () => {
 })
 
 test('a full feed drops new items, and its reader gets the queued items before the error', async () => {
-  const feed = new Feed<number>(2)
+  const feed = new BoundedAsyncQueue<number>(2)
   for (const item of [1, 2, 3]) feed.push(item)
   feed.end(new Error('lost'))
   const read: number[] = []

@@ -1,7 +1,7 @@
 /**
  * A queue for one reader, which uses `for await`. If the queue is full, new items are dropped.
  */
-export class Feed<T> implements AsyncIterable<T> {
+export class BoundedAsyncQueue<T> implements AsyncIterable<T> {
   dropped = 0
   readonly #itemsMax: number
   readonly #onClose: (() => void) | undefined

@@ -6,7 +6,7 @@ import { appendFileSync, chmodSync, existsSync, writeFileSync } from 'node:fs'
 import { basename, posix, resolve } from 'node:path'
 import {
   APPLICATION_FILE,
-  Draft,
+  DraftConfig,
   toHostLabel,
   type Project,
   proposeApplication,
@@ -79,7 +79,11 @@ export async function generateInitialConfig(
   const askIn = createRoundPrompter()
   const { site, isInUse } = await resolveSite(options)
   for (let round: Round = 'first'; ; ) {
-    const draft = new Draft(site, { ...localMachine, ask: askIn(round), asksAll: round !== 'first' })
+    const draft = new DraftConfig(site, {
+      ...localMachine,
+      ask: askIn(round),
+      asksAll: round !== 'first',
+    })
     await proposeApplication(project, draft, kind)
     const secrets = await chooseSecretsToSave(draft, isInUse)
     for (const [path, text] of Object.entries(draft.files))
@@ -158,7 +162,7 @@ async function inspectLocalMachine() {
   }
 }
 
-function buildFinalQuestion({ open }: Draft): Question {
+function buildFinalQuestion({ open }: DraftConfig): Question {
   return {
     text:
       open.size === 0
@@ -179,7 +183,7 @@ function buildFinalQuestion({ open }: Draft): Question {
  * application already exists on the hosts, the user is asked first, because a new key could lock the
  * application out of its data.
  */
-async function chooseSecretsToSave(draft: Draft, isInUse: boolean): Promise<[string, string][]> {
+async function chooseSecretsToSave(draft: DraftConfig, isInUse: boolean): Promise<[string, string][]> {
   const { saved, exported } = draft.client
   const names = Object.keys(draft.secrets).filter(name => draft.text().includes(`\${${name}}`))
   for (const name of names.filter(each => exported.includes(each)))
@@ -291,7 +295,7 @@ function parseDomainAnswer(answer: string): string | undefined {
  * draft's other files unless they exist.
  */
 async function writeDraft(
-  draft: Draft,
+  draft: DraftConfig,
   secrets: readonly [string, string][],
   project: Project,
 ): Promise<void> {

@@ -24,7 +24,7 @@ import {
 import type { NewKey } from '../../cluster/api/index.ts'
 import { getApplicationPrefix, toFullName } from '../../cluster/tags/tags.ts'
 import { type Connection, Session } from '../../deploy/index.ts'
-import { type Remote, splitAtDoubleDash } from '../options/command-spec.ts'
+import { type RemoteCommandSpec, splitAtDoubleDash } from '../options/command-spec.ts'
 import { createInterruptSignal, print, printMessage } from '../output/output.ts'
 import {
   listOverrideFilesWithHosts,
@@ -43,7 +43,7 @@ const DASHBOARD_LINK_ARGS = ['dashboard', '--view', '--output=text']
  * status.
  * @throws UsageError or ConfigError before anything is changed, or another error if no host responds
  */
-export async function runRemotely(command: Command, remote: Remote): Promise<void> {
+export async function runRemotely(command: Command, remote: RemoteCommandSpec): Promise<void> {
   const application = loadApplication(command.opts())
   const [named = application.name] = command.args
   // An application can have the same name as a subcommand in `remote.actions`, such as `export`. If
@@ -74,7 +74,7 @@ export async function runRemotely(command: Command, remote: Remote): Promise<voi
  */
 export function buildRemoteArgs(
   command: Command,
-  remote: Remote,
+  remote: RemoteCommandSpec,
   application: ApplicationSpec,
 ): string[] {
   const options = command.opts()
@@ -174,7 +174,7 @@ function assertClusterIsUnambiguous(options: OptionValues): void {
  */
 async function chooseHosts(
   command: Command,
-  remote: Remote,
+  remote: RemoteCommandSpec,
   application: ApplicationSpec,
   connect: (hosts: readonly string[]) => Promise<Connection>,
 ): Promise<readonly string[]> {

@@ -19,7 +19,7 @@ import {
   type ImportDifference,
   differencesText,
   findImportBlocker,
-  type Imported,
+  type ImportResult,
   ImportError,
   importFile,
   yamlWithoutSecrets,
@@ -100,7 +100,7 @@ export async function runImport(paths: readonly string[], options: ImportOptions
   // If the importer refused a line in a service's file, it produced no settings that could be
   // validated. Report the differences between the imported and the new configuration right away, which
   // stops the import.
-  const isRefused = ({ template, differences: own = [] }: Imported) =>
+  const isRefused = ({ template, differences: own = [] }: ImportResult) =>
     template === undefined && own.some(({ effect }) => effect === 'refused')
   if (imported.some(isRefused)) reportDifferences(differences, options)
   const files = buildNewFiles(imported, directory, {
@@ -153,7 +153,7 @@ function resolveKeepingSymlinks(path: string): string {
  */
 function findFilesWithoutPorts(
   paths: readonly string[],
-  imported: readonly Imported[],
+  imported: readonly ImportResult[],
   pool: string | undefined,
 ): ImportDifference[] {
   const advice = `Muster found no port in this file, so no service is added to the pool ${pool}. Set \`port\` and \`pool\` for the service in muster.yaml`
@@ -182,7 +182,7 @@ function reportDifferences(
 function printNewFiles(
   files: Files,
   yamlPath: string,
-  imported: readonly Imported[],
+  imported: readonly ImportResult[],
   options: ImportOptions,
 ): void {
   const shown = Object.entries(files).map(([path, text]) => [
@@ -234,7 +234,7 @@ export async function prepareHaproxyTakeover(
 }
 
 function buildNewFiles(
-  imported: readonly Imported[],
+  imported: readonly ImportResult[],
   directory: string,
   {
     key,
@@ -304,7 +304,7 @@ async function checkWithHaproxy(
   { balancer }: AgentConfig,
   sample: string,
   path: string,
-  explain: Imported['explain'],
+  explain: ImportResult['explain'],
 ): Promise<ImportDifference[]> {
   const directory = mkdtempSync(join(tmpdir(), 'muster-import-'))
   try {
@@ -324,7 +324,7 @@ async function checkWithHaproxy(
 /** Explains how a load balancer can find the imported services, unless this host is a load balancer. */
 function printClusterHint(
   paths: readonly string[],
-  imported: readonly Imported[],
+  imported: readonly ImportResult[],
   { cluster, balancer }: AgentConfig,
 ): void {
   const hasServices = imported.some(({ services }) => services !== undefined)
@@ -349,7 +349,7 @@ the address of a Muster host, a file containing its cluster key (shown by muster
 }
 
 async function describeNextSteps(
-  imported: readonly Imported[],
+  imported: readonly ImportResult[],
   { cluster, balancer }: AgentConfig,
   commands: readonly string[],
 ): Promise<string> {

@@ -1,5 +1,5 @@
 import { type Clock, messageOf, type ProcessIdentity, sleep } from '../../base/tools/index.ts'
-import type { Load } from '../../load/index.ts'
+import type { LoadGenerator } from '../../load/index.ts'
 import type { ActResult } from './act-table.ts'
 import { type Sandbox, type SandboxServer, withDeadline } from '../../sandbox/index.ts'
 import type { DemoOptions } from './options.ts'
@@ -20,7 +20,7 @@ interface Act {
  * duration.
  */
 export async function performActs(
-  deps: { sandbox: Sandbox; load: Load; clock: Clock; say: (sentence: string) => void },
+  deps: { sandbox: Sandbox; load: LoadGenerator; clock: Clock; say: (sentence: string) => void },
   options: DemoOptions,
   signal: AbortSignal,
 ): Promise<ActResult[]> {
@@ -52,7 +52,10 @@ async function runAct(act: Act, clock: Clock, signal: AbortSignal): Promise<ActR
   }
 }
 
-function createActs(deps: { sandbox: Sandbox; load: Load; clock: Clock }, options: DemoOptions): Act[] {
+function createActs(
+  deps: { sandbox: Sandbox; load: LoadGenerator; clock: Clock },
+  options: DemoOptions,
+): Act[] {
   const { sandbox, load, clock } = deps
   const [first, second, third] = sandbox.servers as [SandboxServer, SandboxServer, SandboxServer]
   let fourth: SandboxServer | undefined
@@ -101,7 +104,7 @@ function createActs(deps: { sandbox: Sandbox; load: Load; clock: Clock }, option
  * responding by the time its agent exits.
  */
 async function measureServerStop(
-  load: Load,
+  load: LoadGenerator,
   sandbox: Sandbox,
   server: SandboxServer,
   signal: AbortSignal,
@@ -128,7 +131,7 @@ function rejectOnAbort(signal: AbortSignal): Promise<never> {
  * Runs `kill`, and tells the load generator when the kill begins and ends, even if it fails. POSTs that
  * are in flight during that time may have an unknown outcome.
  */
-async function runAndRecordKill<T>(load: Load, kill: () => Promise<T>): Promise<T> {
+async function runAndRecordKill<T>(load: LoadGenerator, kill: () => Promise<T>): Promise<T> {
   load.recordKillStart()
   try {
     return await kill()
@@ -139,7 +142,7 @@ async function runAndRecordKill<T>(load: Load, kill: () => Promise<T>): Promise<
 
 /** Kills a server's web process, and measures the time until its replacement serves requests. */
 async function measureWebProcessRecovery(
-  deps: { sandbox: Sandbox; load: Load; clock: Clock },
+  deps: { sandbox: Sandbox; load: LoadGenerator; clock: Clock },
   server: SandboxServer,
   signal: AbortSignal,
 ): Promise<number> {

@@ -1,5 +1,5 @@
 import { type Clock, messageOf, sleep } from '../../base/tools/index.ts'
-import type { Load, LoadStats } from '../../load/index.ts'
+import type { LoadGenerator, LoadStats } from '../../load/index.ts'
 import { type Sandbox, withDeadline } from '../../sandbox/index.ts'
 
 const FRAME_MS = 500
@@ -12,7 +12,7 @@ const CLEAR_SCREEN = '\u001b[H\u001b[J'
  * Without a terminal, it prints a summary line every 10 s.
  */
 export async function showLiveView(
-  deps: { sandbox: Sandbox; load: Load; clock: Clock; banner: string },
+  deps: { sandbox: Sandbox; load: LoadGenerator; clock: Clock; banner: string },
   signal: AbortSignal,
 ): Promise<void> {
   const quit = new AbortController()
@@ -39,7 +39,7 @@ export async function showLiveView(
 
 async function handleKeyPress(
   key: string,
-  deps: { sandbox: Sandbox; load: Load; clock: Clock },
+  deps: { sandbox: Sandbox; load: LoadGenerator; clock: Clock },
   state: { note: string; busy: boolean },
   quit: AbortController,
 ): Promise<void> {
@@ -59,7 +59,7 @@ async function handleKeyPress(
 
 async function performKeyAction(
   key: string,
-  deps: { sandbox: Sandbox; load: Load; clock: Clock },
+  deps: { sandbox: Sandbox; load: LoadGenerator; clock: Clock },
   quit: AbortSignal,
   say: (note: string) => void,
 ): Promise<string> {
@@ -88,7 +88,10 @@ async function performKeyAction(
   return `the process of ${server.name} was killed; its agent will restart it`
 }
 
-function renderFrame(deps: { sandbox: Sandbox; load: Load; banner: string }, note: string): string {
+function renderFrame(
+  deps: { sandbox: Sandbox; load: LoadGenerator; banner: string },
+  note: string,
+): string {
   const stats = deps.load.stats()
   const servers = deps.sandbox.servers.map(
     ({ name, ip, port }) =>

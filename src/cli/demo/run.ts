@@ -1,6 +1,6 @@
 import { constants, setPriority } from 'node:os'
 import { Scope, systemClock, systemRandom } from '../../base/tools/index.ts'
-import { type Load, startLoad } from '../../load/index.ts'
+import { type LoadGenerator, startLoad } from '../../load/index.ts'
 import { describeFailure } from '../prove/report.ts'
 import { buildActsJson, formatActTable, listCheckFailures } from './act-table.ts'
 import { performActs } from './check.ts'
@@ -66,7 +66,7 @@ async function runDemoInSandbox(options: DemoOptions, signal: AbortSignal): Prom
 
 async function runCheck(
   sandbox: Sandbox,
-  load: Load,
+  load: LoadGenerator,
   options: DemoOptions,
   signal: AbortSignal,
 ): Promise<number> {

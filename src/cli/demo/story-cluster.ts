@@ -22,7 +22,7 @@ export interface Replicas {
   readonly inRotation: readonly string[]
 }
 
-export class StoryCluster {
+export class DemoCluster {
   readonly balancer: SandboxAgent
   /** The hosts that have not been killed. */
   hosts: readonly SandboxAgent[]

@@ -23,10 +23,10 @@ import {
   type SandboxAgent,
   withDeadline,
 } from '../../sandbox/index.ts'
-import { listFailureReasons, type Load, type LoadStats, startLoad } from '../../load/index.ts'
+import { listFailureReasons, type LoadGenerator, type LoadStats, startLoad } from '../../load/index.ts'
 import { describeFailure } from '../prove/report.ts'
 import { type HistoryKinds, Narrator } from './narrator.ts'
-import { HOSTS, type Replicas, SCALE, StoryCluster } from './story-cluster.ts'
+import { HOSTS, type Replicas, SCALE, DemoCluster } from './story-cluster.ts'
 
 const CALM_PER_SECOND = 20
 const BUSY_PER_SECOND = 100
@@ -59,7 +59,7 @@ export async function runDemoStory(
   const say = () => {}
   const sandbox = await createSandbox({ servers: HOSTS }, { ...deps, say })
   const dashboardPort = await findFreePort('the dashboard', DASHBOARD_PORT, [sandbox.ip(1)], [], say)
-  const story = new Story(sandbox, new StoryCluster(sandbox, dashboardPort), deps, signal)
+  const story = new Story(sandbox, new DemoCluster(sandbox, dashboardPort), deps, signal)
   if (!(await story.play())) return EXIT.failed
   if (process.stdout.isTTY) await story.keepRunning()
   return EXIT.ok
@@ -67,14 +67,14 @@ export async function runDemoStory(
 
 class Story {
   readonly #sandbox: Sandbox
-  readonly #cluster: StoryCluster
+  readonly #cluster: DemoCluster
   readonly #deps: { scope: Scope; clock: Clock; random: Random }
   readonly #signal: AbortSignal
   readonly #narrator = new Narrator(print)
 
   constructor(
     sandbox: Sandbox,
-    cluster: StoryCluster,
+    cluster: DemoCluster,
     deps: { scope: Scope; clock: Clock; random: Random },
     signal: AbortSignal,
   ) {
@@ -90,7 +90,7 @@ class Story {
    */
   async play(): Promise<boolean> {
     const objections: string[] = []
-    let load: Load | undefined
+    let load: LoadGenerator | undefined
     try {
       load = await this.#introduceAndStartLoad()
       await this.#raiseTraffic(load)
@@ -164,7 +164,7 @@ The demo passed. It keeps running with ${CALM_PER_SECOND} GET requests/s until y
       if (failure.countedAs === 'lost') printMessage(describeFailure(failure))
   }
 
-  async #introduceAndStartLoad(): Promise<Load> {
+  async #introduceAndStartLoad(): Promise<LoadGenerator> {
     const { site } = this.#sandbox
     const link = await this.#poll('the load balancer did not start', () =>
       this.#cluster.dashboardLink().catch(() => undefined),
@@ -195,7 +195,7 @@ The demo passed. It keeps running with ${CALM_PER_SECOND} GET requests/s until y
     return load
   }
 
-  async #raiseTraffic(load: Load): Promise<void> {
+  async #raiseTraffic(load: LoadGenerator): Promise<void> {
     load.beginAct('rising traffic')
     this.#say(`The traffic rises to ${BUSY_PER_SECOND} requests/s.`)
     for (let step = 1; step <= RISE_STEPS; step++) {
@@ -209,7 +209,7 @@ The demo passed. It keeps running with ${CALM_PER_SECOND} GET requests/s until y
     )
   }
 
-  async #killHost(load: Load): Promise<void> {
+  async #killHost(load: LoadGenerator): Promise<void> {
     const { clock } = this.#deps
     const before = await this.#waitForReplicas('the replicas did not settle', () => true)
     const fullest = before.report.hosts.reduce((a, b) => (b.serving > a.serving ? b : a))
@@ -228,7 +228,7 @@ The demo passed. It keeps running with ${CALM_PER_SECOND} GET requests/s until y
     await this.#pause(PAUSE_MS)
   }
 
-  async #lowerTraffic(load: Load): Promise<void> {
+  async #lowerTraffic(load: LoadGenerator): Promise<void> {
     this.#say(`The traffic falls to ${CALM_PER_SECOND} requests/s.`)
     load.beginAct('falling traffic')
     load.rateFactor = 1

@@ -15,7 +15,7 @@ export interface CommandSpec {
    * If this is set and the user runs the command in an application's directory, the command is
    * forwarded to one of the application's hosts.
    */
-  readonly remote?: Remote
+  readonly remote?: RemoteCommandSpec
   /** False if the command doesn't support the `-o` option for JSON output. */
   readonly printsJson?: false
   /**
@@ -26,7 +26,7 @@ export interface CommandSpec {
 }
 
 /** Describes how a command runs on the hosts of an application. */
-export interface Remote {
+export interface RemoteCommandSpec {
   /**
    * Runs on the user's machine instead of forwarding the command, unless the user specifies a host or a
    * different application.

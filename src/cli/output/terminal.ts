@@ -19,7 +19,7 @@ import {
   type Output,
   type Remark,
   remarkText,
-  type Wording,
+  type MessageContext,
 } from '../../deploy/index.ts'
 
 /**
@@ -29,7 +29,7 @@ import {
 const HEARTBEAT_MS = 30_000
 
 export class Terminal implements Output, Disposable {
-  readonly wording: Wording
+  readonly wording: MessageContext
   /**
    * The log file with the complete output of the latest deploy. Undefined if the file can't be written.
    */

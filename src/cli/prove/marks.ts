@@ -3,7 +3,7 @@ import { connect, createServer, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { messageOf } from '../../base/tools/index.ts'
-import type { Load } from '../../load/index.ts'
+import type { LoadGenerator } from '../../load/index.ts'
 
 /** The maximum length of a line that the user's command may send to the socket. */
 const LINE_BYTES_MAX = 512
@@ -14,7 +14,7 @@ const RESPONSE_MS_MAX = 5000
  */
 const DIRECTORY_BYTES_MAX = 60
 
-type MarkedLoad = Pick<Load, 'beginAct' | 'recordKillStart' | 'recordKillEnd'>
+type MarkedLoad = Pick<LoadGenerator, 'beginAct' | 'recordKillStart' | 'recordKillEnd'>
 
 /**
  * Opens the Unix socket on which the user's command tells `muster prove` when an act starts, and when a

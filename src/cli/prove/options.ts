@@ -1,5 +1,5 @@
 import { parseDuration, UsageError } from '../../base/tools/index.ts'
-import { type Kind, KINDS } from '../../load/index.ts'
+import { type RequestKind, KINDS } from '../../load/index.ts'
 import { type Format, resolveOutputFormat, type OutputOptions } from '../output/output.ts'
 import { toChoice } from '../options/to-choice.ts'
 import { toInteger } from '../options/to-integer.ts'
@@ -11,7 +11,7 @@ export type ScenarioName = (typeof SCENARIOS)[number]
 interface LoadOptions {
   /** The number of requests per second for each kind of request. */
   readonly rate: number
-  readonly kinds: readonly Kind[]
+  readonly kinds: readonly RequestKind[]
   readonly timeoutMs: number
   readonly socketLifeMs: number
   readonly output: Format
@@ -196,7 +196,7 @@ function parseTemplateOption(
 function parseLoadOptions(
   typed: TypedOptions,
   defaultRate: number,
-  kinds: readonly Kind[],
+  kinds: readonly RequestKind[],
 ): LoadOptions {
   return {
     rate: toInteger('rate', typed.rate, 1, RATE_MAX) ?? defaultRate,
@@ -211,7 +211,7 @@ function parseProtocol(url: string): string {
   return URL.canParse(url) ? new URL(url).protocol : ''
 }
 
-function parseKinds(text: string): Kind[] {
+function parseKinds(text: string): RequestKind[] {
   const words = text.split(',').map(word => toChoice('--kinds', word, KINDS))
   return KINDS.filter(kind => words.includes(kind))
 }

@@ -3,7 +3,7 @@ import {
   type ActStats,
   KINDS,
   type KindStats,
-  type Load,
+  type LoadGenerator,
   type LoadStats,
   type ProcessLag,
 } from '../../load/index.ts'
@@ -22,7 +22,7 @@ export interface ActResult {
 }
 
 /** The results of a run. */
-export interface Findings {
+export interface ProveResults {
   readonly stats: LoadStats
   readonly ownLag: ProcessLag
   /** The reasons why the run failed, as sentences. Empty if the run passed. */
@@ -60,7 +60,7 @@ const LINE_EVERY_MS = 5000
  * Shows the request counts on standard error while the test runs. On a terminal, a single line is
  * updated in place. Otherwise, a new line is printed every `LINE_EVERY_MS`.
  */
-export function showProgress(load: Load, clock: Clock): Disposable {
+export function showProgress(load: LoadGenerator, clock: Clock): Disposable {
   const onTerminal = process.stderr.isTTY === true
   const everyMs = onTerminal ? FRAME_MS : LINE_EVERY_MS
   const startedAtMs = clock.nowMs()
@@ -87,7 +87,7 @@ function formatProgressLine(
 }
 
 /** Prints the table on standard output, and the failures and the verdict on standard error. */
-export function printFindings(findings: Findings, format: Format): void {
+export function printFindings(findings: ProveResults, format: Format): void {
   const { stats, objections, notes } = findings
   if (format === 'json') printJson(toJsonReport(findings))
   else print(formatResultTable(stats, findings.acts))
@@ -164,7 +164,15 @@ function formatStatsRow(name: string, kind: string, stats: KindStats): string[] 
   return [name, kind, ...[sent, good, lost, doubled, unknown].map(String), ...times]
 }
 
-function toJsonReport({ stats, ownLag, objections, notes, acts, interrupted, more }: Findings): object {
+function toJsonReport({
+  stats,
+  ownLag,
+  objections,
+  notes,
+  acts,
+  interrupted,
+  more,
+}: ProveResults): object {
   const {
     acts: actStats,
     failures,

@@ -11,7 +11,7 @@ import {
 import {
   isPost,
   collectExecutedIds,
-  type Load,
+  type LoadGenerator,
   listFailureReasons,
   formatLagWarning,
   startLoad,
@@ -19,7 +19,7 @@ import {
 import { EXIT } from '../output/exit.ts'
 import { listenForMarks } from './marks.ts'
 import { type RunOptions, SOCKET_VARIABLE } from './options.ts'
-import { type Findings, printFindings, showProgress } from './report.ts'
+import { type ProveResults, printFindings, showProgress } from './report.ts'
 
 /**
  * How long requests are sent before the user's command starts, to provide a baseline for comparison.
@@ -77,7 +77,7 @@ function toLoadConfig(options: RunOptions) {
 }
 
 async function waitForGoodResponse(
-  load: Load,
+  load: LoadGenerator,
   { url, command }: RunOptions,
   signal: AbortSignal,
 ): Promise<void> {
@@ -105,7 +105,7 @@ export function describeNoGoodResponse(
  * resolve early rather than reject.
  */
 async function runCommandOrWait(
-  load: Load,
+  load: LoadGenerator,
   socket: string,
   options: RunOptions,
   signal: AbortSignal,
@@ -176,7 +176,7 @@ function runCommand(
  * Stops sending requests, and waits for those in flight. If SIGINT or SIGTERM arrives during the wait,
  * the remaining requests are aborted.
  */
-async function stopLoad(load: Load): Promise<void> {
+async function stopLoad(load: LoadGenerator): Promise<void> {
   const hurry = new AbortController()
   const onSignal = () => hurry.abort()
   for (const name of ['SIGINT', 'SIGTERM'] as const) process.once(name, onSignal)
@@ -192,11 +192,11 @@ async function stopLoad(load: Load): Promise<void> {
 }
 
 async function collectFindings(
-  load: Load,
+  load: LoadGenerator,
   { ledgers, insecure, kinds, url, rate }: RunOptions,
   commandExit: CommandExit | undefined,
   openKills: number,
-): Promise<Omit<Findings, 'interrupted'>> {
+): Promise<Omit<ProveResults, 'interrupted'>> {
   const executed = await collectExecutedIds(ledgers, { insecure })
   const reconciliation = ledgers.length === 0 ? {} : load.reconcile(executed.ids, executed.isComplete)
   const stats = load.stats()

@@ -1,5 +1,5 @@
 import type { Clock, ProcessIdentity, Random } from '../../base/tools/index.ts'
-import type { Load } from '../../load/index.ts'
+import type { LoadGenerator } from '../../load/index.ts'
 import { type Sandbox, type SandboxServer, listWorkerPids } from '../../sandbox/index.ts'
 
 /**
@@ -7,7 +7,7 @@ import { type Sandbox, type SandboxServer, listWorkerPids } from '../../sandbox/
  */
 export interface ScenarioState {
   readonly sandbox: Sandbox
-  readonly load: Load
+  readonly load: LoadGenerator
   readonly clock: Clock
   readonly random: Random
   /**
@@ -22,11 +22,11 @@ export interface ScenarioState {
    * the end.
    */
   readonly haproxy: ProcessIdentity
-  readonly counts: Counts
+  readonly counts: ReloadCounters
 }
 
 /** Counters for checking that HAProxy wasn't reloaded more often than the scenario requires. */
-export interface Counts {
+export interface ReloadCounters {
   /**
    * A number that increases with each change to the template or configuration, so that an act can
    * recognize its own change.

@@ -10,13 +10,16 @@ import { type ApiRoute, findRoute } from './route.ts'
 import { ROUTES } from './routes.ts'
 
 /** The result of an access check: the route if the request is allowed, otherwise the error response. */
-export type Access = { readonly route: ApiRoute } | { readonly refusal: RawResponse }
+export type AccessCheckResult = { readonly route: ApiRoute } | { readonly refusal: RawResponse }
 
 /**
  * Authorizes a request that arrived on the Unix socket. Such a request needs no key, because the
  * socket's file permissions restrict who can connect.
  */
-export function authorizeSocketRequest(routes: RouteTable, { method, path }: ReceivedRequest): Access {
+export function authorizeSocketRequest(
+  routes: RouteTable,
+  { method, path }: ReceivedRequest,
+): AccessCheckResult {
   const route = findRoute(routes, `${method} ${path}`)
   if (route?.rights.includes('socket')) return { route }
   const socketEndpoints = Object.entries(routes)
@@ -32,7 +35,7 @@ export function authorizeSocketRequest(routes: RouteTable, { method, path }: Rec
  * Authorizes a request that carries a valid API key with the given role. An API key only gives access
  * to the public routes in `ROUTES`.
  */
-export function authorizeKeyRequest({ method, path }: ReceivedRequest, role: Role): Access {
+export function authorizeKeyRequest({ method, path }: ReceivedRequest, role: Role): AccessCheckResult {
   const route = findRoute(ROUTES, `${method} ${path}`)
   if (route?.rights.includes(role)) return { route }
   if (role === 'metrics') return refuse(403, 'this key only allows GET /metrics')
@@ -51,7 +54,7 @@ export function authorizeAgentRequest(
   request: ReceivedRequest,
   hasBalancerKey: boolean,
   node = 'this host',
-): Access {
+): AccessCheckResult {
   const { method, path, query, ip, isRestricted } = request
   const route = query.has('node') ? undefined : findRoute(routes, `${method} ${path}`)
   if (route?.isCommand === true && isRestricted === true)
@@ -85,6 +88,6 @@ export function isFromOtherSite(headers: Readonly<Record<string, unknown>>): boo
   return typeof origin === 'string' && origin.replace(/^https?:\/\//, '') !== host
 }
 
-function refuse(status: number, error: string): Access {
+function refuse(status: number, error: string): AccessCheckResult {
   return { refusal: errorResponse(status, error) }
 }

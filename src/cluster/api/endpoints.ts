@@ -59,10 +59,10 @@ type DataOf<Response> = Response extends keyof typeof responses
  * Subscribes `listener` to the events of a stream.
  * @returns a function that removes the listener
  */
-export type Watch<Event> = (listener: (event: Event) => void) => () => void
+export type SubscribeToStream<Event> = (listener: (event: Event) => void) => () => void
 
 type ResultOf<E extends ApiEndpoint> = Routes[E] extends { format: 'events' }
-  ? Watch<ResponseOf<E>>
+  ? SubscribeToStream<ResponseOf<E>>
   : ResponseOf<E>
 
 /**

@@ -9,7 +9,7 @@ import type * as responses from './responses/index.ts'
  * - `cluster`: another agent, with the cluster key or the balancer key.
  * - `balancer`: another agent, with the balancer key.
  */
-export type Caller = 'socket' | responses.Role | 'link' | 'cluster' | 'balancer'
+export type CallerKind = 'socket' | responses.Role | 'link' | 'cluster' | 'balancer'
 
 export const KIB = 1024
 export const MIB = 1024 * KIB
@@ -30,7 +30,7 @@ export type InternalRoutes = Readonly<Record<`${Method} /internal/${string}`, In
 
 /** The definition of a route. If its `rights` include `cluster`, it must also set `isCommand`. */
 export type ApiRoute = Route &
-  ({ readonly isCommand: boolean } | { readonly rights: readonly Exclude<Caller, 'cluster'>[] })
+  ({ readonly isCommand: boolean } | { readonly rights: readonly Exclude<CallerKind, 'cluster'>[] })
 
 export type PublicRoute = ApiRoute & {
   /** One or two sentences for schema/openapi.json. */
@@ -50,7 +50,7 @@ interface Route {
    * The callers that may use the route. If the list includes `cluster`, a client can add the `node`
    * parameter to have the agent forward the request to that node.
    */
-  readonly rights: readonly Caller[]
+  readonly rights: readonly CallerKind[]
   /**
    * True if the route changes something on this host, or responds with lines from its logs. Other
    * agents may only use such a route if `cluster.allow_commands_from` allows them. A route that returns

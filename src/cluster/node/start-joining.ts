@@ -1,7 +1,7 @@
 import { componentLog, deferred, type Deps, Scope } from '../../base/tools/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import type { NodeSettings } from './schema.ts'
-import { type Joinable, keepJoined, buildClusterView } from '../../gossip/joining/index.ts'
+import { type JoinOperations, keepJoined, buildClusterView } from '../../gossip/joining/index.ts'
 
 interface JoiningDeps extends Deps {
   readonly serf: Serf
@@ -46,7 +46,7 @@ async function keepInCluster(
 ): Promise<void> {
   const { serf, onJoined } = deps
   const log = componentLog(deps.log, 'agent')
-  const target: Joinable = {
+  const target: JoinOperations = {
     join: addresses => serf.join([...addresses], { ignoreOldEvents: !cluster.replay }),
     canJoin: () => serf.state() === 'alive',
     view: () => buildClusterView(serf.members(), { ...cluster.bind, name: node.name }),

@@ -3,5 +3,10 @@
  * queries, which are listed in decision 48.
  */
 export { type BalancerStreams, type Peers, startPeers } from './peers.ts'
-export { type Call, isInternalQuery, type PeerQueries, createPeerQueries } from './queries.ts'
-export { collectReplies, type PeerRequests, type Replies } from './requests.ts'
+export {
+  type QueryDefinition,
+  isInternalQuery,
+  type PeerQueries,
+  createPeerQueries,
+} from './queries.ts'
+export { collectReplies, type PeerRequests, type PeerReplies } from './requests.ts'

@@ -5,7 +5,7 @@ import type { ClusterAlert } from '../node/sentences.ts'
 type CannotAsk = Extract<ClusterAlert, { code: 'cannot-ask' }>
 
 /** The feature for which a background request is sent. */
-export type Purpose = CannotAsk['purpose']
+export type RequestPurpose = CannotAsk['purpose']
 
 /**
  * How long requests to a host must keep failing before an alert is raised. Gossip detects a dead host
@@ -28,7 +28,7 @@ export class PeerOutages {
    * Records the result of a request to a node.
    * @param failure undefined if the node responded
    */
-  recordResult(purpose: Purpose, node: string, failure?: Error): void {
+  recordResult(purpose: RequestPurpose, node: string, failure?: Error): void {
     const key = `${purpose} ${node}`
     const lacksKey = failure instanceof KeyNeededError
     if (

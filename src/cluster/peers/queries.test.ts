@@ -2,9 +2,9 @@ import { expect, test } from 'vitest'
 import * as z from 'zod'
 import { silentLog } from '../../base/tools/index.ts'
 import type { Serf, ReceivedResponse } from '../../gossip/serf/index.ts'
-import { type Call, isInternalQuery, createPeerQueries } from './queries.ts'
+import { type QueryDefinition, isInternalQuery, createPeerQueries } from './queries.ts'
 
-const CALL: Call<{ pool: string }, number> = {
+const CALL: QueryDefinition<{ pool: string }, number> = {
   name: 'count',
   request: z.object({ pool: z.string() }),
   response: z.int(),

@@ -22,7 +22,7 @@ const NAMES_BYTES_MAX = 400
 /**
  * The definition of one type of query. Its request and its response must each fit in about 900 bytes.
  */
-export interface Call<Request, Response> {
+export interface QueryDefinition<Request, Response> {
   readonly name: string
   readonly request: z.ZodType<Request>
   readonly response: z.ZodType<Response>
@@ -45,12 +45,12 @@ export interface PeerQueries {
    * @throws MusterError if gossip has stopped
    */
   askBalancers<Request, Response>(
-    call: Call<Request, Response>,
+    call: QueryDefinition<Request, Response>,
     request: NoInfer<Request>,
   ): Promise<Map<string, Response>>
   /** Sends a query to the given nodes. It works like `askBalancers`, except that it never throws. */
   askNodes<Request, Response>(
-    call: Call<Request, Response>,
+    call: QueryDefinition<Request, Response>,
     nodes: readonly string[],
     request: NoInfer<Request>,
     onResponse?: OnResponse<Response>,
@@ -62,7 +62,7 @@ export interface PeerQueries {
    * @returns a function that removes the handler
    */
   answer<Request, Response>(
-    call: Call<Request, Response>,
+    call: QueryDefinition<Request, Response>,
     answer: (request: Request) => Promise<Response> | undefined,
   ): () => void
 }
@@ -132,7 +132,7 @@ export function isInternalQuery(event: { readonly kind: string; readonly name?: 
  */
 async function sendQuery<Request, Response>(
   serf: Serf,
-  { name, timeoutMs, ...schemas }: Call<Request, Response>,
+  { name, timeoutMs, ...schemas }: QueryDefinition<Request, Response>,
   request: Request,
   filters: NonNullable<Parameters<Serf['query']>[0]['filters']>,
   expected: () => readonly string[],

@@ -32,7 +32,7 @@ import {
   withTimeout,
 } from '../../base/tools/index.ts'
 import type { ClusterAlert } from '../node/sentences.ts'
-import { PeerOutages, type Purpose } from './outages.ts'
+import { PeerOutages, type RequestPurpose } from './outages.ts'
 
 const CONCURRENT_REQUESTS_MAX = 16
 /** How long to wait before repeating a request to a member that sent an invalid response. */
@@ -60,13 +60,13 @@ export interface AskEachOptions<Response> extends AskOptions {
    * The feature that sends this request in the background, where no user would see an error. If it is
    * set, `alerts()` reports a missing cluster key, or a node whose requests keep failing.
    */
-  readonly purpose?: Purpose | undefined
+  readonly purpose?: RequestPurpose | undefined
 }
 
 /**
  * The results of sending a request to several nodes. Each node appears in exactly one of the two maps.
  */
-export interface Replies<Response> {
+export interface PeerReplies<Response> {
   readonly responses: Map<string, Response>
   readonly failures: Map<string, Error>
 }
@@ -96,7 +96,7 @@ export interface PeerRequests {
     endpoint: E,
     request: RequestOf<E>,
     options?: AskEachOptions<ResponseOf<E>>,
-  ): Promise<Replies<ResponseOf<E>>>
+  ): Promise<PeerReplies<ResponseOf<E>>>
   alerts(): ClusterAlert[]
 }
 
@@ -164,8 +164,8 @@ export async function collectReplies<Response>(
   nodes: readonly string[],
   ask: (node: string) => Promise<Response>,
   onResponse?: (node: string, response: Response) => void,
-): Promise<Replies<Response>> {
-  const replies: Replies<Response> = { responses: new Map(), failures: new Map() }
+): Promise<PeerReplies<Response>> {
+  const replies: PeerReplies<Response> = { responses: new Map(), failures: new Map() }
   const queue = new JobQueue(CONCURRENT_REQUESTS_MAX)
   const askOne = async (node: string) => {
     try {

@@ -6,7 +6,7 @@
 import { randomUUID } from 'node:crypto'
 import { messageOf, shorten } from '../../base/tools/index.ts'
 import { BUILD_LINES_MAX, type BuildProgress } from '../../replicas/applications/schema.ts'
-import { callHost, type Work } from './work.ts'
+import { callHost, type CommandContext } from './work.ts'
 
 const REPORT_INTERVAL_MS = 2_000
 const REPORT_TIMEOUT_MS = 5_000
@@ -19,7 +19,7 @@ const REPORT_TIMEOUT_MS = 5_000
 export async function runWithBuildProgress(
   about: Pick<BuildProgress, 'commit' | 'subject' | 'user'>,
   balancers: readonly string[],
-  work: Work,
+  work: CommandContext,
   build: (onLine: (line: string) => void) => Promise<void>,
 ): Promise<void> {
   const id = randomUUID()

@@ -27,12 +27,12 @@ import { withRuntimes } from './runtimes.ts'
 import { Session } from './session.ts'
 import { collectSource, openProject } from './source.ts'
 import { Connection } from './ssh.ts'
-import { type Pace, runReleaseSwitch } from './switch.ts'
+import { type RolloutOptions, runReleaseSwitch } from './switch.ts'
 import { stageAndVerifyVolumes, stageBeforeStop } from './volume-staging.ts'
 import { type TreesByHost, Trees } from './trees.ts'
 import { checkSiteFromOutside } from './site-check.ts'
 import { probeBalancerPorts } from './outside-probes.ts'
-import { callHost, runOnEachHost, type Output, type Work } from './work.ts'
+import { callHost, runOnEachHost, type Output, type CommandContext } from './work.ts'
 
 /**
  * The kinds of step that don't change a host's system setup, so the facts that were observed about the
@@ -62,8 +62,8 @@ export class Deployment implements DeployDriver, Disposable {
   readonly swapped: (Transfer & { readonly replacedId: string | undefined })[] = []
   readonly notes: Note[] = []
   readonly #session = new Session()
-  readonly #work: Omit<Work, 'signal'> & { signal: AbortSignal }
-  readonly #pace: Pace
+  readonly #work: Omit<CommandContext, 'signal'> & { signal: AbortSignal }
+  readonly #pace: RolloutOptions
   readonly #trees: Trees
   #connections: Map<string, Connection | Error> | undefined
   /** True if this command is continuing without one of the application's hosts. */
@@ -72,7 +72,7 @@ export class Deployment implements DeployDriver, Disposable {
   #facts = createInitialFacts()
   #buildInfo = { commit: '', subject: '', user: '' }
 
-  constructor(application: string, pace: Pace, output: Output, signal: AbortSignal) {
+  constructor(application: string, pace: RolloutOptions, output: Output, signal: AbortSignal) {
     const connectionTo = (host: string) => {
       const connection = this.#connections?.get(host)
       if (connection instanceof Connection) return connection
@@ -312,7 +312,7 @@ export class Deployment implements DeployDriver, Disposable {
     // deploy rely on `muster.yaml`, which doesn't describe the other application. As in a rollback, the
     // secrets come from the other hosts.
     const intent = this.#intent && ({ ...this.#intent, kind: 'rollback', to: undefined } as const)
-    const work: Work = {
+    const work: CommandContext = {
       ...this.#work,
       application,
       mayReceive: (to, secret) => this.#mayReceive(intent, to, secret),

@@ -18,7 +18,7 @@ import type { StepOf } from '../plan/steps.ts'
 import type { System } from '../protocol/survey.ts'
 import { choosePeerEndpoint, type Tunnel } from '../protocol/tunnel.ts'
 import { downloadRuntime, installRuntime, readPinnedVersions } from './runtimes.ts'
-import { callHost, runOnEachHost, type Work } from './work.ts'
+import { callHost, runOnEachHost, type CommandContext } from './work.ts'
 
 interface Installation {
   readonly host: string
@@ -35,7 +35,7 @@ interface Installation {
 export async function installOnHosts(
   installations: readonly Installation[],
   hosts: readonly HostFacts[],
-  work: Work,
+  work: CommandContext,
 ): Promise<void> {
   const upgrades = new JobQueue()
   await runOnEachHost(installations, step => {
@@ -47,7 +47,7 @@ export async function installOnHosts(
 
 export async function installWireGuard(
   { host, packages }: StepOf<'tunnel-key'>,
-  work: Work,
+  work: CommandContext,
 ): Promise<void> {
   work.output.say(`installing ${packagesText({ packages })}`, host)
   // Skip recommended packages, because for wireguard-tools they include a Linux kernel.
@@ -62,7 +62,7 @@ export async function installWireGuard(
 export async function connectTunnels(
   steps: readonly StepOf<'tunnel'>[],
   hosts: readonly HostFacts[],
-  work: Work,
+  work: CommandContext,
 ): Promise<void> {
   await runOnEachHost(steps, async ({ host, input }) => {
     await callHost(work, host, 'tunnel', input)
@@ -78,7 +78,7 @@ export async function connectTunnels(
 export async function joinCluster(
   { host, name, isBalancer, input }: StepOf<'first-balancer' | 'join'>,
   hosts: readonly HostFacts[],
-  work: Work,
+  work: CommandContext,
 ): Promise<void> {
   const tunnel = findTunnel(host, hosts)
   // Check the tunnel first, because an earlier deploy may have configured it and then failed on a
@@ -96,7 +96,7 @@ export async function joinCluster(
  */
 export async function reconfigureAgent(
   step: StepOf<'renew-join' | 'promote' | 'demote'>,
-  work: Work,
+  work: CommandContext,
 ): Promise<void> {
   const { host } = step
   const { output } = work
@@ -123,7 +123,7 @@ export async function reconfigureAgent(
 async function installOnHost(
   { host, muster, packages }: Installation,
   system: System | undefined,
-  work: Work,
+  work: CommandContext,
 ): Promise<void> {
   const cpu = CPUS[system?.cpu ?? ''] ?? ''
   const aptPackages = packages.filter(name => parseRuntimePackageName(name) === undefined)
@@ -149,7 +149,7 @@ async function runInstaller(
   host: string,
   args: readonly string[],
   archives: readonly string[],
-  work: Work,
+  work: CommandContext,
 ): Promise<void> {
   await work.connectionTo(host).run(buildScriptCommand('unpack.sh', ...args), {
     signal: work.signal,
@@ -161,7 +161,7 @@ async function runInstaller(
   })
 }
 
-const packMuster = memoize(async ({ directory }: Work): Promise<string> => {
+const packMuster = memoize(async ({ directory }: CommandContext): Promise<string> => {
   const archive = join(directory, 'muster.tgz')
   const files = ['bin', 'dist', 'packaging', 'package.json', 'examples/service-managers/muster.service']
   // Without `COPYFILE_DISABLE`, tar on macOS adds a hidden file for each file's extended attributes.
@@ -179,7 +179,7 @@ async function awaitTunnelPeers(
   host: string,
   { self, peers }: Tunnel,
   hosts: readonly HostFacts[],
-  work: Work,
+  work: CommandContext,
 ): Promise<void> {
   const reached = hosts.map(({ muster }) => muster?.network.tunnelKey?.publicKey)
   const keys = peers.map(({ publicKey }) => publicKey).filter(key => reached.includes(key))

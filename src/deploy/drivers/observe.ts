@@ -27,7 +27,7 @@ import type { RequestFor } from '../protocol/operations.ts'
 import { InvalidResponseError, parseSystemSurvey, Survey, type System } from '../protocol/survey.ts'
 import { compareCommitWithHead } from './source.ts'
 import { type Connection, resolveSshHostname } from './ssh.ts'
-import { callHost, runOnEachHost, type Work } from './work.ts'
+import { callHost, runOnEachHost, type CommandContext } from './work.ts'
 
 /** Returns the initial facts of a command, before any host has been contacted. */
 export function createInitialFacts(): Facts {
@@ -54,7 +54,7 @@ export function createInitialFacts(): Facts {
  *   private network test (`ways`) are reused instead of being read again.
  * @throws Error if a host responds to the survey but then becomes unreachable.
  */
-export async function observe(intent: Intent, before: Facts, work: Work): Promise<Facts> {
+export async function observe(intent: Intent, before: Facts, work: CommandContext): Promise<Facts> {
   const wanted = intent.application.hosts.map(spec => ({
     ...spec,
     label: toHostLabel(spec.destination),
@@ -101,7 +101,10 @@ export async function observe(intent: Intent, before: Facts, work: Work): Promis
   return { ...facts, lastWrites, offsite, ways, dns, neighbors, runningCommit }
 }
 
-async function readLastWrites({ members, volumes }: Site, work: Work): Promise<Facts['lastWrites']> {
+async function readLastWrites(
+  { members, volumes }: Site,
+  work: CommandContext,
+): Promise<Facts['lastWrites']> {
   const times: Record<string, number | undefined> = {}
   for (const { name: volume, host } of findDivergedCopies(members, volumes).flat())
     if (labelsOf(members).includes(host))
@@ -115,7 +118,7 @@ async function surveyHost(
   host: HostSpec & { label: string },
   before: HostFacts | undefined,
   intent: Intent,
-  work: Work,
+  work: CommandContext,
 ): Promise<HostFacts> {
   const connection = work.connectionTo(host.label)
   const request = { next: describeDataForSurvey(intent) }
@@ -145,7 +148,11 @@ async function surveyHost(
   }
 }
 
-async function surveySystem(connection: Connection, intent: Intent, { signal }: Work): Promise<System> {
+async function surveySystem(
+  connection: Connection,
+  intent: Intent,
+  { signal }: CommandContext,
+): Promise<System> {
   const languages = intent.kind === 'deploy' ? listLanguagesToQuery(intent.application) : []
   const output = await connection.run(['sh', '-s', ...languages], {
     input: readScript('survey.sh'),
@@ -174,7 +181,7 @@ function describeDataForSurvey({ application, kind }: Intent) {
 async function surveyMuster(
   host: string,
   request: RequestFor<'survey'>,
-  work: Work,
+  work: CommandContext,
 ): Promise<Survey | undefined> {
   try {
     return await callHost(work, host, 'survey', request)
@@ -218,7 +225,7 @@ export async function findPublicIps(
  * Tests which hosts can be reached over a private network, by having each one listen while another host
  * connects to it. The result is null for a host that wasn't reached.
  */
-async function probePrivateNetwork(site: Site, work: Work): Promise<Facts['ways']> {
+async function probePrivateNetwork(site: Site, work: CommandContext): Promise<Facts['ways']> {
   const { from, to } = chooseHostsToProbe(site)
   const ways = { ...site.facts.ways }
   if (from?.muster === undefined) return ways
@@ -237,7 +244,7 @@ async function probePrivateNetwork(site: Site, work: Work): Promise<Facts['ways'
   return ways
 }
 
-async function listOffsiteSnapshots(site: Site, work: Work): Promise<Facts['offsite']> {
+async function listOffsiteSnapshots(site: Site, work: CommandContext): Promise<Facts['offsite']> {
   const host = chooseHostToListOffsite(site)
   if (host === undefined) return undefined
   const offsite = site.intent.kind === 'deploy' ? getOffsiteLocation(site.application) : undefined
@@ -247,7 +254,7 @@ async function listOffsiteSnapshots(site: Site, work: Work): Promise<Facts['offs
   }))
 }
 
-async function readSkippedHostVolumes(host: string, site: Site, work: Work) {
+async function readSkippedHostVolumes(host: string, site: Site, work: CommandContext) {
   try {
     return (await callHost(work, host, 'ownVolumes', { stateDir: guessStateDir(site) })).volumes
   } catch (failure) {
@@ -264,7 +271,7 @@ async function resolveDomain(domain: string): Promise<string[]> {
  * Surveys another application on every member. A failed survey is ignored, because only that
  * application's own deploy could fix the problem, and this deploy must continue.
  */
-function surveyOtherApplication(application: string, { members }: Site, work: Work) {
+function surveyOtherApplication(application: string, { members }: Site, work: CommandContext) {
   return mapSequentially(labelsOf(members), async host => {
     const survey = await callHost({ ...work, application }, host, 'survey', {}).catch(() => undefined)
     work.connectionTo(host).endReceiver(application)

@@ -14,7 +14,7 @@ import { findClosedPorts, OUTSIDE_ALERTS, type SiteProbe } from '../plan/outside
 import type { SiteAccess } from '../plan/steps.ts'
 import { resolveSshHostname } from './ssh.ts'
 import { probeAndVerify, probeBalancerPorts } from './outside-probes.ts'
-import { callHost, type Work } from './work.ts'
+import { callHost, type CommandContext } from './work.ts'
 
 /**
  * How long to wait for the failover hook to move a domain. A lone load balancer calls the hook after 30
@@ -35,7 +35,7 @@ const FAILOVER_WAIT_MS = 90_000
 export async function checkSiteFromOutside(
   access: SiteAccess,
   { isRepeat, lacksHost: isMissingHost }: { isRepeat: boolean; lacksHost: boolean },
-  work: Work,
+  work: CommandContext,
 ): Promise<{ addresses: string[]; works: boolean }> {
   const { balancers, httpPort, httpsPort, awaitsDns } = access
   const { fileOption } = work.output.wording
@@ -101,7 +101,7 @@ function listSiteUrls({ domains, httpPort, httpsPort }: SiteAccess, ip: string):
  */
 async function awaitCertificates(
   { balancers, domains, awaitsDns }: SiteAccess,
-  work: Work,
+  work: CommandContext,
 ): Promise<boolean | undefined> {
   const [first = '', ...others] = balancers.map(({ host }) => host)
   const waitOn = (host: string, show: 'say' | 'progress') =>
@@ -128,7 +128,7 @@ async function probeUrl(
   allUrls: readonly string[],
   { balancers }: SiteAccess,
   untilMs: number,
-  work: Work,
+  work: CommandContext,
 ): Promise<SiteProbe | undefined> {
   const { signal, output } = work
   const sites = allUrls.map(url => ({ url: url.replace(/\/$/, ''), mayWake: false }))

@@ -12,15 +12,15 @@ import { saveArchive } from './local-archives.ts'
 import { Session } from './session.ts'
 import { Connection, ConnectionError } from './ssh.ts'
 import { tryEachCopy, readFromHost, withProgress } from './volume-staging.ts'
-import { callHost, type Caller, type Output } from './work.ts'
+import { callHost, type HostCallContext, type Output } from './work.ts'
 
 /** Gives access to one application's volumes and snapshots on the hosts that are reachable over SSH. */
 export class StoredData implements Disposable {
   readonly #session: Session
-  readonly #work: Caller
+  readonly #work: HostCallContext
   readonly #hosts: readonly string[]
 
-  private constructor(session: Session, work: Caller, hosts: readonly string[]) {
+  private constructor(session: Session, work: HostCallContext, hosts: readonly string[]) {
     this.#session = session
     this.#work = work
     this.#hosts = hosts

@@ -11,9 +11,9 @@ import { canaryCheckLines, preDeployLines, rolloutText } from '../plan/step-text
 import type { Switch } from '../plan/steps.ts'
 import type { RequestFor } from '../protocol/operations.ts'
 import type { Outcome } from './execute.ts'
-import { callHost, type Caller, runOnEachHost, type Output } from './work.ts'
+import { callHost, type HostCallContext, runOnEachHost, type Output } from './work.ts'
 
-export type Pace = Pick<RequestFor<'begin'>, 'atOnce' | 'watchFor' | 'ignoresErrors'>
+export type RolloutOptions = Pick<RequestFor<'begin'>, 'atOnce' | 'watchFor' | 'ignoresErrors'>
 
 /**
  * The options for the calls that start, follow and interrupt the deploy job. Ctrl-C must not cancel
@@ -34,8 +34,8 @@ const QUIET_REASON_CODES = ['rollout-running', 'rollout-no-replica', 'switched']
  */
 export async function runReleaseSwitch(
   input: Switch,
-  pace: Pace,
-  work: Caller,
+  pace: RolloutOptions,
+  work: HostCallContext,
 ): Promise<Outcome | 'overtaken'> {
   const { offer, behind, job } = input
   try {
@@ -61,7 +61,7 @@ export async function runReleaseSwitch(
  * Waits until the hosts that missed the active release are running it. They need neither a migration
  * nor a canary check.
  */
-async function awaitOutdatedHosts({ hosts }: Switch, work: Caller): Promise<Outcome> {
+async function awaitOutdatedHosts({ hosts }: Switch, work: HostCallContext): Promise<Outcome> {
   const all = await runOnEachHost(
     hosts.map(({ label: host, services }) => ({ host, services })),
     async ({ host, services }) => {
@@ -76,8 +76,8 @@ async function awaitOutdatedHosts({ hosts }: Switch, work: Caller): Promise<Outc
 async function runDeployJob(
   host: string,
   { offer, hosts, skipsPreDeploy = false }: Switch,
-  pace: Pace,
-  work: Caller,
+  pace: RolloutOptions,
+  work: HostCallContext,
 ): Promise<Outcome | 'overtaken'> {
   const { output, signal } = work
   const id = randomUUID()
@@ -112,7 +112,11 @@ async function runDeployJob(
   return report.missed.length === 0 ? 'complete' : 'incomplete'
 }
 
-async function awaitOtherJob(host: string, job: DeployBegun, work: Caller): Promise<'overtaken'> {
+async function awaitOtherJob(
+  host: string,
+  job: DeployBegun,
+  work: HostCallContext,
+): Promise<'overtaken'> {
   let hasPrinted = false
   const onReport = ({ user }: DeployReport) => {
     if (!hasPrinted) work.output.say(`waiting for a deploy by ${user} to finish`)

@@ -7,11 +7,11 @@ import { mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { toImageName } from '../../application/index.ts'
 import { formatBytes, JobQueue, messageOf, run, type RunOptions } from '../../base/tools/index.ts'
-import type { Build, Delivery, StepOf } from '../plan/steps.ts'
+import type { Build, ReleaseUpload, StepOf } from '../plan/steps.ts'
 import { copyTree, LocalTree, type TreeReceiver, type TreeSender } from '../protocol/drivers/tree.ts'
 import type { RequestFor } from '../protocol/operations.ts'
 import type { Agent } from '../protocol/survey.ts'
-import { callHost, type Work } from './work.ts'
+import { callHost, type CommandContext } from './work.ts'
 
 /** The names of the file trees that each host already has, keyed by host label. */
 export type TreesByHost = Readonly<Record<string, Pick<Agent, 'trees'> | undefined>>
@@ -21,12 +21,12 @@ const UPLOADS_AT_ONCE = 4
 export class Trees {
   /** The names of the trees that this command has built. */
   readonly built: string[] = []
-  readonly #work: Work
+  readonly #work: CommandContext
   readonly #local = new Map<string, TreeSender>()
   readonly #prepared = new Set<string>()
   readonly #uploads = new JobQueue(UPLOADS_AT_ONCE)
 
-  constructor(work: Work) {
+  constructor(work: CommandContext) {
     this.#work = work
   }
 
@@ -87,7 +87,7 @@ export class Trees {
    * Copies a release to a host, and has the host's agent validate it. The running services aren't
    * affected.
    */
-  async deliverRelease(host: string, delivery: Delivery, holders: TreesByHost): Promise<void> {
+  async deliverRelease(host: string, delivery: ReleaseUpload, holders: TreesByHost): Promise<void> {
     const { output, signal } = this.#work
     const { trees = [], standbyTrees = [] } = delivery.release
     await this.#prepareHost(host, delivery)

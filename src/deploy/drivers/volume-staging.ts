@@ -4,13 +4,13 @@
  */
 import { formatBytes, messageOf, shell } from '../../base/tools/index.ts'
 import { supportsSqlDump } from '../../host/volumes/index.ts'
-import { type Copy, shortIdOf } from '../../replicas/backups/index.ts'
+import { type ListedCopy, shortIdOf } from '../../replicas/backups/index.ts'
 import type { Staging, StepOf, Transfer } from '../plan/steps.ts'
 import type { RequestFor } from '../protocol/operations.ts'
-import { LAST_PIECE, type Piece, toPieces } from '../protocol/pieces.ts'
+import { LAST_PIECE, type ArchiveChunk, toPieces } from '../protocol/pieces.ts'
 import { openLocalArchive } from './local-archives.ts'
 import { ConnectionError } from './ssh.ts'
-import { callHost, type Caller, runOnEachHost, type Work } from './work.ts'
+import { callHost, type HostCallContext, runOnEachHost, type CommandContext } from './work.ts'
 
 /**
  * Does the part of the staging that can happen while the application is still running. `fences` lists
@@ -20,7 +20,7 @@ import { callHost, type Caller, runOnEachHost, type Work } from './work.ts'
  */
 export async function stageBeforeStop(
   { transfers, fences, input }: StepOf<'stage'>,
-  work: Work,
+  work: CommandContext,
 ): Promise<void> {
   const { early, release, stateDir } = input
   const hosts = [...new Set(transfers.map(({ to }) => to))]
@@ -52,7 +52,7 @@ export async function stageBeforeStop(
 export async function stageAndVerifyVolumes(
   transfers: readonly Transfer[],
   input: Staging,
-  work: Work,
+  work: CommandContext,
   hosts = [...new Set(transfers.map(({ to }) => to))],
 ): Promise<void> {
   for (const transfer of transfers)
@@ -81,14 +81,18 @@ export async function stageAndVerifyVolumes(
  * Starts reading a volume or snapshot from a host as an archive. The returned `pieces` don't include
  * the `LAST_PIECE` end marker.
  */
-export async function readFromHost(work: Caller, host: string, request: RequestFor<'beginRead'>) {
+export async function readFromHost(
+  work: HostCallContext,
+  host: string,
+  request: RequestFor<'beginRead'>,
+) {
   const { format, bytes } = await callHost(work, host, 'beginRead', request)
   const requestPiece = () => {
     const piece = callHost(work, host, 'readArchive', {})
     piece.catch(() => undefined) // avoid an unhandled rejection if the consumer stops early
     return piece
   }
-  async function* read(): AsyncGenerator<Piece> {
+  async function* read(): AsyncGenerator<ArchiveChunk> {
     // Request the next piece before yielding this one, so that the host can prepare it in the meantime.
     for (let piece = await requestPiece(); piece.payload; ) {
       const next = requestPiece()
@@ -105,10 +109,10 @@ export async function readFromHost(work: Caller, host: string, request: RequestF
  *   shown.
  */
 export async function* withProgress(
-  pieces: AsyncIterable<Piece>,
+  pieces: AsyncIterable<ArchiveChunk>,
   totalBytes: number | undefined,
   show: (progress: string) => void,
-): AsyncGenerator<Piece> {
+): AsyncGenerator<ArchiveChunk> {
   let bytes = 0
   for await (const piece of pieces) {
     bytes += piece.size
@@ -125,7 +129,7 @@ export async function* withProgress(
 async function stageTransfer(
   { volume, to, source }: Transfer,
   { release }: Staging,
-  work: Work,
+  work: CommandContext,
 ): Promise<void> {
   const send = async (archive: Awaited<ReturnType<typeof readFromHost>>, importFor?: string) => {
     await callHost(work, to, 'beginWrite', { volume, format: archive.format, importFor })
@@ -184,9 +188,9 @@ async function stageTransfer(
 
 /** Calls `attempt` with each copy of a snapshot until one succeeds, because a copy may be damaged. */
 export async function tryEachCopy(
-  { copies }: { readonly copies: readonly Copy[] },
-  work: Caller,
-  attempt: (copy: Copy) => Promise<void>,
+  { copies }: { readonly copies: readonly ListedCopy[] },
+  work: HostCallContext,
+  attempt: (copy: ListedCopy) => Promise<void>,
 ): Promise<void> {
   for (const copy of copies)
     try {
@@ -207,7 +211,7 @@ export async function tryEachCopy(
  * Returns lines of advice for when a database server rejects the dump in a snapshot. Returns no lines
  * for other kinds of transfer.
  */
-function adviseOnRejectedDump({ volume, source }: Transfer, { output }: Work): string[] {
+function adviseOnRejectedDump({ volume, source }: Transfer, { output }: CommandContext): string[] {
   if (source.kind !== 'snapshot') return []
   const { fileOption } = output.wording
   if (!supportsSqlDump(source.method)) return []

@@ -6,7 +6,7 @@ import { expect, test } from 'vitest'
 import { DB, ModelSite, WEB } from '../../../test/support/model-site.ts'
 import { readApplication } from '../../application/index.ts'
 import { mayReceiveSecret, type Request } from '../plan/secrets.ts'
-import { callHost, type Caller } from './work.ts'
+import { callHost, type HostCallContext } from './work.ts'
 
 const FILE = {
   name: 'shop',
@@ -29,10 +29,10 @@ async function sendToAll(kind: 'deploy' | 'restore', ...[name, request]: Request
     connectionTo: (host: string) => ({ call: async () => void reached.push(host) }),
     mayReceive: (host, secret) =>
       mayReceiveSecret({ kind, application, skipped: [] }, host, secret, false),
-  } satisfies Pick<Caller, 'mayReceive'> & Record<string, unknown>
+  } satisfies Pick<HostCallContext, 'mayReceive'> & Record<string, unknown>
   for (const host of FILE.hosts)
-    await callHost(caller as unknown as Caller, host, name, request).catch((failure: unknown) =>
-      expect(String(failure)).toContain("muster.yaml doesn't allow this host"),
+    await callHost(caller as unknown as HostCallContext, host, name, request).catch(
+      (failure: unknown) => expect(String(failure)).toContain("muster.yaml doesn't allow this host"),
     )
   return reached.join('')
 }

@@ -3,7 +3,7 @@ import { homedir } from 'node:os'
 import { join } from 'node:path'
 import { groupBy, messageOf } from '../../base/tools/index.ts'
 import { findSecrets, type Request, type Secret } from '../plan/secrets.ts'
-import type { Remark, Wording } from '../plan/sentences.ts'
+import type { Remark, MessageContext } from '../plan/sentences.ts'
 import type { Operation, RequestFor, ResponseFor } from '../protocol/operations.ts'
 import type { CallOptions } from './receiver.ts'
 import type { Connection } from './ssh.ts'
@@ -13,7 +13,7 @@ import type { Connection } from './ssh.ts'
  * about.
  */
 export interface Output {
-  readonly wording: Wording
+  readonly wording: MessageContext
   /** Prints a permanent message, unlike `progress`. */
   say(text: string, host?: string): void
   /** Shows a temporary status line about the current activity. */
@@ -24,7 +24,7 @@ export interface Output {
 }
 
 /** The context of one command: its application, output, abort signal and connections. */
-export interface Work {
+export interface CommandContext {
   readonly application: string
   readonly output: Output
   readonly signal: AbortSignal
@@ -34,8 +34,9 @@ export interface Work {
   readonly mayReceive: (host: string, secret: Secret) => boolean
 }
 
-/** The part of `Work` that is needed to run operations through `muster receive`. */
-export interface Caller extends Pick<Work, 'application' | 'output' | 'signal' | 'mayReceive'> {
+/** The part of `CommandContext` that is needed to run operations through `muster receive`. */
+export interface HostCallContext
+  extends Pick<CommandContext, 'application' | 'output' | 'signal' | 'mayReceive'> {
   readonly connectionTo: (host: string) => Pick<Connection, 'call'>
 }
 
@@ -46,7 +47,7 @@ export interface Caller extends Pick<Work, 'application' | 'output' | 'signal' |
  * @throws Any error of `Connection.call`.
  */
 export async function callHost<Name extends Operation>(
-  { connectionTo, application, signal, output, mayReceive }: Caller,
+  { connectionTo, application, signal, output, mayReceive }: HostCallContext,
   host: string,
   name: Name,
   request: RequestFor<Name>,

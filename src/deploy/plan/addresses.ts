@@ -9,11 +9,11 @@ import { isTunnelRange, type Peer } from '../protocol/tunnel.ts'
 import { isRunningBalancer } from './balancers.ts'
 import type { HostFacts, Member } from './facts.ts'
 import { findReleaseIps, type Site, willBeBalancer } from './site.ts'
-import type { Findings } from './steps.ts'
+import type { RuleResults } from './steps.ts'
 
 export function* checkAddresses(
   site: Pick<Site, 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
-): Findings {
+): RuleResults {
   const balancers = site.members.filter(isRunningBalancer)
   const seen = balancers
     .flatMap(({ agent }) => agent.members)
@@ -37,7 +37,7 @@ export function* checkAddress(
   site: Pick<Site, 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
   { label: host, bind }: HostFacts,
   ip: string,
-): Findings {
+): RuleResults {
   const labels = site.application.hosts.map(({ destination }) => toHostLabel(destination))
   const recorded = listRecordedIps(site, host)
   if (bind === ip || labels.length === 1 || recorded.includes(ip)) return

@@ -9,7 +9,7 @@ import { isAccepted, computeConsentToken } from './consent.ts'
 import { type HostFacts, labelsOf, type Member } from './facts.ts'
 import { chooseBackupHost, listDataHosts, listOffsiteHosts } from './secrets.ts'
 import type { Site } from './site.ts'
-import type { Findings } from './steps.ts'
+import type { RuleResults } from './steps.ts'
 import { findNextDatabaseServer } from './find-transfers.ts'
 
 /**
@@ -20,7 +20,7 @@ import { findNextDatabaseServer } from './find-transfers.ts'
 export function* planBackups(
   site: Pick<Site, 'intent' | 'facts' | 'application' | 'members' | 'history' | 'volumes'>,
   volumes: readonly Volume[],
-): Findings {
+): RuleResults {
   const { members, application } = site
   const { interval, exclude, include } = application.backup
   const holders = [...volumes, ...site.volumes].filter(({ name }) =>
@@ -133,7 +133,7 @@ function* reportVolumeBackup(
   { agent }: Member,
   volume: Volume,
   settings: BackupSettings,
-): Findings {
+): RuleResults {
   const { volumes, members } = site
   const { name, host: on } = volume
   const { settings: before } = agent.backups
@@ -163,7 +163,7 @@ function* checkBackupHost(
   site: Pick<Site, 'intent' | 'application' | 'history'>,
   { label, agent }: Member,
   to: string | undefined,
-): Findings {
+): RuleResults {
   const from = agent.backups.settings?.copyHost
   const isInFile = site.application.hosts.some(({ destination }) => toHostLabel(destination) === from)
   if (from === undefined || to === undefined || from === to || !isInFile) return

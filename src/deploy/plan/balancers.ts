@@ -5,7 +5,7 @@
 import { type ApplicationSpec, toHostLabel } from '../../application/index.ts'
 import { type HostFacts, ipsOf, type Member, filterMembers } from './facts.ts'
 import type { History } from './history.ts'
-import type { Findings } from './steps.ts'
+import type { RuleResults } from './steps.ts'
 
 /**
  * The default number of load balancers. Two are enough to survive the failure of one, and more would
@@ -50,7 +50,7 @@ export function findFormerBalancers(
 export function* checkBalancerClaims(
   found: readonly HostFacts[],
   application: ApplicationSpec,
-): Findings {
+): RuleResults {
   const members = filterMembers(found)
   const named = members.filter(({ destination }) =>
     listDesiredBalancers(application).includes(destination),

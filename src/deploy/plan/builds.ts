@@ -23,7 +23,7 @@ import { type DeployIntent, type HostFacts, labelsOf, type Member } from './fact
 import { planInstall } from './hosts.ts'
 import { listBuildHosts, withStandbys } from './secrets.ts'
 import { type Site, willBeBalancer } from './site.ts'
-import type { Findings, Step } from './steps.ts'
+import type { RuleResults, Step } from './steps.ts'
 import {
   hasTree,
   toTreeKey,
@@ -36,7 +36,7 @@ import {
 } from './targets.ts'
 import { planVolumes, findTransfer, listUsedVolumes } from './volume-rules.ts'
 
-export function* planBuilds(site: Site, intent: DeployIntent): Findings<Target> {
+export function* planBuilds(site: Site, intent: DeployIntent): RuleResults<Target> {
   const { application, history, facts } = site
   const { source, isClean } = intent
   const previousSalt =
@@ -101,7 +101,7 @@ function* planTrees(
   addressed: AddressedSite,
   intent: DeployIntent,
   salt: string,
-): Findings<{ trees: Origin['trees']; steps: Step[] }> {
+): RuleResults<{ trees: Origin['trees']; steps: Step[] }> {
   const buildHosts = listBuildHosts(site.application, intent.skipped)
   const trees: Origin['trees'] = {}
   const steps: Step[] = []
@@ -136,7 +136,7 @@ function* planBuildSteps(
   steps: readonly Step[],
   origin: Origin,
   volumes: Volume[],
-): Findings {
+): RuleResults {
   for (const host of site.application.downloads ? site.members : [])
     if (
       !host.system.packages.includes(MISE) &&

@@ -6,7 +6,7 @@ import { DATA_DIR } from '../../host/volumes/index.ts'
 import type { VolumeUse } from '../../replicas/applications/index.ts'
 
 /** The arguments for the commands that carry data over to the new volumes. */
-export interface CarryOver {
+export interface CarryOverArguments {
   /** The former name of the application, if it is still running under it. */
   readonly formerName: string | undefined
   readonly mustRemove: boolean

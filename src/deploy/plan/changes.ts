@@ -15,7 +15,7 @@ type Services = Release['settings']['services']
  * A service or configuration section that differs between two releases. `restarted` means that the
  * service itself is unchanged, but another process in the same writable layer changed.
  */
-export interface Change {
+export interface ReleaseDifference {
   readonly name: string
   readonly how: 'new' | 'removed' | 'changed' | 'restarted'
   readonly isRebuilt?: boolean
@@ -23,30 +23,32 @@ export interface Change {
   readonly variables?: readonly string[]
 }
 
-export function listReleaseChanges(before: Release | undefined, after: Release): Change[] {
+export function listReleaseChanges(before: Release | undefined, after: Release): ReleaseDifference[] {
   const none: Release['settings'] = { services: {} }
   const { services: old, ...oldSections } = before === undefined ? none : stripBuildNames(before)
   const { services: next, ...sections } = stripBuildNames(after)
-  const serviceChanges = Object.keys({ ...next, ...old }).flatMap((fullName): Change | [] => {
-    const name = toShortName(fullName)
-    const was = old[fullName]
-    const is = next[fullName]
-    if (before === undefined || was === undefined) return { name, how: 'new' }
-    if (is === undefined) return { name, how: 'removed' }
-    const isRebuilt = !isDeepStrictEqual(
-      listServiceArtifacts(before, fullName),
-      listServiceArtifacts(after, fullName),
-    )
-    const keys = listDifferingKeys(was, is).filter(
-      key => !['env', 'mounts', 'writable_layer'].includes(key),
-    )
-    const variables = diffVariables(was, is)
-    if (isRebuilt || keys.length + variables.length > 0)
-      return { name, how: 'changed', isRebuilt, keys, variables }
-    return was.writable_layer === is.writable_layer ? [] : { name, how: 'restarted' }
-  })
+  const serviceChanges = Object.keys({ ...next, ...old }).flatMap(
+    (fullName): ReleaseDifference | [] => {
+      const name = toShortName(fullName)
+      const was = old[fullName]
+      const is = next[fullName]
+      if (before === undefined || was === undefined) return { name, how: 'new' }
+      if (is === undefined) return { name, how: 'removed' }
+      const isRebuilt = !isDeepStrictEqual(
+        listServiceArtifacts(before, fullName),
+        listServiceArtifacts(after, fullName),
+      )
+      const keys = listDifferingKeys(was, is).filter(
+        key => !['env', 'mounts', 'writable_layer'].includes(key),
+      )
+      const variables = diffVariables(was, is)
+      if (isRebuilt || keys.length + variables.length > 0)
+        return { name, how: 'changed', isRebuilt, keys, variables }
+      return was.writable_layer === is.writable_layer ? [] : { name, how: 'restarted' }
+    },
+  )
   const sectionChanges = listDifferingKeys(oldSections, sections).map(
-    (name): Change => ({ name, how: name in oldSections ? 'changed' : 'new' }),
+    (name): ReleaseDifference => ({ name, how: name in oldSections ? 'changed' : 'new' }),
   )
   return [...serviceChanges, ...sectionChanges]
 }

@@ -5,7 +5,7 @@
 import { posix } from 'node:path'
 import { formatBytes, printable, shell, shorten, formatGoDuration } from '../../base/tools/index.ts'
 import { joinNames } from '../../base/tools/sentences.ts'
-import { DATA_DIR, type Obstacle, type WrittenPath } from '../../host/volumes/index.ts'
+import { DATA_DIR, type ReplaceBlocker, type WrittenPath } from '../../host/volumes/index.ts'
 import type { Engine } from '../../host/volumes/schema.ts'
 import {
   type DataAdvice,
@@ -15,7 +15,7 @@ import {
 } from '../../replicas/applications/index.ts'
 import { type ListedSnapshot, SNAPSHOT_COLUMNS, snapshotRow } from '../../replicas/backups/index.ts'
 import { timeText } from '../../replicas/cron/sentences.ts'
-import type { CarryOver } from './carry-over.ts'
+import type { CarryOverArguments } from './carry-over.ts'
 import { type Transfer, transferText } from './transfer.ts'
 
 type Wording = { fileOption: string; manual: string; isAnswered?: boolean }
@@ -26,9 +26,9 @@ type VolumeConsent<Fields = object> = VolumeOnHost & Consent & Fields
 type Writer<Fields> = { host: string; replica: string } & Fields
 type Written = Writer<{ paths: readonly WrittenPath[] }>
 type WrittenWithAdvice = Written & Consent & { advice: DataAdvice | undefined }
-type Carried = { carryOver?: CarryOver }
+type Carried = { carryOver?: CarryOverArguments }
 
-const OBSTACLES: Record<Obstacle, string> = {
+const OBSTACLES: Record<ReplaceBlocker, string> = {
   'bind-mount-has-files': 'it is a bind mount that contains files',
   'mount-point': 'it is a mount point',
   'other-driver': 'it is not a directory on this host',
@@ -168,7 +168,7 @@ export const DATA_REFUSALS = {
   'two-snapshots': ({ volume }: { volume: string }) =>
     `--snapshot names two snapshots of the volume ${volume}. Choose one`,
   'volume-not-replaceable': (
-    fields: VolumeOnHost & { obstacle: Obstacle; isUpgrade: boolean },
+    fields: VolumeOnHost & { obstacle: ReplaceBlocker; isUpgrade: boolean },
     { fileOption }: Wording,
   ) => {
     const { volume, obstacle, isUpgrade } = fields
@@ -212,7 +212,7 @@ export const DATA_REFUSALS = {
   'no-copy-for-image': (
     refusal: VolumeConsent<{
       service: string
-      obstacle: Obstacle | undefined
+      obstacle: ReplaceBlocker | undefined
       bytes: number
       hasBackup: boolean
     }>,

@@ -9,7 +9,7 @@ import { buildVolumeConsent, type ConsentContext, isAccepted } from './consent.t
 import type { Facts, Member } from './facts.ts'
 import type { KnownVolume } from './known-volumes.ts'
 import { listOffsiteHosts } from './secrets.ts'
-import type { Findings } from './steps.ts'
+import type { RuleResults } from './steps.ts'
 
 /**
  * Returns the copies of each volume that has diverged. In each list, the copy that the latest deploy
@@ -67,7 +67,7 @@ export function* chooseCopies(
     readonly volumes: readonly KnownVolume[]
   },
   lastWrites: Facts['lastWrites'],
-): Findings<KnownVolume[] | undefined> {
+): RuleResults<KnownVolume[] | undefined> {
   let volumes: KnownVolume[] | undefined = [...site.volumes]
   // A copy that isn't trusted yet only becomes trusted if `muster.yaml` places data or backups on its
   // host. Otherwise a compromised host could obtain a database's secrets by claiming to have a copy.

@@ -6,11 +6,11 @@ import { posix } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { type ApplicationSpec, listUnservedDirectories, findPoolName } from '../../application/index.ts'
 import type { DeclaredService } from '../../replicas/applications/schema.ts'
-import type { Findings } from './steps.ts'
+import type { RuleResults } from './steps.ts'
 
 const PROTECTIONS = ['basic_auth', 'ip_allow_list', 'rate_limit']
 
-export function* checkServedFiles({ services }: ApplicationSpec): Findings {
+export function* checkServedFiles({ services }: ApplicationSpec): RuleResults {
   for (const served of services) {
     const { name: service, php } = served
     const root = php ?? served.static
@@ -26,7 +26,7 @@ export function* checkServedFiles({ services }: ApplicationSpec): Findings {
  * code without them. Only the application knows all the URLs of a page, so the page may be reachable
  * through the other service.
  */
-export function* checkAccessRuleBypass({ services, sections }: ApplicationSpec): Findings {
+export function* checkAccessRuleBypass({ services, sections }: ApplicationSpec): RuleResults {
   const servers = services.flatMap(service => {
     const pool = findPoolName(service)
     if (pool === undefined) return []

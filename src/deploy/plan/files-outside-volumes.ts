@@ -27,7 +27,7 @@ import { buildVolumeConsent, isAccepted, computeConsentToken } from './consent.t
 import type { Facts, Intent, Member } from './facts.ts'
 import type { Note } from './sentences.ts'
 import { type Site, buildSite } from './site.ts'
-import type { Findings, TransferSource } from './steps.ts'
+import type { RuleResults, TransferSource } from './steps.ts'
 import type { Target } from './targets.ts'
 
 /**
@@ -37,7 +37,7 @@ import type { Target } from './targets.ts'
 export function* findWrittenFilesToMove(
   site: Pick<Site, 'intent' | 'application' | 'members' | 'history' | 'volumes'>,
   use: VolumeUse,
-): Findings<TransferSource | undefined> {
+): RuleResults<TransferSource | undefined> {
   const { members, volumes } = site
   const { name: volume, host } = use
   const agent = members.find(({ label }) => label === host)?.agent
@@ -74,7 +74,7 @@ export function* checkWrittenFiles(
   site: Pick<Site, 'intent' | 'application' | 'members' | 'history' | 'volumes' | 'transfers'>,
   target: Target,
   lacking: readonly Member[],
-): Findings {
+): RuleResults {
   const { intent, application } = site
   const isClean = intent.kind === 'deploy' && intent.isClean
   const stopsAll = isClean || site.transfers.length > 0

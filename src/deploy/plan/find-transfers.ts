@@ -20,7 +20,7 @@ import {
   type VolumePlacement,
   computeReplacementToken,
 } from './snapshots.ts'
-import type { Findings, Transfer, TransferSource } from './steps.ts'
+import type { RuleResults, Transfer, TransferSource } from './steps.ts'
 import { listUsedVolumes } from './volume-rules.ts'
 import { findWrittenFilesToMove } from './files-outside-volumes.ts'
 
@@ -28,7 +28,7 @@ type ForeignSource = Pick<Transfer, 'source' | 'token'>
 
 export function* findTransfers(
   site: Pick<Site, 'intent' | 'facts' | 'application' | 'members' | 'history' | 'volumes'>,
-): Findings<Transfer[]> {
+): RuleResults<Transfer[]> {
   const { application, members, volumes, intent } = site
   const next = listUsedVolumes(application.services)
   const uses = next.filter(({ host }) => labelsOf(members).includes(host))
@@ -91,7 +91,7 @@ function* findForeignSource(
   use: VolumeUse,
   former: KnownVolume | undefined,
   next: readonly VolumeUse[],
-): Findings<ForeignSource | undefined> {
+): RuleResults<ForeignSource | undefined> {
   const { intent, members, application } = site
   // There is nothing to transfer if an earlier round of this command or an interrupted command already
   // did it, or if the operator agreed to abandon the data.
@@ -146,7 +146,7 @@ function* findMoveWithConsent(
   site: Pick<Site, 'intent' | 'application' | 'members' | 'history'>,
   use: VolumeUse,
   former: KnownVolume,
-): Findings<ForeignSource | undefined> {
+): RuleResults<ForeignSource | undefined> {
   const source = chooseMoveSource(site, use, former)
   if (source === undefined || former.host === use.host) return source && { source }
   const about = buildVolumeConsent(site, 'volume-moves', former, use.host)
@@ -161,7 +161,7 @@ function* checkRestore(
   restore: Restore,
   next: readonly VolumeUse[],
   transfers: readonly Transfer[],
-): Findings {
+): RuleResults {
   const { volumes, facts } = site
   const { from } = restore
   if (from !== undefined && volumes.every(({ host }) => host !== from)) {
@@ -219,7 +219,7 @@ function* findSourceForImageChange(
   site: Pick<Site, 'intent' | 'application' | 'members' | 'history'>,
   use: VolumeUse,
   known: KnownVolume | undefined,
-): Findings<TransferSource | undefined> {
+): RuleResults<TransferSource | undefined> {
   const { newImage, obstacle, lacksBytes = 0 } = findObservedVolume(site, use) ?? {}
   const server = findNextDatabaseServer(site, use)?.service
   const service = server?.name ?? use.users.find(({ isDatabase }) => isDatabase)?.service ?? ''

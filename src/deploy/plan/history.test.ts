@@ -7,7 +7,7 @@ import {
 } from '../../application/index.ts'
 import type { Member } from './facts.ts'
 import { History } from './history.ts'
-import type { Findings } from './steps.ts'
+import type { RuleResults } from './steps.ts'
 
 const IPS: Record<string, string> = { lb: '10.0.0.1', web: '10.0.0.2', db: '10.0.0.3', db2: '10.0.0.3' }
 
@@ -52,7 +52,7 @@ function hostWith(
  * Returns the result of a planning rule.
  * @throws if the rule refuses, with the code of the first refusal in the message
  */
-function resultOf<T>(findings: Findings<T | undefined>): T {
+function resultOf<T>(findings: RuleResults<T | undefined>): T {
   const { done, value } = findings.next()
   if (!done || value === undefined) throw new Error(JSON.stringify(value))
   return value

@@ -15,7 +15,7 @@ import {
 } from '../../replicas/applications/schema.ts'
 import type { Member } from './facts.ts'
 import type { ReleaseRef } from './sentences.ts'
-import type { Findings } from './steps.ts'
+import type { RuleResults } from './steps.ts'
 
 /** One host's record of a release whose deploy was completed. */
 export interface PastRelease {
@@ -120,7 +120,7 @@ export class History {
    * @param wanted a prefix of the release's name or commit. The default is the newest release that
    *   isn't running and wasn't rolled back.
    */
-  *findRollbackTarget(wanted: string | undefined): Findings<PastRelease | undefined> {
+  *findRollbackTarget(wanted: string | undefined): RuleResults<PastRelease | undefined> {
     const { releases, running } = this
     const found = releases.find(({ name, deploy: { commit } }) =>
       wanted === undefined
@@ -162,7 +162,7 @@ export class History {
     target: PastRelease,
     volumes: readonly Volume[],
     standbys?: ReadonlyMap<string, string>,
-  ): Findings<Origin | undefined> {
+  ): RuleResults<Origin | undefined> {
     const { origin } = target
     const reached = this.#members.map(({ label }) => label)
     const inFile = this.#application.hosts.map(({ destination }) => toHostLabel(destination))
@@ -331,7 +331,7 @@ export class History {
    * contains the bad code after a rollback, so a deploy that only changes a secret or a host could
    * restore it by accident.
    */
-  *checkRolledBackCode(digest: string, commit: string): Findings {
+  *checkRolledBackCode(digest: string, commit: string): RuleResults {
     const { releases } = this
     const rolledBack = releases.filter(({ name }) => this.#wasRolledBack(name))
     const good = this.running ?? releases.find(past => !rolledBack.includes(past))

@@ -13,7 +13,7 @@ import type { System } from '../protocol/survey.ts'
 import { checkBalancerClaims } from './balancers.ts'
 import { type HostFacts, labelsOf, filterMembers } from './facts.ts'
 import type { Site } from './site.ts'
-import type { Findings } from './steps.ts'
+import type { RuleResults } from './steps.ts'
 
 /**
  * The CPU architectures for which Muster has a Node.js binary. Maps Debian's name for each to Node's.
@@ -29,7 +29,7 @@ export function* checkHosts({
   hosts,
   application,
   volumes,
-}: Pick<Site, 'facts' | 'application' | 'hosts' | 'volumes'>): Findings {
+}: Pick<Site, 'facts' | 'application' | 'hosts' | 'volumes'>): RuleResults {
   for (const { host, problem, isInvalid } of facts.failures)
     yield {
       code: isInvalid ? 'invalid-response' : 'unreachable',
@@ -52,7 +52,7 @@ export function* checkHosts({
   yield* checkSameCluster(hosts)
 }
 
-function* checkSameCluster(hosts: readonly HostFacts[]): Findings {
+function* checkSameCluster(hosts: readonly HostFacts[]): RuleResults {
   const members = filterMembers(hosts)
   const [first] = members
   if (first === undefined) return
@@ -69,7 +69,7 @@ function* checkSameCluster(hosts: readonly HostFacts[]): Findings {
  * Plans an upgrade for each host whose version of Muster doesn't speak this protocol.
  * @returns true if there is such a host, in which case nothing else can be planned until it is upgraded
  */
-export function* planProtocolUpgrades(site: Pick<Site, 'facts' | 'hosts'>): Findings<boolean> {
+export function* planProtocolUpgrades(site: Pick<Site, 'facts' | 'hosts'>): RuleResults<boolean> {
   const old = site.hosts.filter(hasIncompatibleMuster)
   for (const host of old) yield* planInstall(site, host, [], true)
   if (old.length > 0) yield { code: 'after-upgrade', hosts: labelsOf(old) }
@@ -81,7 +81,7 @@ export function* planInstall(
   hostFacts: HostFacts,
   packages: string[],
   withMuster: boolean,
-): Findings {
+): RuleResults {
   const { label: host, system } = hostFacts
   if (!withMuster && packages.length === 0) return
   const isUpgrade = withMuster && system.programs.includes('muster')

@@ -17,7 +17,7 @@ import {
 import { isContainer } from '../../replicas/applications/index.ts'
 import type { DeployIntent } from './facts.ts'
 import type { Site } from './site.ts'
-import type { Findings } from './steps.ts'
+import type { RuleResults } from './steps.ts'
 
 const APT_PACKAGES = {
   python: ['python3-venv'],
@@ -53,7 +53,7 @@ export function listLanguagesToQuery(application: ApplicationSpec): string[] {
 export function* planLanguages(
   site: Pick<Site, 'application' | 'hosts' | 'history'>,
   { source }: DeployIntent,
-): Findings<ApplicationSpec> {
+): RuleResults<ApplicationSpec> {
   const { application, history } = site
   const running = history.releases[0]?.origin
   yield* checkDeclaredVersions(site, source.declarations)
@@ -88,7 +88,7 @@ export function* planLanguages(
 function* checkDeclaredVersions(
   site: Pick<Site, 'application' | 'hosts'>,
   declarations: readonly Declaration[],
-): Findings {
+): RuleResults {
   for (const language of new Set(declarations.map(each => each.language))) {
     const languageDeclarations = declarations.filter(each => each.language === language)
     const wanted = intersectRanges(languageDeclarations.map(({ range }) => range)) ?? ''

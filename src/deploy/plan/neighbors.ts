@@ -13,12 +13,12 @@ import { labelsOf, type Member } from './facts.ts'
 import type { PastRelease } from './history.ts'
 import { listMissingPackages } from './hosts.ts'
 import { listIpsWithStatus, type Site, buildSite, willBeBalancer } from './site.ts'
-import type { Copy, Findings } from './steps.ts'
+import type { Copy, RuleResults } from './steps.ts'
 import { hasTree, toTreeKey, listNeededParts, buildTarget } from './targets.ts'
 
 export function* planOtherApplications(
   site: Pick<Site, 'intent' | 'facts' | 'application' | 'members' | 'trustedMembers'>,
-): Findings {
+): RuleResults {
   for (const { summary, lacking, isRouted } of listOtherApplications(site)) {
     const { name: application } = summary
     const lacks = site.members.flatMap(host =>
@@ -103,7 +103,7 @@ function* planApplicationCopies(
   currentSite: Pick<Site, 'intent' | 'facts' | 'members' | 'trustedMembers'>,
   summary: ApplicationSummary,
   lacking: readonly Member[],
-): Findings<string[]> {
+): RuleResults<string[]> {
   const { name: application } = summary
   const site = buildOtherApplicationSite(currentSite, summary, lacking)
   const past = site.history.releases.find(

@@ -23,7 +23,7 @@ import {
   findReleaseIps,
   type Site,
 } from './site.ts'
-import type { Findings } from './steps.ts'
+import type { RuleResults } from './steps.ts'
 
 /**
  * A placeholder address for a host that will be inside the tunnel, but hasn't been assigned an IP
@@ -43,7 +43,7 @@ export function* planNetwork(
     Site,
     'intent' | 'facts' | 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'
   >,
-): Findings<Addresses> {
+): RuleResults<Addresses> {
   const ips = yield* chooseNetworks(site)
   const taken: Pick<Peer, 'ip' | 'isInside'>[] = [
     ...listRecordedPeers(site),
@@ -86,7 +86,7 @@ export function chooseHostsToProbe(
 
 function* chooseNetworks(
   site: Pick<Site, 'facts' | 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
-): Findings<Addresses> {
+): RuleResults<Addresses> {
   const { hosts, facts } = site
   const ips = collectKnownAddresses(site)
   const { from, to } = chooseHostsToProbe(site)
@@ -141,7 +141,7 @@ function* planTunnel(
   site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
   ips: Addresses,
   subnet: string,
-): Findings {
+): RuleResults {
   // Only hosts with a private cluster address can join, because a public address can't be both the
   // tunnel's endpoint and an address routed through it.
   const joined = site.hosts.filter(host => isPrivate(ips.get(host) ?? ''))
@@ -192,7 +192,7 @@ function* planTunnel(
 function* planObsoletePeerRemoval(
   site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
   ips: Addresses,
-): Findings {
+): RuleResults {
   const isKept = createKeptPeerFilter(site)
   const reachedIps = [...ips.values()]
   for (const { label, muster } of site.hosts) {

@@ -25,7 +25,7 @@ import { checkRunningCode, checkSecrets, checkSource } from './source.ts'
 import { stepText } from './step-text.ts'
 import {
   runsAfterSwitch,
-  type Findings,
+  type RuleResults,
   type Goal,
   type Plan,
   type Step,
@@ -101,7 +101,7 @@ function computeStepKey(step: Step): string {
  * Applies the planning rules in order. Planning continues after a refusal, unless the remaining rules
  * would be working with incorrect facts.
  */
-function* applyRules(observedSite: Site): Findings<Goal | undefined> {
+function* applyRules(observedSite: Site): RuleResults<Goal | undefined> {
   const { intent, facts } = observedSite
   if (intent.kind === 'deploy') yield* checkSource(observedSite, intent)
   yield* checkHosts(observedSite)
@@ -122,7 +122,7 @@ function* applyRules(observedSite: Site): Findings<Goal | undefined> {
   return target && (yield* planRelease(site, target))
 }
 
-function* planDeploy(observedSite: Site, intent: DeployIntent): Findings<Goal | undefined> {
+function* planDeploy(observedSite: Site, intent: DeployIntent): RuleResults<Goal | undefined> {
   yield* checkRunningCode(observedSite, intent)
   if (intent.unset.length > 0) return undefined
   const site = { ...observedSite, application: yield* planLanguages(observedSite, intent) }

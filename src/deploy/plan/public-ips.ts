@@ -7,7 +7,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type { PublicIps } from '../../replicas/applications/schema.ts'
 import { isPublic } from './facts.ts'
 import type { Site } from './site.ts'
-import type { Findings } from './steps.ts'
+import type { RuleResults } from './steps.ts'
 
 /**
  * Chooses between the public addresses that this deploy found and those saved on the host. An
@@ -31,7 +31,7 @@ export function choosePublicIps(
 export function* planPublicIps({
   members,
   application,
-}: Pick<Site, 'application' | 'members'>): Findings {
+}: Pick<Site, 'application' | 'members'>): RuleResults {
   const hasHook =
     application.sections.balancer?.failover?.hook || members.some(({ agent }) => agent.hasFailoverHook)
   for (const { label: host, agent, publicIp, publicIps } of members) {

@@ -14,14 +14,14 @@ import { labelsOf, type Member } from './facts.ts'
 import { listSiteDomains } from './roles.ts'
 import { listDroppedIps, listPlacedHosts, type Site } from './site.ts'
 import { listSnapshotsToPin } from './snapshots.ts'
-import type { SiteAccess, Findings, Goal, Switch } from './steps.ts'
+import type { SiteAccess, RuleResults, Goal, Switch } from './steps.ts'
 import { checkTransfersUnchanged, planStop } from './stop.ts'
 import { findActiveDeploy, planSwitch } from './switch.ts'
 import { listRequestableDomains, type Target } from './targets.ts'
 import { findLeftoverVolumes, replacesContents, findTransfer } from './volume-rules.ts'
 import { checkWrittenFiles } from './files-outside-volumes.ts'
 
-export function* planRelease(site: Site, target: Target): Findings<Goal> {
+export function* planRelease(site: Site, target: Target): RuleResults<Goal> {
   const { intent, members } = site
   const isClean = intent.kind === 'deploy' && intent.isClean
   const keepsDatabases = intent.kind === 'rollback'
@@ -119,7 +119,7 @@ function listRemovedServices(
  * snapshot. That isn't needed if a transfer replaces the copy, because the `swap` step already saves
  * it.
  */
-function* planKeptCopies(site: Pick<Site, 'volumes' | 'transfers'>): Findings {
+function* planKeptCopies(site: Pick<Site, 'volumes' | 'transfers'>): RuleResults {
   for (const { name: volume, host, generation, hasDiverged, isCurrent } of site.volumes)
     if (hasDiverged && !isCurrent && !findTransfer(site, { name: volume, host, users: [] }))
       yield { kind: 'keep-copy', host, volume, generation }
@@ -133,7 +133,7 @@ function* checkDatabaseRestarts(
   site: Pick<Site, 'intent' | 'application' | 'history' | 'transfers'>,
   target: Target,
   lacking: readonly Member[],
-): Findings {
+): RuleResults {
   // Don't ask again if the operator has already agreed to replace or move data, because that stops the
   // whole application anyway.
   if (site.transfers.some(({ token, source, to }) => token || ('from' in source && source.from !== to)))
@@ -183,7 +183,7 @@ function buildDataInput(
 function* checkAbsentHosts(
   site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
   { id, origin, volumes }: Target,
-): Findings {
+): RuleResults {
   const { hosts, members, intent } = site
   const placed = listPlacedHosts(site)
   for (const service of origin
@@ -220,7 +220,7 @@ function* checkAbsentHosts(
 function* checkFailoverHook({
   members,
   application,
-}: Pick<Site, 'application' | 'members'>): Findings<boolean> {
+}: Pick<Site, 'application' | 'members'>): RuleResults<boolean> {
   const balancers = members.flatMap(({ agent }) => (agent.isBalancer ? agent : []))
   const hadHook = balancers.some(({ hasFailoverHook }) => hasFailoverHook)
   if (!hadHook && !application.sections.balancer?.failover?.hook) return false

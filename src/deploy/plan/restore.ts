@@ -19,12 +19,12 @@ import { planRelease } from './release.ts'
 import { findRollbackTrees } from './rollback.ts'
 import { chooseBackupHost } from './secrets.ts'
 import type { Site } from './site.ts'
-import type { Findings, Goal, Transfer } from './steps.ts'
+import type { RuleResults, Goal, Transfer } from './steps.ts'
 import { buildTarget } from './targets.ts'
 import { findTransfers } from './find-transfers.ts'
 import { planVolumes } from './volume-rules.ts'
 
-export function* planRestore(site: Site, restore: Restore): Findings<Goal | undefined> {
+export function* planRestore(site: Site, restore: Restore): RuleResults<Goal | undefined> {
   const { history, members } = site
   const [past] = history.releases
   if (past === undefined) return void (yield { code: 'nothing-deployed' })
@@ -114,7 +114,7 @@ function* chooseReplacementHosts(
   past: PastRelease,
   current: readonly KnownVolume[],
   { from }: Restore,
-): Findings<Map<string, string> | undefined> {
+): RuleResults<Map<string, string> | undefined> {
   const standbys = new Map<string, string>()
   const isAbsent = (host: string) => !labelsOf(members).includes(host)
   const isLost = (host: string) =>
@@ -165,7 +165,7 @@ function withSnapshotImages(transfers: readonly Transfer[], origin: Origin): Ori
 function* reportFollowUpTasks(
   { application: file, history }: Pick<Site, 'application' | 'history'>,
   { application, transfers }: Site,
-): Findings {
+): RuleResults {
   const times = transfers.flatMap(({ source }) => (source.kind === 'snapshot' ? source.atMs : []))
   const hasDeployedSince = history.releases.some(
     ({ deploy }) => !deploy.keepsDatabases && deploy.atMs > Math.min(...times),

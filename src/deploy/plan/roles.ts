@@ -6,14 +6,14 @@ import { findFormerBalancers, isRunningBalancer, listOtherBalancers } from './ba
 import { isAccepted, computeConsentToken } from './consent.ts'
 import type { HostFacts, Member } from './facts.ts'
 import { listActiveReleaseIps, listPlacedHosts, type Site } from './site.ts'
-import type { Findings } from './steps.ts'
+import type { RuleResults } from './steps.ts'
 
 export function* checkRoles(
   site: Pick<
     Site,
     'intent' | 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named' | 'history'
   >,
-): Findings {
+): RuleResults {
   const { hosts, trustedMembers } = site
   yield* checkDefaultBalancers(site)
   yield* checkPorts(site)
@@ -35,7 +35,7 @@ export function* checkRoles(
  */
 function* checkDefaultBalancers(
   site: Pick<Site, 'intent' | 'application' | 'members' | 'named' | 'history'>,
-): Findings {
+): RuleResults {
   const { application, history, members, named: to } = site
   const running = members.filter(isRunningBalancer).map(({ destination }) => destination)
   const from = findFormerBalancers(history, members, application) ?? running
@@ -51,7 +51,7 @@ function* checkPorts({
   application,
   hosts,
   named,
-}: Pick<Site, 'application' | 'hosts' | 'named'>): Findings {
+}: Pick<Site, 'application' | 'hosts' | 'named'>): RuleResults {
   const port = Number(/(\d+)(?: |$)/.exec(resolveListenAddress(application))?.[1])
   const findListener = (host: HostFacts) =>
     isRunningBalancer(host) ? undefined : host.system.listeners.find(each => each.port === port)
@@ -69,7 +69,7 @@ function* checkPorts({
  */
 export function* planDemotions(
   site: Pick<Site, 'facts' | 'application' | 'hosts' | 'members' | 'named'>,
-): Findings {
+): RuleResults {
   const { hosts, members, named, application } = site
   const others = members
     .flatMap(({ agent }) => (agent.isBalancer ? agent.applications : []))

@@ -11,7 +11,7 @@ import { labelsOf } from './facts.ts'
 import { type PastRelease, toReleaseRef } from './history.ts'
 import { listMissingPackages, planInstall } from './hosts.ts'
 import type { Site } from './site.ts'
-import type { Findings } from './steps.ts'
+import type { RuleResults } from './steps.ts'
 import {
   hasTree,
   toTreeKey,
@@ -26,7 +26,7 @@ import { planVolumes } from './volume-rules.ts'
  * Chooses the release to roll back to, and plans the installations that it needs.
  * @param wanted a prefix of the release's name or commit (see `History.findRollbackTarget`)
  */
-export function* planRollback(site: Site, wanted: string | undefined): Findings<Target | undefined> {
+export function* planRollback(site: Site, wanted: string | undefined): RuleResults<Target | undefined> {
   const { history, members, done } = site
   // Stick to the release that this command already stored. Otherwise, if another rollback finishes
   // first, this one would go further back than it announced.
@@ -70,7 +70,7 @@ export function* findRollbackTrees(
   past: PastRelease,
   origin: Origin,
   application: ApplicationSpec,
-): Findings<Origin['trees']> {
+): RuleResults<Origin['trees']> {
   const trees = { ...origin.trees }
   for (const need of listNeededParts(site, application)) {
     const tree = (trees[toTreeKey(need)] ??= findPreviouslyUsedTree(need, past.name) ?? '')
@@ -87,7 +87,7 @@ export function* findRollbackTrees(
 function* checkRevertedSettings(
   { members, intent }: Pick<Site, 'intent' | 'members'>,
   { id, partOf }: Target,
-): Findings {
+): RuleResults {
   const changes = <T>(find: (running: Release, earlier: Release) => T[]) =>
     members.flatMap(host => {
       const [running] = host.agent.releases

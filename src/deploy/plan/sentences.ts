@@ -2,7 +2,7 @@
  * The messages of a plan. Each table entry defines a code, its fields and its text. If an entry has a
  * `host` field, the host is printed before the message. Fields must never contain secrets.
  */
-import { type Declaration, type Requirement, VARIABLES_FILE } from '../../application/index.ts'
+import { type Declaration, type VersionRequirement, VARIABLES_FILE } from '../../application/index.ts'
 import { MusterError, shell } from '../../base/tools/index.ts'
 import { ifKnown, joinNames } from '../../base/tools/sentences.ts'
 import { UNENCRYPTED_TRAFFIC_WARNING } from '../../init/sentences.ts'
@@ -12,7 +12,7 @@ import type { System } from '../protocol/survey.ts'
 import { DATA_NOTES, DATA_REFUSALS, restoreHostHint } from './data-sentences.ts'
 
 /** The values that every message can use in addition to its own fields. */
-export interface Wording {
+export interface MessageContext {
   readonly application: string
   /** The path of the file that defines the application's name. */
   readonly file: string
@@ -30,7 +30,7 @@ export interface Wording {
   readonly isAnswered?: boolean
 }
 
-type Table = Record<string, (fields: never, wording: Wording) => string>
+type Table = Record<string, (fields: never, wording: MessageContext) => string>
 type Coded<Rows extends Table> = {
   [Code in keyof Rows]: { readonly code: Code } & Parameters<Rows[Code]>[0]
 }[keyof Rows]
@@ -124,10 +124,10 @@ const REFUSALS = {
     `${setting}: ${path} is not among the files that are sent. If git ignores it, add it to "include"`,
   'path-is-link': ({ setting, path }: NamedFile) =>
     `${setting}: ${path} is a symbolic link, which a deploy does not follow. Use the path of its target, or replace the link with the file itself`,
-  'runtime-invalid': ({ name, ranges }: { name: string; ranges: readonly Requirement[] }) =>
+  'runtime-invalid': ({ name, ranges }: { name: string; ranges: readonly VersionRequirement[] }) =>
     `${rangesText(ranges)} is not a valid version of ${name}`,
   'runtime-unfit': (unfit: Contradiction & { written: string }) => contradictionText(unfit),
-  'runtime-missing': ({ name, ranges }: { name: string; ranges: readonly Requirement[] }) =>
+  'runtime-missing': ({ name, ranges }: { name: string; ranges: readonly VersionRequirement[] }) =>
     `npm's registry has no version of ${name} for ${rangesText(ranges)}. Allow a wider range of versions, or use a Dockerfile`,
   'lfs-pointers': ({ paths }: { paths: Names }) =>
     `the commit has only a Git LFS pointer for ${joinNamesTruncated(paths)}. To send the content, install Git LFS, and run: git lfs install && git lfs pull\nTo leave a file out, mark it as export-ignore in .gitattributes`,
@@ -337,10 +337,10 @@ export function computeNoteKey(note: Note): string {
     .join()
 }
 
-export function remarkText(remark: Remark, wording: Wording): string {
+export function remarkText(remark: Remark, wording: MessageContext): string {
   const row = { ...REFUSALS, ...NOTES, ...LATER }[remark.code] as (
     fields: Remark,
-    wording: Wording,
+    wording: MessageContext,
   ) => string
   return row(remark, wording)
 }
@@ -371,7 +371,7 @@ function joinNamesTruncated(names: Names): string {
   return joinNames(count > shown.length ? [...shown, `${count - shown.length} more`] : shown)
 }
 
-function rangesText(ranges: readonly Requirement[]): string {
+function rangesText(ranges: readonly VersionRequirement[]): string {
   return joinNames([...new Set(ranges.map(({ from, range }) => `"${range}" in ${from}`))])
 }
 
@@ -390,14 +390,18 @@ function contradictionText({ from, language, range, wanted, found, written }: Co
   return `${from} asks for ${language} ${range}, but ${actual}. ${advice}`
 }
 
-function nameInUseText({ application, file }: Wording): string {
+function nameInUseText({ application, file }: MessageContext): string {
   return `these hosts already have an application called ${application}. If this is a different application, change "name" in ${file}`
 }
 
-function rollbackCommandText({ release }: ReleaseRef, { fileOption }: Wording): string {
+function rollbackCommandText({ release }: ReleaseRef, { fileOption }: MessageContext): string {
   return shell`muster rollback ${release}` + fileOption
 }
 
-function incompleteReleaseText(past: ReleaseRef, reason: string, { fileOption }: Wording): string {
+function incompleteReleaseText(
+  past: ReleaseRef,
+  reason: string,
+  { fileOption }: MessageContext,
+): string {
   return `${releaseText(past)} is not complete: ${reason}. To build it again, revert the later commits, and run: muster deploy${fileOption}`
 }

@@ -21,7 +21,7 @@ import {
   type Site,
   willBeBalancer,
 } from './site.ts'
-import type { Findings } from './steps.ts'
+import type { RuleResults } from './steps.ts'
 
 /** The maximum number of other hosts in a host's `cluster.join`. */
 const JOIN_COUNT = 3
@@ -32,7 +32,7 @@ export const NEW_STATE_DIR = '/var/lib/muster'
  * Plans the installations, the network, the roles and the joining of new hosts.
  * @returns all hosts, as they will be after these steps
  */
-export function* planSetup(site: Site): Findings<Member[]> {
+export function* planSetup(site: Site): RuleResults<Member[]> {
   const { hosts, members, intent, application } = site
   if (intent.skipped.length > 0 && members.length === 0) yield { code: 'founding-with-skip' }
   for (const host of hosts)
@@ -102,7 +102,7 @@ export function predictJoinedAgent(application: string, node: string, ip = '0.0.
  */
 function* planJoinLists(
   site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
-): Findings {
+): RuleResults {
   const lost = listDroppedIps(site).filter(ip => !listIpsWithStatus(site, 'alive').includes(ip))
   for (const { label: host, agent } of site.members)
     if (agent.joinList.length > 0 && agent.joinList.every(ip => lost.includes(ip)))
@@ -116,7 +116,7 @@ function* planJoinLists(
  */
 function* planPromotions(
   site: Pick<Site, 'facts' | 'application' | 'hosts' | 'members' | 'named'>,
-): Findings<string | undefined> {
+): RuleResults<string | undefined> {
   const { members, facts, application } = site
   const wanted = members.filter(host => willBeBalancer(site, host))
   const agree = wanted.every(
@@ -142,7 +142,7 @@ function* findBalancerKey({
   hosts,
   members,
   named,
-}: Pick<Site, 'hosts' | 'members' | 'named'>): Findings<string | undefined> {
+}: Pick<Site, 'hosts' | 'members' | 'named'>): RuleResults<string | undefined> {
   const holders = members.filter(({ agent }) => agent.isBalancer && agent.balancerKey)
   const holder = holders.find(({ destination }) => named.includes(destination)) ?? holders[0]
   const other = listOtherBalancers(hosts).find(({ status }) => status === 'alive')
@@ -160,7 +160,7 @@ function* planJoins(
   site: Pick<Site, 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
   ips: ReadonlyMap<HostFacts, string | undefined>,
   balancerKey: string | undefined,
-): Findings<Map<HostFacts, string>> {
+): RuleResults<Map<HostFacts, string>> {
   const { members, application } = site
   const fresh = listNewHosts(site)
   const balances = (host: HostFacts) => willBeBalancer(site, host)

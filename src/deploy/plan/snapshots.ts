@@ -14,7 +14,7 @@ import type { Member, Restore } from './facts.ts'
 import type { KnownVolume } from './known-volumes.ts'
 import { listOffsiteHosts } from './secrets.ts'
 import type { Site } from './site.ts'
-import type { Findings } from './steps.ts'
+import type { RuleResults } from './steps.ts'
 
 export interface VolumePlacement {
   /** The copy of the volume that currently holds the data. */
@@ -51,7 +51,7 @@ export function* checkNamedSnapshots(
   site: Pick<Site, 'facts' | 'members'>,
   restore: Restore,
   next: readonly VolumeUse[],
-): Findings {
+): RuleResults {
   const named = listRequestedSnapshots(site, restore)
   for (const id of restore.snapshots) {
     const matches = findSnapshotsByPrefix(site, id)
@@ -100,7 +100,7 @@ export function* offerSnapshots(
   site: Pick<Site, 'intent' | 'facts' | 'members' | 'history' | 'volumes'>,
   use: VolumeUse,
   place: VolumePlacement,
-): Findings<ListedSnapshot | undefined> {
+): RuleResults<ListedSnapshot | undefined> {
   const { former } = place
   if (former === undefined && site.volumes.some(({ name }) => name === use.name)) return undefined
   const all = listVolumeSnapshots(site, use, place).all.filter(({ reason }) => reason === undefined)

@@ -11,7 +11,7 @@ import {
 import { isRunningBalancer } from './balancers.ts'
 import type { DeployIntent, Member } from './facts.ts'
 import type { Site } from './site.ts'
-import type { Findings } from './steps.ts'
+import type { RuleResults } from './steps.ts'
 import { findActiveDeploy } from './switch.ts'
 import { listRequestableDomains } from './targets.ts'
 
@@ -22,7 +22,7 @@ import { listRequestableDomains } from './targets.ts'
 export function* checkSource(
   { application, members }: Pick<Site, 'application' | 'members'>,
   { source, unset }: DeployIntent,
-): Findings {
+): RuleResults {
   if (source.uncommitted.length > 0) yield { code: 'uncommitted', paths: source.uncommitted }
   if (source.lfsPointers.length > 0) yield { code: 'lfs-pointers', paths: source.lfsPointers }
   for (const { setting, path, isExecutable, readsAction } of source.hooks) {
@@ -79,7 +79,7 @@ function locateRunningValue(members: readonly Member[], setting: readonly string
 export function* checkRunningCode(
   { members, application, facts, history }: Pick<Site, 'facts' | 'application' | 'members' | 'history'>,
   intent: DeployIntent,
-): Findings {
+): RuleResults {
   const { commit, user } = findActiveDeploy(members) ?? {}
   if (user === undefined) return
   // A generated name comes from the directory, and names such as `app` are common, so the running
@@ -114,7 +114,7 @@ export function* checkSecrets({
   application,
   history,
   intent,
-}: Pick<Site, 'intent' | 'application' | 'history'>): Findings {
+}: Pick<Site, 'intent' | 'application' | 'history'>): RuleResults {
   const { running } = history
   if (running === undefined) return
   const flattenValues = (sections: Sections, services: readonly (DeclaredService | undefined)[]) =>

@@ -14,7 +14,7 @@ import { joinNames } from '../../base/tools/sentences.ts'
 import { toShortName } from '../../cluster/tags/tags.ts'
 import { releaseNameOf } from '../../replicas/applications/schema.ts'
 import type { CanarySummary, PreDeployEvent, RolloutOutcome } from '../../replicas/rollout/responses.ts'
-import type { Change } from './changes.ts'
+import type { ReleaseDifference } from './changes.ts'
 import type { Step } from './steps.ts'
 import { transferText } from './transfer.ts'
 
@@ -90,7 +90,7 @@ export function packagesText({
   return [...(muster ? [`Muster ${muster}`] : []), ...names].join(', ')
 }
 
-function changeText({ name, how, isRebuilt, keys = [], variables = [] }: Change): string {
+function changeText({ name, how, isRebuilt, keys = [], variables = [] }: ReleaseDifference): string {
   if (how === 'restarted') return `${name}: restarts with the other processes`
   const parts = [
     ...(isRebuilt ? ['the build'] : []),

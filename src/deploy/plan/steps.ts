@@ -3,7 +3,7 @@ import type { Deploy, DockerBuild } from '../../replicas/applications/schema.ts'
 import type { BackupSettings } from '../../replicas/backups/schema.ts'
 import type { RequestFor } from '../protocol/operations.ts'
 import type { Tunnel } from '../protocol/tunnel.ts'
-import type { Change } from './changes.ts'
+import type { ReleaseDifference } from './changes.ts'
 import type { UndeterminedRemark, Note, Refusal } from './sentences.ts'
 import type { Transfer } from './transfer.ts'
 
@@ -34,7 +34,7 @@ export interface Journal {
 }
 
 /** The return type of a planning rule: a generator that yields steps, refusals and notes. */
-export type Findings<Result = void> = Generator<Step | Refusal | Note | UndeterminedRemark, Result>
+export type RuleResults<Result = void> = Generator<Step | Refusal | Note | UndeterminedRemark, Result>
 
 /**
  * One change that a plan makes. A step's `input` is never printed, because it can contain secrets. The
@@ -95,7 +95,7 @@ export type Step =
       platform: string
       input: DockerBuild & { prefix: string; isClean: boolean }
     }
-  | { kind: 'store'; host: string; changes: Change[]; input: Delivery }
+  | { kind: 'store'; host: string; changes: ReleaseDifference[]; input: ReleaseUpload }
   /**
    * Updates the host's backup settings. If `checks` is true, it first tests access to
    * `backup.repository`.
@@ -158,18 +158,18 @@ export type Build = RequestFor<'build'> & RequestFor<'prepare'>
 export interface BuildDatabases {
   readonly host: string
   readonly services: readonly string[]
-  readonly delivery: Delivery
+  readonly delivery: ReleaseUpload
   readonly request: RequestFor<'startDatabases'>
 }
 
 /** The part of a release that is sent to one host. The host also receives any trees that it lacks. */
-export type Delivery = RequestFor<'store'> & RequestFor<'prepare'>
+export type ReleaseUpload = RequestFor<'store'> & RequestFor<'prepare'>
 
-export type Stop = Switch & { readonly deliveries: readonly (Delivery & { host: string })[] }
+export type Stop = Switch & { readonly deliveries: readonly (ReleaseUpload & { host: string })[] }
 
 export interface Copy {
   readonly packages: readonly string[]
-  readonly delivery: Delivery
+  readonly delivery: ReleaseUpload
   /** Undefined if the host already has this deploy. */
   readonly offer: RequestFor<'offer'> | undefined
 }

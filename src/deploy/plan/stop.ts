@@ -10,7 +10,7 @@ import { assert } from '../../base/tools/index.ts'
 import { type Facts, labelsOf, type Member } from './facts.ts'
 import { guessStateDir } from './setup.ts'
 import type { Site } from './site.ts'
-import type { Findings, Stop, Transfer } from './steps.ts'
+import type { RuleResults, Stop, Transfer } from './steps.ts'
 import { findActiveDeploy, planSwitch } from './switch.ts'
 import type { Target } from './targets.ts'
 import { findNextDatabaseServer } from './find-transfers.ts'
@@ -23,7 +23,7 @@ export function* planStop(
   >,
   next: Target,
   isClean: boolean,
-): Findings {
+): RuleResults {
   const { transfers, members, application, facts } = site
   const active = findActiveDeploy(members)
   const isStopped = members.every(({ agent }) =>
@@ -77,7 +77,7 @@ export function* planStop(
 export function* checkTransfersUnchanged({
   transfers,
   done,
-}: Pick<Site, 'done' | 'transfers'>): Findings {
+}: Pick<Site, 'done' | 'transfers'>): RuleResults {
   const begun = done.find(step => step.kind === 'stage')?.transfers
   const expected = done.some(({ kind }) => kind === 'swap') ? [] : begun
   if (expected && computeStagingId(expected, 'early') !== computeStagingId(transfers, 'early'))

@@ -4,7 +4,7 @@
  */
 import { formatAge, formatBytes, joinNames } from '../../base/tools/index.ts'
 import type { Engine, MovedFiles } from '../../host/volumes/schema.ts'
-import { type Copy as SnapshotCopy, shortIdOf } from '../../replicas/backups/index.ts'
+import { type ListedCopy, shortIdOf } from '../../replicas/backups/index.ts'
 import { timeText } from '../../replicas/cron/sentences.ts'
 
 /** A replacement of a volume's contents, which starts the volume's next generation. */
@@ -48,7 +48,7 @@ export type TransferSource =
       method: Engine
       bytes: number
       image: string | undefined
-      copies: readonly SnapshotCopy[]
+      copies: readonly ListedCopy[]
     }
 
 /**

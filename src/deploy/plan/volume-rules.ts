@@ -23,13 +23,13 @@ import {
   listWritableMounts,
 } from '../../replicas/applications/index.ts'
 import { EMPTY_RELEASE, type Volume } from '../../replicas/applications/schema.ts'
-import { type CarryOver, pairVolumes } from './carry-over.ts'
+import { type CarryOverArguments, pairVolumes } from './carry-over.ts'
 import { buildVolumeConsent, isAccepted } from './consent.ts'
 import { labelsOf, type Member } from './facts.ts'
 import type { KnownVolume } from './known-volumes.ts'
 import type { Refusal } from './sentences.ts'
 import { listPlacedHosts, type Site } from './site.ts'
-import type { Findings, Transfer } from './steps.ts'
+import type { RuleResults, Transfer } from './steps.ts'
 import { findActiveDeploy } from './switch.ts'
 import { coversWrittenPath } from './files-outside-volumes.ts'
 
@@ -47,7 +47,7 @@ const PLAUSIBLE_GENERATION_MAX = 2 ** 31
  * Checks the next release's volumes against the hosts' records of the existing volumes.
  * @returns the next release's volumes, each with its generation
  */
-export function* planVolumes(site: Site, { services }: ApplicationSpec): Findings<Volume[]> {
+export function* planVolumes(site: Site, { services }: ApplicationSpec): RuleResults<Volume[]> {
   const { intent, volumes, facts } = site
   // A rollback keeps the running databases. If the application was removed, no databases are running,
   // so the rollback starts those of the earlier release instead.
@@ -434,7 +434,7 @@ function withCarryOver(
   const last = leaving.at(-1)
   if (last === undefined || pairs.imports.length === 0) return [...refusals]
   const other = left.find(volume => volume.other)?.other
-  const carryOver: CarryOver = {
+  const carryOver: CarryOverArguments = {
     ...pairs,
     formerName: other?.application,
     mustRemove: other ? !other.isRemoved : members.some(({ agent }) => agent.running?.origin),

@@ -3,15 +3,15 @@ import { promisify } from 'node:util'
 import { deflateRaw, inflateRaw } from 'node:zlib'
 import { PIECE_BYTES_MAX, type ResponseFor } from './operations.ts'
 
-export type Piece = ResponseFor<'readArchive'>
+export type ArchiveChunk = ResponseFor<'readArchive'>
 
-export const LAST_PIECE: Piece = { size: 0 }
+export const LAST_PIECE: ArchiveChunk = { size: 0 }
 
 /**
  * Groups chunks into compressed pieces. It doesn't yield the final `LAST_PIECE`.
  * @param chunks the archive's data. Each chunk must be at most half of `PIECE_BYTES_MAX`.
  */
-export async function* toPieces(chunks: AsyncIterable<Buffer>): AsyncGenerator<Piece> {
+export async function* toPieces(chunks: AsyncIterable<Buffer>): AsyncGenerator<ArchiveChunk> {
   let pending: Buffer[] = []
   let size = 0
   const flush = async () => {

@@ -1,3 +1,3 @@
 /** Joins a node to the cluster, and keeps it joined, by contacting the addresses in its join list. */
 export { buildClusterView } from './join-list.ts'
-export { type Joinable, keepJoined } from './joiner.ts'
+export { type JoinOperations, keepJoined } from './joiner.ts'

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { type Clock, type LogFields, seededRandom, silentLog } from '../../base/tools/index.ts'
 import type { JoinMember } from './join-list.ts'
-import { type Joinable, keepJoined } from './joiner.ts'
+import { type JoinOperations, keepJoined } from './joiner.ts'
 
 /**
  * Returns a clock whose timers fire immediately, so that a thousand pauses take no real time. The
@@ -31,7 +31,7 @@ function cluster(responsesAt: (attempt: number, address: string) => boolean) {
     alive,
     canJoin: () => true,
     view: () => ({ self, others: [...alive].map(([name, isAlive]) => member(name, isAlive)) }),
-    join(addresses: readonly string[]): ReturnType<Joinable['join']> {
+    join(addresses: readonly string[]): ReturnType<JoinOperations['join']> {
       const address = addresses[0] as string
       attempts.push(address)
       const good = responsesAt(attempts.filter(tried => tried === address).length, address)
@@ -155,7 +155,7 @@ test('an unresponsive peer does not delay stopping the node', async () => {
 
 test('onJoined is called after the first response, without waiting for another address', async () => {
   const answering = cluster(() => true)
-  const join: Joinable['join'] = addresses =>
+  const join: JoinOperations['join'] = addresses =>
     addresses[0] === 'silent' ? new Promise(() => undefined) : answering.join(addresses)
   const target = { ...answering, join }
   const ended = new AbortController()

@@ -2,7 +2,7 @@ import { type Address, type Deps, messageOf, sleep } from '../../base/tools/inde
 import { isPeerJoined, type PeerResponse, type ClusterView } from './join-list.ts'
 
 /** The gossip operations that `keepJoined` needs. */
-export interface Joinable {
+export interface JoinOperations {
   /**
    * Tries to join each address once. The result contains:
    * - `contacted`: the number of addresses that responded.
@@ -80,7 +80,7 @@ interface Peer {
 export async function keepJoined(
   config: JoinerConfig,
   deps: Deps,
-  serf: Joinable,
+  serf: JoinOperations,
   onJoined: () => void,
   signal: AbortSignal,
 ): Promise<void> {
@@ -92,12 +92,12 @@ class Joiner {
   readonly peers: readonly Peer[]
   readonly #retryMsMax: number
   readonly #deps: Deps
-  readonly #serf: Joinable
+  readonly #serf: JoinOperations
   readonly #onJoined: () => void
   #isInCluster = false
   #isAloneLogged = false
 
-  constructor(config: JoinerConfig, deps: Deps, serf: Joinable, onJoined: () => void) {
+  constructor(config: JoinerConfig, deps: Deps, serf: JoinOperations, onJoined: () => void) {
     const state = { isLoggedAsMissing: false, retryMs: RETRY_MS_MIN, nextTryMs: 0 }
     this.peers = config.addresses.map(address => ({ address, ...state }))
     this.#retryMsMax = config.retryIntervalMs

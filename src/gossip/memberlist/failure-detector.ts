@@ -10,7 +10,7 @@ import {
 } from './member.ts'
 import type { Membership, SwimContext } from './membership.ts'
 import type { Ack, IndirectPing, Nack, Ping, PacketMessage } from './wire/messages.ts'
-import type { Sender } from './sender.ts'
+import type { PacketSender } from './sender.ts'
 
 /**
  * How long this node remembers members that have failed or left. Go's memberlist forgets them after 30
@@ -72,13 +72,13 @@ const DIRECT_MESSAGES_MAX = 256
 export class FailureDetector {
   readonly #context: SwimContext
   readonly #membership: Membership
-  readonly #sender: Sender
+  readonly #sender: PacketSender
   readonly #ackHandlers = new Map<number, AckHandler>()
   #seqNo = 0
   #probe: Probe | undefined
   #isNextProbeDue = false
 
-  constructor(context: SwimContext, membership: Membership, sender: Sender) {
+  constructor(context: SwimContext, membership: Membership, sender: PacketSender) {
     this.#context = context
     this.#membership = membership
     this.#sender = sender

@@ -22,11 +22,11 @@ const lan = {
 }
 
 /** The intervals and multipliers of one profile. */
-export type Timing = Readonly<typeof lan>
+export type ProfileTiming = Readonly<typeof lan>
 export type Profile = 'lan' | 'wan' | 'local'
 
 /** The timing of each profile. All members of a cluster should have the same profile. */
-export const PROFILES: Readonly<Record<Profile, Timing>> = {
+export const PROFILES: Readonly<Record<Profile, ProfileTiming>> = {
   lan,
   wan: {
     ...lan,

@@ -7,7 +7,7 @@ import type { PacketMessage } from './wire/messages.ts'
 import { COMPOUND_HEADER_BYTES, COMPOUND_PART_BYTES, PACKET_BYTES_MAX } from './wire/packet.ts'
 
 /** Builds packets and emits them as `send` effects. */
-export class Sender {
+export class PacketSender {
   readonly #context: SwimContext
   readonly #delegate: Delegate
 

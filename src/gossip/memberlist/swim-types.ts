@@ -1,7 +1,7 @@
 import type { Address, LogFields } from '../../base/tools/index.ts'
 import type { Member, MemberInfo } from './member.ts'
 import type { Ping } from './wire/messages.ts'
-import type { Timing } from './profiles.ts'
+import type { ProfileTiming } from './profiles.ts'
 
 /** Encoded messages to send in one packet. */
 export interface OutgoingPacket {
@@ -87,7 +87,7 @@ export interface Delegate {
   localState(join: boolean): Uint8Array
 }
 
-export interface SwimConfig extends Timing, Omit<MemberInfo, 'ip'> {
+export interface SwimConfig extends ProfileTiming, Omit<MemberInfo, 'ip'> {
   /** Number of bytes that encryption adds to each packet. */
   readonly packetOverheadBytes: number
   /** New members are ignored once the table has this many entries. */

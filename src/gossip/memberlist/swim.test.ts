@@ -10,7 +10,7 @@ import {
   type PushPullNode,
   type Versions,
 } from './wire/messages.ts'
-import { PROFILES, type Timing } from './profiles.ts'
+import { PROFILES, type ProfileTiming } from './profiles.ts'
 import { computePushPullScale, Swim } from './swim.ts'
 
 const vsn: Versions = [1, 5, 2, 2, 5, 5]
@@ -39,7 +39,7 @@ class TestNode {
 
   constructor(
     members = 1,
-    timing: Partial<Timing> = {},
+    timing: Partial<ProfileTiming> = {},
     more: { membersMax?: number; host?: Partial<Delegate> } = {},
   ) {
     const own = { name: 'us', addr: bytesOf('10.0.0.1'), port: 7946, meta, vsn }

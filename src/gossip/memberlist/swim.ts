@@ -19,7 +19,7 @@ import {
   type PushPullNode,
 } from './wire/messages.ts'
 import { FailureDetector } from './failure-detector.ts'
-import { Sender } from './sender.ts'
+import { PacketSender } from './sender.ts'
 import { findVersionIncompatibility } from './version-check.ts'
 
 /**
@@ -74,7 +74,7 @@ export class Swim {
   readonly #timers = new TimerQueue()
   readonly #table: SwimTable
   readonly #membership: Membership
-  readonly #sender: Sender
+  readonly #sender: PacketSender
   readonly #failureDetector: FailureDetector
   readonly #context: SwimContext
   #effects: SwimEffect[] = []
@@ -110,7 +110,7 @@ export class Swim {
         void this.#effects.push({ kind: 'log', level, fields, sentence }),
     }
     this.#membership = new Membership(this.#context, nowMs)
-    this.#sender = new Sender(this.#context, deps.delegate)
+    this.#sender = new PacketSender(this.#context, deps.delegate)
     this.#failureDetector = new FailureDetector(this.#context, this.#membership, this.#sender)
     this.#atMs = nowMs
     this.#nextGossipAtMs = this.#chooseFirstDueMs(config.gossipIntervalMs)

@@ -6,7 +6,7 @@ import {
   sleep,
   type Timer,
 } from '../../base/tools/index.ts'
-import type { LogLine, LogSink, LogSource, Rejected, SourcePage } from './sink.ts'
+import type { LogLine, LogSink, LogSource, RejectedLines, SourcePage } from './sink.ts'
 
 /** The options of `copyLog`: which log is copied to which sink, and how. */
 export interface LogCopy<Line extends LogLine = LogLine> {
@@ -36,7 +36,7 @@ export interface LogCopy<Line extends LogLine = LogLine> {
 
 export type CopyAttempt =
   | { readonly problem: string }
-  | { readonly count: number; readonly rejected: Rejected | undefined }
+  | { readonly count: number; readonly rejected: RejectedLines | undefined }
 
 const POLL_MS = 250
 const RETRY = { minMs: 500, maxMs: 5_000 }

@@ -24,12 +24,12 @@ export interface LogSink<Line extends LogLine = LogLine> {
    * @throws if any line may not have arrived. All lines are then sent again, so some can arrive twice.
    *   The error message is a sentence fragment that quotes the target's error
    */
-  write(lines: readonly Line[], signal: AbortSignal): Promise<Rejected | void>
+  write(lines: readonly Line[], signal: AbortSignal): Promise<RejectedLines | void>
   /** Closes the sink's connection. `write` is never called afterwards. */
   close?(): void
 }
 
-export interface Rejected {
+export interface RejectedLines {
   readonly count: number
   /** The target's error message for one of the rejected lines. */
   readonly reason: string

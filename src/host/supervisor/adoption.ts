@@ -1,6 +1,6 @@
 /** Decides what a supervisor does with the instances that the previous agent recorded. */
 import { toServiceName } from '../logs/index.ts'
-import { type Owner, placeholderSpec, parseReplicaNumber, type ServiceSpec } from './spec.ts'
+import { type ServiceOwner, placeholderSpec, parseReplicaNumber, type ServiceSpec } from './spec.ts'
 
 /**
  * Returns the keys of the saved process records that belong to `owner`. A damaged record has no known
@@ -8,9 +8,9 @@ import { type Owner, placeholderSpec, parseReplicaNumber, type ServiceSpec } fro
  * @param records maps the key of each record to its owner, or to undefined if the record is damaged
  */
 export function listRecordedKeys(
-  owner: Owner,
+  owner: ServiceOwner,
   configured: readonly ServiceSpec[],
-  records: ReadonlyMap<string, Owner | undefined>,
+  records: ReadonlyMap<string, ServiceOwner | undefined>,
 ): string[] {
   const isWanted = (key: string) =>
     configured.some(({ name, scale }) =>

@@ -13,7 +13,7 @@ import { type ServiceSpec, resolveTransferTimeoutMs } from './spec.ts'
  * - `unasked`: Muster is rebalancing or scaling down on its own initiative. The stop also waits for
  *   jobs and for clients with sticky sessions.
  */
-export type Urgency = 'failed' | 'urgent' | 'graceful' | 'unasked'
+export type StopUrgency = 'failed' | 'urgent' | 'graceful' | 'unasked'
 
 const HOUR_MS = 3_600_000
 /**
@@ -77,7 +77,7 @@ export class StopTimes {
    * @param mayWait false if the instance already has another reason to stop, in which case it gets no
    *   grace period
    */
-  markSurplus(urgency: Urgency, mayWait: boolean): void {
+  markSurplus(urgency: StopUrgency, mayWait: boolean): void {
     this.#hasFailed ||= urgency === 'failed'
     if (!mayWait || (urgency !== 'graceful' && urgency !== 'unasked')) return
     this.#gracePeriod = new AbortController()

@@ -11,7 +11,7 @@ export const KILL_REPORTED_MS = 86_400_000
  * Tracks the services that didn't stop in time and were killed with SIGKILL. Each of these services has
  * an alert for a day, or until its `stop.timeout` is raised. All times are wall-clock times.
  */
-export class KilledStops {
+export class StopTimeoutTracker {
   /** The most recent kill of each instance, keyed by instance name. */
   readonly #kills = new Map<string, { readonly timeoutMs: number; readonly atMs: number }>()
 

@@ -1,5 +1,5 @@
 import type { ServiceReason } from './reason.ts'
-import type { Owner, ServiceSpec } from './spec.ts'
+import type { ServiceOwner, ServiceSpec } from './spec.ts'
 import type { ManagedService } from './steps.ts'
 import type { Deps } from '../../base/tools/index.ts'
 import type { KeptLines } from '../logs/index.ts'
@@ -8,7 +8,7 @@ export interface RuntimeDeps extends Deps {
   /** Reports which lines of a log haven't been shipped to the log sinks yet. */
   readonly keptLines?: KeptLines | undefined
   /** The owner of the service. The runtime saves it in the service's record, for the next agent. */
-  readonly owner: Owner
+  readonly owner: ServiceOwner
 }
 
 /** One run of a service: a process or a container. */

@@ -24,7 +24,7 @@ import {
  * in `muster.yaml`, and otherwise the name of a component, such as `balancer`. Only the services from
  * `muster.yaml` are drained before they stop.
  */
-export type Owner = string
+export type ServiceOwner = string
 
 /**
  * A service to run: its settings, plus options that don't come from `muster.yaml`. A spec with `scale`

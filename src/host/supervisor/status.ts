@@ -3,8 +3,8 @@ import type { CheckLimit, ServiceReason } from './reason.ts'
 import type { MemoryUse, ReplaceCause } from './replacement.ts'
 import type { Instance } from './runtime.ts'
 import type { ServiceState } from './service-core.ts'
-import type { Owner, ServiceEndpoint, ServiceSpec } from './spec.ts'
-import type { Difference } from './steps.ts'
+import type { ServiceOwner, ServiceEndpoint, ServiceSpec } from './spec.ts'
+import type { OutdatedReason } from './steps.ts'
 
 export interface ServiceStatus {
   /**
@@ -13,7 +13,7 @@ export interface ServiceStatus {
    */
   readonly key: string
   readonly name: string
-  readonly owner: Owner
+  readonly owner: ServiceOwner
   readonly state: ServiceState
   /** Undefined if no instance is running. */
   readonly instance: Instance | undefined
@@ -49,7 +49,7 @@ export interface ServiceStatus {
   /** True if this instance has been ready at some point, possibly under a previous agent. */
   readonly wasReady?: boolean
   /** Set if the instance is outdated. It will be replaced (`changed`) or stopped (`gone`). */
-  readonly difference: Difference | undefined
+  readonly difference: OutdatedReason | undefined
   /** Set while this instance is being replaced because it is unhealthy. */
   readonly replaceCause?: ReplaceCause | undefined
   /** The reason why the previous instance was replaced, if it was unhealthy. */

@@ -62,7 +62,7 @@ export type Step =
   | { readonly kind: 'wait-for-ready'; readonly key: string; readonly unready: readonly string[] }
 
 /** The reason why a service is outdated. `gone` means that it is no longer wanted. */
-export type Difference = 'changed' | 'gone'
+export type OutdatedReason = 'changed' | 'gone'
 
 /**
  * Compares the managed services with the desired ones, and returns the next steps to take.
@@ -187,7 +187,7 @@ export function findReplacedVolumeWriter(
 export function findDifference(
   wanted: ServiceSpec | undefined,
   service: Pick<ManagedService, 'spec' | 'mustRestart' | 'replaceCause'>,
-): Difference | undefined {
+): OutdatedReason | undefined {
   if (wanted === undefined) return 'gone'
   const { spec, mustRestart, replaceCause } = service
   const isSame = wanted.keepWhenChanged === true || canKeepRunning(spec, wanted)

@@ -1,12 +1,12 @@
 import { groupBy, HOST_REPLICAS_MAX, memoize } from '../../base/tools/index.ts'
 import {
-  type Owner,
+  type ServiceOwner,
   replicaName,
   parseReplicaNumber,
   deriveReplicaSpec,
   type ServiceSpec,
 } from './spec.ts'
-import { type Difference, findDifference } from './steps.ts'
+import { type OutdatedReason, findDifference } from './steps.ts'
 
 /**
  * The services that this host should run, grouped by owner. A service with `scale` doesn't run itself,
@@ -20,9 +20,9 @@ export class WantedServices {
    * then start on other hosts, where this supervisor can't see them.
    */
   keepsRemoved = false
-  readonly #configured = new Map<Owner, readonly ServiceSpec[]>()
+  readonly #configured = new Map<ServiceOwner, readonly ServiceSpec[]>()
   /** The wanted services of each owner, with replicas in place of their templates. */
-  readonly #wanted = new Map<Owner, readonly ServiceSpec[]>()
+  readonly #wanted = new Map<ServiceOwner, readonly ServiceSpec[]>()
   /** The names of the wanted replicas of all services with `scale`. */
   readonly #replicas = new Set<string>()
   /**
@@ -32,7 +32,7 @@ export class WantedServices {
   readonly #recordedReplicas = new Set<string>()
 
   /** Returns the owners for which `set` has been called. */
-  owners(): Owner[] {
+  owners(): ServiceOwner[] {
     return [...this.#wanted.keys()]
   }
 
@@ -40,16 +40,16 @@ export class WantedServices {
    * Returns an owner's services as they were configured, including the templates of services with
    * `scale`.
    */
-  configured(owner: Owner): readonly ServiceSpec[] {
+  configured(owner: ServiceOwner): readonly ServiceSpec[] {
     return this.#configured.get(owner) ?? []
   }
 
   /** Returns the services that should run for an owner, with each template replaced by its replicas. */
-  listWanted(owner: Owner): readonly ServiceSpec[] {
+  listWanted(owner: ServiceOwner): readonly ServiceSpec[] {
     return this.#wanted.get(owner) ?? []
   }
 
-  find(owner: Owner, name: string): ServiceSpec | undefined {
+  find(owner: ServiceOwner, name: string): ServiceSpec | undefined {
     return byName(this.listWanted(owner)).get(name)
   }
 
@@ -60,7 +60,7 @@ export class WantedServices {
    * @param recorded the names of the instances that a previous agent recorded
    */
   set(
-    owner: Owner,
+    owner: ServiceOwner,
     configured: readonly ServiceSpec[],
     running: readonly string[],
     recorded: readonly string[],
@@ -118,9 +118,9 @@ export class WantedServices {
 
   /** Returns the services that `set` would change. */
   previewChanges(
-    owner: Owner,
+    owner: ServiceOwner,
     next: readonly ServiceSpec[],
-  ): { name: string; change: 'new' | Difference }[] {
+  ): { name: string; change: 'new' | OutdatedReason }[] {
     const current = this.configured(owner)
     const added = next.filter(({ name }) => !current.some(spec => spec.name === name))
     const changed = current.flatMap(spec => {
@@ -131,7 +131,7 @@ export class WantedServices {
     return [...added.map(({ name }) => ({ name, change: 'new' as const })), ...changed]
   }
 
-  #update(owner: Owner): void {
+  #update(owner: ServiceOwner): void {
     const replicas = groupBy([...this.#replicas], name => name.replace(/\.\d+$/, ''))
     const unscheduled = this.configured(owner).filter(({ schedule }) => schedule === undefined)
     const wanted = unscheduled.flatMap(spec =>

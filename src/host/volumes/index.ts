@@ -37,7 +37,7 @@ export {
   removePrivateServers,
 } from './drivers/private-server.ts'
 export { renameOrDelete } from './drivers/rename-or-delete.ts'
-export { type Change, Replacement, type Source } from './drivers/replacement.ts'
+export { type VolumeChange, Replacement, type Source } from './drivers/replacement.ts'
 export { isKeptPermanently } from './drivers/snapshots.ts'
 export {
   type Archive,
@@ -49,7 +49,7 @@ export {
 } from './drivers/sources.ts'
 export {
   buildDataDirPath,
-  type Obstacle,
+  type ReplaceBlocker,
   Volumes,
   type VolumeState,
 } from './drivers/application-volumes.ts'

@@ -1,7 +1,7 @@
 import * as http from 'node:http'
 import * as https from 'node:https'
 import type { Clock } from '../../base/tools/index.ts'
-import { isPost, type Kind } from '../kinds.ts'
+import { isPost, type RequestKind } from '../kinds.ts'
 import type { Outcome } from '../request-log.ts'
 import type { LoadSettings } from './load-config.ts'
 import { errorOutcome, getHeader, isLocalResourceError, type RequestRecorder } from './recorder.ts'
@@ -39,7 +39,7 @@ export class HttpClients {
     this.#keepAliveAgent = this.#isTls ? new https.Agent(options) : new http.Agent(options)
   }
 
-  send(kind: Exclude<Kind, 'websocket'>): void {
+  send(kind: Exclude<RequestKind, 'websocket'>): void {
     const isKept = kind === 'post' ? this.#posts++ % 2 === 0 : kind !== 'close'
     const sequence = this.#recorder.start(kind)
     if (this.#inFlight.size < this.#settings.inFlightMax)
@@ -70,7 +70,7 @@ export class HttpClients {
     this.#keepAliveAgent.destroy()
   }
 
-  #sendRequest(kind: Kind, sequence: number, isKeepAlive: boolean): void {
+  #sendRequest(kind: RequestKind, sequence: number, isKeepAlive: boolean): void {
     const id = this.#recorder.idOf(sequence)
     const request = this.#newRequest(isPost(kind) ? 'POST' : 'GET', id, isKeepAlive)
     const connection = () => {

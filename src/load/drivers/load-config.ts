@@ -1,4 +1,4 @@
-import type { Kind } from '../kinds.ts'
+import type { RequestKind } from '../kinds.ts'
 
 export interface LoadConfig {
   /**
@@ -10,7 +10,7 @@ export interface LoadConfig {
    * Requests per second for each kind of request. Only POSTs can prove that no request was executed
    * twice.
    */
-  readonly rates?: Readonly<Partial<Record<Kind, number>>>
+  readonly rates?: Readonly<Partial<Record<RequestKind, number>>>
   /**
    * The total number of requests per second, as an alternative to `rates`. It is split into 40 % GETs
    * over new connections, 40 % GETs over keep-alive connections, and 20 % POSTs.

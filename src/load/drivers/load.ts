@@ -1,7 +1,7 @@
 import { type Clock, type Random, sleep } from '../../base/tools/index.ts'
-import { type Kind, KINDS } from '../kinds.ts'
+import { type RequestKind, KINDS } from '../kinds.ts'
 import { LagMeter, type ProcessLag } from '../lag-meter.ts'
-import { Pace } from '../pace.ts'
+import { RequestPacer } from '../pace.ts'
 import { type LoadStats, type Outcome, type Reconciliation, RequestLog } from '../request-log.ts'
 import { HttpClients } from './http-clients.ts'
 import { type LoadConfig, withDefaults } from './load-config.ts'
@@ -19,8 +19,8 @@ interface LoadDeps {
 }
 
 /** Starts sending requests immediately. Failed requests are recorded rather than thrown. */
-export function startLoad(config: LoadConfig, deps: LoadDeps, signal?: AbortSignal): Load {
-  return new Load(config, deps, signal)
+export function startLoad(config: LoadConfig, deps: LoadDeps, signal?: AbortSignal): LoadGenerator {
+  return new LoadGenerator(config, deps, signal)
 }
 
 /**
@@ -30,13 +30,13 @@ export function startLoad(config: LoadConfig, deps: LoadDeps, signal?: AbortSign
  * See docs/reference/prove.md for the highest rate that it can sustain without distorting its own
  * results. `processLag`, and `slowOwn` in the statistics, show whether this process was too slow.
  */
-export class Load implements AsyncDisposable {
+export class LoadGenerator implements AsyncDisposable {
   /** A factor that is applied to all rates. Change it to increase or decrease the traffic. */
   rateFactor = 1
   readonly #clock: Clock
   readonly #log: RequestLog
   readonly #lagMeter: LagMeter
-  readonly #paces: readonly (readonly [Kind, Pace])[]
+  readonly #paces: readonly (readonly [RequestKind, RequestPacer])[]
   readonly #http: HttpClients
   readonly #sockets: SocketClients | undefined
   /**
@@ -51,13 +51,13 @@ export class Load implements AsyncDisposable {
     const { clock, random } = deps
     const nowMs = clock.nowMs()
     const settings = withDefaults(config)
-    const rateOf = (kind: Kind) => settings.rates[kind] ?? 0
+    const rateOf = (kind: RequestKind) => settings.rates[kind] ?? 0
     this.#clock = clock
     this.#log = new RequestLog(Buffer.from(random.bytes(4)).toString('hex'), settings.act)
     this.#lagMeter = new LagMeter(TICK_MS, nowMs)
     this.#paces = KINDS.filter(kind => rateOf(kind) > 0).map(kind => [
       kind,
-      new Pace(rateOf(kind), nowMs),
+      new RequestPacer(rateOf(kind), nowMs),
     ])
     const recorder = this.#newRecorder(deps.onEnd)
     this.#http = new HttpClients(settings, { clock, recorder })

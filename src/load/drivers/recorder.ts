@@ -1,13 +1,13 @@
 import type { IncomingMessage } from 'node:http'
-import type { Kind } from '../kinds.ts'
+import type { RequestKind } from '../kinds.ts'
 import type { BadOutcome, Outcome } from '../request-log.ts'
 
 /**
- * The part of `RequestLog` that the HTTP and WebSocket clients use. `Load` implements it, and supplies
+ * The part of `RequestLog` that the HTTP and WebSocket clients use. `LoadGenerator` implements it, and supplies
  * the timestamps.
  */
 export interface RequestRecorder {
-  start(kind: Kind, server?: string, atKill?: boolean): number
+  start(kind: RequestKind, server?: string, atKill?: boolean): number
   idOf(sequence: number): string
   finish(sequence: number, outcome: Outcome, connection?: string): void
   recordDoubleEcho(sequence: number): void

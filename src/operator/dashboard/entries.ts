@@ -16,12 +16,12 @@ import {
   type SummaryScope,
 } from '../../cluster/api/summary.ts'
 import { listMatchingServers } from './pools.ts'
-import { matchesSearch, type PagePlace, place, report } from './state.ts'
+import { matchesSearch, type PageLocation, place, report } from './state.ts'
 
 /** A row of the front page: either an application, or a pool that doesn't belong to any application. */
 export interface Entry {
   readonly scope: SummaryScope
-  readonly place: PagePlace
+  readonly place: PageLocation
   readonly application?: ReportApplication | undefined
   /** For example `https://shop.example.org`. */
   readonly domains: readonly string[]

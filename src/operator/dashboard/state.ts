@@ -24,7 +24,7 @@ export const HOUR_MS = 60 * MINUTE_MS
  * - `handover`: the agent announced that it is restarting.
  * - `stop`: the agent announced that it is stopping.
  */
-export type Contact = 'connecting' | 'live' | 'lost' | 'busy' | 'handover' | 'stop'
+export type ConnectionState = 'connecting' | 'live' | 'lost' | 'busy' | 'handover' | 'stop'
 
 export const login = signal<Login>()
 /**
@@ -32,7 +32,7 @@ export const login = signal<Login>()
  * undefined while the dashboard is logged in or logging in.
  */
 export const loginError = signal<string>()
-export const contact = signal<Contact>('connecting')
+export const contact = signal<ConnectionState>('connecting')
 /** The time of the agent's last event. */
 export const nowMs = signal(0)
 export const liveReport = signal<HealthReport>()
@@ -51,13 +51,13 @@ export const past = signal<Partial<ReportMoment> & { readonly atMs: number; read
  * Identifies the view that is shown below the summary, including the open application and pool. An
  * empty object means the front page.
  */
-export interface PagePlace {
+export interface PageLocation {
   readonly application?: string | undefined
   readonly pool?: string | undefined
   readonly view?: 'hosts' | undefined
 }
 
-export const place = signal<PagePlace>({})
+export const place = signal<PageLocation>({})
 export const wantedRange = signal<Range>('10m')
 /**
  * The data for the charts, or the error that occurred while loading it. Empty while the data is

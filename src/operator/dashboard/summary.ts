@@ -4,7 +4,7 @@ import { summarizeReport } from '../../cluster/api/summary.ts'
 import { openEntry } from './entries.ts'
 import {
   contact,
-  type Contact,
+  type ConnectionState,
   details,
   liveReport,
   liveTraffic,
@@ -84,7 +84,7 @@ function createUnknownSummary(headline: string, detail: string): DisplayedSummar
   return { status: 'unknown', headline, detail }
 }
 
-function describeContactLoss(contact: Contact, node: string): [title: string, advice: string] {
+function describeContactLoss(contact: ConnectionState, node: string): [title: string, advice: string] {
   switch (contact) {
     case 'connecting':
       return ['Connecting…', '']

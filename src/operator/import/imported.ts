@@ -33,7 +33,7 @@ export interface ImportHost {
 export type ImportedSettings = Readonly<Record<string, unknown>>
 
 /** The result of an import: the Muster settings that were converted from another program's files. */
-export interface Imported {
+export interface ImportResult {
   /** The template for HAProxy's configuration file. Undefined unless a `haproxy.cfg` was imported. */
   readonly template?: string
   /**

@@ -5,11 +5,11 @@
  * This module is pure. The `muster import` command reads and writes the files.
  */
 import { importHaproxy } from './haproxy/template.ts'
-import { ImportError, type ImportHost, type Imported, type SourceFile } from './imported.ts'
+import { ImportError, type ImportHost, type ImportResult, type SourceFile } from './imported.ts'
 import { importSupervisord } from './services/supervisord.ts'
 
 export { type ImportDifference, differencesText, findImportBlocker } from './differences.ts'
-export { type ImportHost, ImportError, type Imported, type SourceFile } from './imported.ts'
+export { type ImportHost, ImportError, type ImportResult, type SourceFile } from './imported.ts'
 export { addToMusterYaml, yamlWithoutSecrets } from './muster-yaml.ts'
 
 /**
@@ -17,7 +17,7 @@ export { addToMusterYaml, yamlWithoutSecrets } from './muster-yaml.ts'
  * settings.
  * @throws ImportError if the file has any other format, or can't be converted
  */
-export function importFile(file: SourceFile, host: ImportHost): Imported {
+export function importFile(file: SourceFile, host: ImportHost): ImportResult {
   const { path, text } = file
   if (/^\s*\[(program:|supervisord\])/m.test(text)) return importSupervisord(file, host)
   if (path.endsWith('.service') || /^\s*\[Service\]/m.test(text))

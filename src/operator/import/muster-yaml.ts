@@ -1,7 +1,7 @@
 import { type Document, isCollection, isMap, isPair, isSeq, parseDocument, visit } from 'yaml'
 import { hideSecrets, isSecretSetting, toOneLine } from '../../base/tools/index.ts'
 import { type ImportDifference, formatLocation } from './differences.ts'
-import { ImportError, type Imported, type ImportedSettings } from './imported.ts'
+import { ImportError, type ImportResult, type ImportedSettings } from './imported.ts'
 
 export interface YamlOptions {
   /** The file's path, for error messages. */
@@ -30,7 +30,7 @@ export interface YamlOptions {
  * @throws ImportError if the file isn't valid YAML, or if it already has one of the imported entries,
  *   such as a service with the same name, and `force` isn't set
  */
-export function addToMusterYaml(imported: readonly Imported[], options: YamlOptions): string {
+export function addToMusterYaml(imported: readonly ImportResult[], options: YamlOptions): string {
   const document: Document = parseDocument(options.text ?? buildInitialYaml(options))
   if (document.errors[0] !== undefined)
     throw new ImportError(`${options.path}: ${document.errors[0].message}`)
@@ -74,7 +74,7 @@ export function addToMusterYaml(imported: readonly Imported[], options: YamlOpti
  * Returns a version of `muster.yaml` that is safe to print. Secret keys, the values of environment
  * variables, and commands that contain such values are replaced with `***`.
  */
-export function yamlWithoutSecrets(text: string, imported: readonly Imported[]): string {
+export function yamlWithoutSecrets(text: string, imported: readonly ImportResult[]): string {
   // Search for the pieces of each secret, because a command may split the secret into words or escape
   // its quotes.
   const pieces = imported.flatMap(({ secrets = [] }) =>

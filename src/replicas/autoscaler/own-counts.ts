@@ -1,8 +1,8 @@
 import { sumOf } from '../../base/tools/index.ts'
-import type { Load, PoolSample, ServerSample } from '../../balancer/metrics/index.ts'
+import type { LoadCounters, PoolSample, ServerSample } from '../../balancer/metrics/index.ts'
 
 /** The counts of one pool in one second. */
-export type PoolCounts = Load & { readonly requests: number }
+export type PoolCounts = LoadCounters & { readonly requests: number }
 
 /**
  * Converts the samples of a pool and its servers to per-second counts. Denied requests are excluded,

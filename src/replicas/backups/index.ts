@@ -12,7 +12,7 @@ export { ensureOffsiteWritable, listSnapshots } from './drivers/restic.ts'
 export { readDump, restoreFiles } from './drivers/restore.ts'
 export {
   byNewest,
-  type Copy,
+  type ListedCopy,
   originalIdOf,
   mergeCopies,
   type ListedSnapshot,

@@ -13,12 +13,12 @@ export interface SnapshotSource {
 }
 
 /** One copy of a snapshot. restic gives each copy a different `id`. */
-export interface Copy extends Omit<SnapshotSource, 'snapshots'> {
+export interface ListedCopy extends Omit<SnapshotSource, 'snapshots'> {
   readonly id: string
 }
 
 /** A snapshot together with all of its copies. `id` is the ID that Muster shows to the operator. */
-export type ListedSnapshot = Snapshot & { readonly copies: readonly Copy[] }
+export type ListedSnapshot = Snapshot & { readonly copies: readonly ListedCopy[] }
 
 const SHORT_ID_LENGTH = 8
 

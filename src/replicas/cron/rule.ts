@@ -34,7 +34,7 @@ const CORRECTION_MS = 3 * 3_600_000
 export const UNKNOWN_RESULT = 'its result is unknown; its host may have gone down'
 
 /** A run that failed, or a scheduled time at which no run started. */
-export interface Fault {
+export interface FailedOrMissedRun {
   readonly kind: 'failed' | 'overlap' | 'missed'
   readonly atMs: number
   readonly host?: string | undefined
@@ -51,7 +51,7 @@ export interface ScheduleState {
   readonly running?: RunReport | undefined
   readonly ended?: RunReport | undefined
   /** The newest fault since the last success. */
-  readonly fault?: Fault | undefined
+  readonly fault?: FailedOrMissedRun | undefined
 }
 
 /** A member that announces the service. */
@@ -99,7 +99,7 @@ export function decideRun(
   let settledMs = Math.max(current.settledMs, last?.startMs ?? 0)
   let fault = chooseNewerFault(current.fault, last)
   let dueMs = nextAfter(settledMs)
-  const skip = (kind: Fault['kind'], untilMs: number) => {
+  const skip = (kind: FailedOrMissedRun['kind'], untilMs: number) => {
     if (dueMs === undefined || dueMs > untilMs || dueMs + delayMs > wallMs) return
     if (dueMs > (fault?.atMs ?? 0)) fault = { kind, atMs: dueMs }
     settledMs = untilMs
@@ -173,7 +173,7 @@ export function findRunningHost(view: ScheduleView, memory: ScheduleState): stri
 export function findFaultToRaise(
   view: ScheduleView,
   memory: ScheduleState | undefined,
-): Fault | undefined {
+): FailedOrMissedRun | undefined {
   const { self, wallMs, hosts } = view
   const others = hosts.filter(({ name, isAlive }) => isAlive && name !== self)
   if (memory === undefined && others.length > 0) return undefined
@@ -198,9 +198,9 @@ export function findNextRunMs({ self, hosts }: ScheduleView): number | undefined
 
 /** Returns a fault for `run` if the run failed after the `known` fault. Otherwise, returns `known`. */
 export function chooseNewerFault(
-  known: Fault | undefined,
+  known: FailedOrMissedRun | undefined,
   run: RunReport | undefined,
-): Fault | undefined {
+): FailedOrMissedRun | undefined {
   if (run?.state !== 'failed') return known
   const { host, result, startMs, endMs: atMs = startMs } = run
   return known !== undefined && known.atMs >= atMs ? known : { kind: 'failed', atMs, host, result }

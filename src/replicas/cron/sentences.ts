@@ -14,9 +14,12 @@ import {
   SERVICE_REASONS,
   type ServiceMessage,
 } from '../../host/supervisor/sentences.ts'
-import type { Fault } from './rule.ts'
+import type { FailedOrMissedRun } from './rule.ts'
 
-export type ScheduleAlert = Fault & { readonly code: 'run-failed'; readonly service: string }
+export type ScheduleAlert = FailedOrMissedRun & {
+  readonly code: 'run-failed'
+  readonly service: string
+}
 
 const MISSES = {
   overlap: 'the previous run had not finished',

@@ -12,7 +12,7 @@ import {
   TickTimer,
 } from '../../base/tools/index.ts'
 import { toBalancerAnnouncement, toPeer, LocalReplicasSchema } from '../../cluster/tags/index.ts'
-import type { Call, Peers } from '../../cluster/peers/index.ts'
+import type { QueryDefinition, Peers } from '../../cluster/peers/index.ts'
 import type { SharedState } from '../../cluster/state/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
 import { Drains } from '../../balancer/drain/index.ts'
@@ -27,7 +27,7 @@ import {
 import { emptyLocalReplicas, type Peer, type LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import { isPoolName } from '../../cluster/tags/tags.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
-import type { Supervisor, Urgency } from '../../host/supervisor/index.ts'
+import type { Supervisor, StopUrgency } from '../../host/supervisor/index.ts'
 import type { Applications } from '../applications/index.ts'
 import { RotationCounter } from './in-rotation.ts'
 import type { HostMemory, Problem } from './capacity.ts'
@@ -68,7 +68,7 @@ interface SchedulerDeps {
  * sent as a gossip query instead of an API request, because a host that doesn't answer quickly counts
  * as dead, and the API's TLS handshake could take too long.
  */
-const LOCAL_REPLICAS_CALL: Call<string, LocalReplicas> = {
+const LOCAL_REPLICAS_CALL: QueryDefinition<string, LocalReplicas> = {
   name: 'local-replicas',
   request: z.string().refine(isPoolName),
   response: LocalReplicasSchema,
@@ -584,7 +584,7 @@ export class Scheduler {
   }
 }
 
-function toUrgency({ code }: ReplicaCause): Urgency {
+function toUrgency({ code }: ReplicaCause): StopUrgency {
   if (code === 'too-many' || code === 'not-needed') return 'unasked'
   if (code === 'starts-fail') return 'failed'
   return code === 'host-drained' ? 'graceful' : 'urgent'

@@ -1,7 +1,7 @@
 /** A tier under load whose servers can get faults: the balancer `lb`, and `web-1` to `web-3`. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { Load } from '../../../src/load/index.ts'
+import type { LoadGenerator } from '../../../src/load/index.ts'
 import { type Browser, openPage, type Page } from '../../harness/browser.ts'
 import { Machines } from '../../harness/machines.ts'
 import { WEBAPP } from '../../harness/programs.ts'
@@ -26,7 +26,7 @@ export class Shop implements AsyncDisposable {
   readonly hosts: Machines
   readonly tier: Tier
   lb!: TierAgent
-  load!: Load
+  load!: LoadGenerator
   readonly agents = {} as Record<ServerName, TierAgent>
 
   private constructor(hosts: Machines, tier: Tier) {

@@ -15,7 +15,7 @@ import {
 import { join, resolve } from 'node:path'
 import { connect } from 'node:tls'
 import { expect, test } from 'vitest'
-import type { Load } from '../../../src/load/index.ts'
+import type { LoadGenerator } from '../../../src/load/index.ts'
 import { MUSTER, programPath } from '../../harness/programs.ts'
 import {
   LONG_TIMEOUT_CHECK,
@@ -38,7 +38,7 @@ const LOCAL = { profile: 'local' }
  * Expects that no request was lost or run twice. No kill is declared to the ledger, because nothing
  * that these tests do is an excuse for a failed request.
  */
-async function expectNothingLost(tier: Tier, load: Load): Promise<void> {
+async function expectNothingLost(tier: Tier, load: LoadGenerator): Promise<void> {
   const { lost, doubled, unknown, failures, posts } = await verdictOn(tier, load)
   expect({ lost, doubled, unknown, failures: failures.slice(0, 5) }).toEqual({
     lost: 0,

@@ -5,7 +5,7 @@ import { dirname, join, resolve } from 'node:path'
 import { expect, test } from 'vitest'
 import { docker } from './engine.ts'
 import { IMAGE } from '../../harness/docker-engine.ts'
-import type { Load } from '../../../src/load/index.ts'
+import type { LoadGenerator } from '../../../src/load/index.ts'
 import { openLoopback, type TierHosts } from '../../harness/namespaces.ts'
 import { WEBAPP } from '../../harness/programs.ts'
 import { migrationText, runDeploy } from '../../harness/releases.ts'
@@ -48,7 +48,7 @@ async function hosts(): Promise<TierHosts> {
   return await openLoopback(NET)
 }
 
-async function expectNothingLost(tier: Tier, load: Load): Promise<void> {
+async function expectNothingLost(tier: Tier, load: LoadGenerator): Promise<void> {
   const { lost, doubled, unknown, failures } = await verdictOn(tier, load)
   const none = { lost: 0, doubled: 0, unknown: 0, failures: [] }
   expect({ lost, doubled, unknown, failures }).toEqual(none)

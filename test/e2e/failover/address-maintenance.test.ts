@@ -6,7 +6,7 @@
 // @module-tag slow
 import { expect, test } from 'vitest'
 import { systemClock, systemRandom } from '../../../src/base/tools/index.ts'
-import { listFailureReasons, KINDS, type Load, startLoad } from '../../../src/load/index.ts'
+import { listFailureReasons, KINDS, type LoadGenerator, startLoad } from '../../../src/load/index.ts'
 import type { AddressTier } from '../../harness/address-tier.ts'
 import type { Machine } from '../../harness/machine-tier.ts'
 import { Transfers } from '../../harness/transfers.ts'
@@ -69,7 +69,7 @@ test('each load balancer is drained, stopped and started again, and no connectio
     expect(downloadsDuringMoves).not.toEqual([])
   }))
 
-function loadOn({ site }: AddressTier): Load {
+function loadOn({ site }: AddressTier): LoadGenerator {
   const config = {
     url: site,
     serverHeader: 'x-backend-name',

@@ -1,7 +1,7 @@
 /** Plans and runs the real switch of `muster deploy`. SSH and `muster receive` are models. */
 import { messageOf, sleep } from '../../../src/base/tools/index.ts'
 import { runReleaseSwitch } from '../../../src/deploy/drivers/switch.ts'
-import { type Caller, runOnEachHost, type Output } from '../../../src/deploy/drivers/work.ts'
+import { type HostCallContext, runOnEachHost, type Output } from '../../../src/deploy/drivers/work.ts'
 import { planSwitch, type SwitchMember } from '../../../src/deploy/plan/switch.ts'
 import { APP, type Host, type Job, keyOf, type Fleet, releaseOf } from './host.ts'
 
@@ -30,7 +30,12 @@ export class Laptop {
       call: (_: string, verb: string, request: object) =>
         this.#call(hosts.find(({ name }) => name === label) as Host, verb, request),
     })
-    const work = { application: APP, output: SILENT, signal: this.ctrlC.signal, connectionTo } as Caller
+    const work = {
+      application: APP,
+      output: SILENT,
+      signal: this.ctrlC.signal,
+      connectionTo,
+    } as HostCallContext
     try {
       for (let tries = 0; tries < 3; tries++) {
         await this.#store(hosts)

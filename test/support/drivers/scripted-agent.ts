@@ -5,7 +5,7 @@ import {
   encodeMsgpack,
   type MsgpackValue,
   NeedMoreError,
-  Raw,
+  RawValue,
 } from '../../../src/base/codec/index.ts'
 
 /** Writes the header of a response, or of a pushed record, and the bodies behind it. */
@@ -80,5 +80,5 @@ export class ScriptedAgent implements AsyncDisposable {
 }
 
 function textOf(value: Decoded | undefined): string {
-  return value instanceof Raw ? value.text : ''
+  return value instanceof RawValue ? value.text : ''
 }

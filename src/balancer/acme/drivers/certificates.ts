@@ -11,7 +11,7 @@ import {
   toShortFingerprint,
 } from '../certificate.ts'
 import { byUrgency, HostState, isFailedChallenge } from '../host-state.ts'
-import { type Applicant, Limits, type LimitWait } from '../limits.ts'
+import { type CertificateCandidate, Limits, type LimitWait } from '../limits.ts'
 import { makeProblem, OrderError, type OrderProblem } from '../problem.ts'
 import { KNOWN_CERTIFICATES_MAX } from '../routes.ts'
 import type { AcmeSettings } from '../schema.ts'
@@ -90,7 +90,7 @@ interface CertificatesDeps extends Deps, OrderDeps {
  * What another load balancer reported in its last response. This is kept while that load balancer
  * doesn't respond.
  */
-export interface LastKnown {
+export interface LastPeerReport {
   /**
    * How far this load balancer's clock is ahead of the other load balancer's clock. Negative if it is
    * behind.
@@ -148,7 +148,7 @@ export class Certificates {
   /**
    * Maps each of the other load balancers to its clock offset and the expiry times of its certificates.
    */
-  readonly #lastKnown = new Map<string, LastKnown>()
+  readonly #lastKnown = new Map<string, LastPeerReport>()
   /**
    * The time (from `clock.nowMs`) at which orders began to wait for a load balancer that doesn't
    * respond.
@@ -180,7 +180,9 @@ export class Certificates {
   readonly #selfChecking = new Set<HostState>()
   /** The last time that any domain got a certificate, in milliseconds since the Unix epoch. */
   #lastCertificateMs = 0
-  #ordering: (Applicant & { readonly stop: AbortController; done?: Promise<void> }) | undefined
+  #ordering:
+    | (CertificateCandidate & { readonly stop: AbortController; done?: Promise<void> })
+    | undefined
   /** The reason why this load balancer cannot save its certificate files or load them into HAProxy. */
   #localProblem: OrderProblem | undefined
   #isDiskChecked = false
@@ -352,7 +354,7 @@ export class Certificates {
    * Returns the last known clock offset and certificate expiry times of each of the other load
    * balancers.
    */
-  lastKnownBalancerStates(): [balancer: string, LastKnown][] {
+  lastKnownBalancerStates(): [balancer: string, LastPeerReport][] {
     return [...this.#lastKnown].map(([name, known]) => [
       name,
       { ...known, isSilent: !this.#others.has(name) },
@@ -417,7 +419,7 @@ export class Certificates {
     this.#changedAtMs = clock.nowMs()
   }
 
-  #toApplicant({ host, isRenewal, isLikelyToFail }: HostState): Applicant {
+  #toApplicant({ host, isRenewal, isLikelyToFail }: HostState): CertificateCandidate {
     const name = host.replace(/^\*\./, '')
     const domain = this.#suffixes?.getDomain(name, { allowPrivateDomains: true }) ?? name
     return { host, domain, isRenewal, isLikelyToFail }

@@ -7,12 +7,12 @@ import {
   SERVER_NAME,
   type ServerTable,
 } from '../../pool/index.ts'
-import { type ServerLine, serverLines, type Structure } from '../file/config-structure.ts'
-import type { Layout } from '../plan/layout.ts'
+import { type ServerLine, serverLines, type ConfigStructure } from '../file/config-structure.ts'
+import type { ServerLayout } from '../plan/layout.ts'
 
 interface AdoptionContext {
   readonly table: ServerTable
-  readonly layout: Layout
+  readonly layout: ServerLayout
   readonly nowMs: number
 }
 
@@ -26,7 +26,7 @@ export interface PreviousAgentState {
   /**
    * The configuration that HAProxy has loaded or, if that is unknown, the configuration in the file.
    */
-  readonly loaded: Structure
+  readonly loaded: ConfigStructure
   /**
    * The servers of the running HAProxy, keyed by `backend/server`. Undefined if HAProxy isn't running.
    */

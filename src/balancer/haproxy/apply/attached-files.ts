@@ -9,7 +9,7 @@ import {
   listReferences,
   withDigests,
 } from '../file/attachments.ts'
-import type { Structure } from '../file/config-structure.ts'
+import type { ConfigStructure } from '../file/config-structure.ts'
 import {
   findReplacement,
   hasExpired,
@@ -65,7 +65,7 @@ export class AttachedFiles {
    *   contents are used.
    */
   async observe(
-    config: Structure,
+    config: ConfigStructure,
     rereadsFiles: boolean,
   ): Promise<Pick<Observation, 'attachments' | 'wantedAttachments'>> {
     const nowMs = this.#clock.nowMs()
@@ -132,7 +132,7 @@ export class AttachedFiles {
    * Reads the files that `config` refers to, and records their contents as loaded. Call this after a
    * reload.
    */
-  async readLoaded(config: Structure): Promise<void> {
+  async readLoaded(config: ConfigStructure): Promise<void> {
     this.#loaded = await readAttachments(listReferences(config))
   }
 

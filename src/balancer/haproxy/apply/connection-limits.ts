@@ -2,7 +2,7 @@ import { groupBy, sumOf } from '../../../base/tools/index.ts'
 import { isBusy, poolOf, type Traffic } from '../../pool/index.ts'
 import { HIGH_MAXCONN } from '../config/config.ts'
 import type { PoolSettings } from '../config/schema.ts'
-import { sectionName, type Structure } from '../file/config-structure.ts'
+import { sectionName, type ConfigStructure } from '../file/config-structure.ts'
 import type { RuntimeCommand } from '../runtime/commands.ts'
 
 /** The traffic to one address in all backends of its pool, since the last sample. */
@@ -155,7 +155,7 @@ export class ConnectionLimits {
    */
   takePendingCommands(
     workerPid: number | undefined,
-    loaded: Structure,
+    loaded: ConfigStructure,
     settings: Readonly<Record<string, LimitSettings>>,
   ): RuntimeCommand[] {
     if (workerPid !== (this.#workerPid ?? workerPid)) this.forgetSent()
@@ -213,7 +213,7 @@ export function lateCheckCommands({ servers }: ConnectionSample): RuntimeCommand
  * fail as soon as `timeout connect` expires.
  */
 export function serversToLimit(
-  loaded: Structure,
+  loaded: ConfigStructure,
   settings: Readonly<Record<string, LimitSettings>>,
 ): string[] {
   let defaults: readonly string[] = []

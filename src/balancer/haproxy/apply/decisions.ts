@@ -15,7 +15,7 @@ import {
 } from '../../../base/tools/index.ts'
 import {
   createAllowedServerTest,
-  type Decided,
+  type ServerDecisions,
   type DetectionChange,
   diffDetections,
   type DetectionSettings,
@@ -35,7 +35,7 @@ import { usesHashBalancing, buildLivenessProbe, buildProbeTarget } from '../conf
 import type { PoolSettings } from '../config/schema.ts'
 import { backendOf, serverLines } from '../file/config-structure.ts'
 import type { Observation } from '../plan/change.ts'
-import type { Layout } from '../plan/layout.ts'
+import type { ServerLayout } from '../plan/layout.ts'
 import { adoptServers, type PreviousAgentState } from './adoption.ts'
 import type { ConnectionSample } from './connection-limits.ts'
 
@@ -94,14 +94,14 @@ export class Decisions {
    * the template changed or omitted its port.
    */
   readonly #endpointsByServer = new Map<string, readonly string[]>()
-  #layout: Layout
+  #layout: ServerLayout
   /** True if something happened that may change the last decision. */
   #isStale = true
   #isStopped = false
   /** True if HAProxy has servers in rotation, but it is unknown which of them belong to members. */
   #areMembersUnknown = false
 
-  constructor(layout: Layout, deps: DecisionDeps, wake: () => void) {
+  constructor(layout: ServerLayout, deps: DecisionDeps, wake: () => void) {
     this.#layout = layout
     this.#deps = deps
     this.detectionListeners = new Listeners('detections', deps.log)
@@ -133,7 +133,7 @@ export class Decisions {
     })
   }
 
-  setLayout(layout: Layout): void {
+  setLayout(layout: ServerLayout): void {
     this.#layout = layout
     this.table.isAllowed = createAllowedServerTest(layout.config.pools)
     this.#isStale = true
@@ -217,7 +217,7 @@ export class Decisions {
    * @param pools The pools to decide about. Defaults to all pools.
    * @returns Undefined as long as it is unknown which servers belong to members.
    */
-  decide(observed: ObservedServers, pools?: ReadonlySet<string>): Decided | undefined {
+  decide(observed: ObservedServers, pools?: ReadonlySet<string>): ServerDecisions | undefined {
     this.#isStale = false
     this.#observe(observed, pools)
     if (this.#areMembersUnknown) {
@@ -232,7 +232,7 @@ export class Decisions {
     return this.decideWithoutObserving(pools)
   }
 
-  decideWithoutObserving(pools?: ReadonlySet<string>): Decided {
+  decideWithoutObserving(pools?: ReadonlySet<string>): ServerDecisions {
     const { clock, log } = this.#deps
     const times = {
       nowMs: clock.nowMs(),

@@ -1,16 +1,16 @@
 import { expect, test } from 'vitest'
 import { silentLog } from '../../../base/tools/index.ts'
-import type { Change } from '../plan/change.ts'
-import type { Layout } from '../plan/layout.ts'
+import type { HaproxyChange } from '../plan/change.ts'
+import type { ServerLayout } from '../plan/layout.ts'
 import { Drift } from './drift.ts'
 
 test('the log recommends `muster drain` when someone takes a server out of rotation by hand', () => {
   const logged: string[] = []
   const drift = new Drift({ ...silentLog, warn: (_, sentence) => void logged.push(sentence) })
   const findMemberInSlot = (subject: string) => (subject === 'web/slot1' ? 'web-1' : undefined)
-  const layout = { config: { drift: 'restore' }, findMemberInSlot } as Layout
+  const layout = { config: { drift: 'restore' }, findMemberInSlot } as ServerLayout
   const letsIn = { kind: 'state', server: 'web/slot1', to: 'ready' }
-  const change = { plan: { kind: 'runtime', out: [], after: [letsIn] } } as unknown as Change
+  const change = { plan: { kind: 'runtime', out: [], after: [letsIn] } } as unknown as HaproxyChange
   drift.review(change, { inHaproxy: () => true, inFile: true }, layout, 0)
   expect(logged).toEqual([
     expect.stringContaining('use muster drain'),
@@ -27,10 +27,10 @@ test('the delay between restores doubles up to 30 minutes, and stays there while
   const layout = {
     config: { drift: 'restore' },
     findMemberInSlot: () => undefined,
-  } as unknown as Layout
+  } as unknown as ServerLayout
   const change = {
     plan: { kind: 'runtime', out: [], after: [{ kind: 'state', server: 'web/slot1', to: 'ready' }] },
-  } as unknown as Change
+  } as unknown as HaproxyChange
   const pauses: number[] = []
   for (let nowMs = 0; pauses.length < 9; nowMs += 1_000) {
     const { recheckAtMs } = drift.review(

@@ -1,8 +1,8 @@
 /** Handles drift, which is any change to HAProxy or its configuration file that Muster didn't make. */
 import { backoffMs, type Log } from '../../../base/tools/index.ts'
-import { type Change, listPlannedCommands } from '../plan/change.ts'
+import { type HaproxyChange, listPlannedCommands } from '../plan/change.ts'
 import { poolOf } from '../../pool/index.ts'
-import type { Layout } from '../plan/layout.ts'
+import type { ServerLayout } from '../plan/layout.ts'
 import type { Plan } from '../plan/plan.ts'
 import { type RuntimeCommand, formatCommand } from '../runtime/commands.ts'
 
@@ -27,7 +27,7 @@ export interface DriftReport {
 
 interface ReviewedChange {
   /** The change that Muster will apply next. It leaves the tolerated drift in place. */
-  readonly change: Change
+  readonly change: HaproxyChange
   /**
    * True if Muster tolerates drift in HAProxy's configuration file, or in the configuration that
    * HAProxy has loaded.
@@ -70,7 +70,7 @@ const CHANGED =
 const SERVER_CHANGED =
   'a server in HAProxy was changed outside Muster; to take a server out of rotation, use muster drain'
 
-type Policy = Layout['config']['drift']
+type Policy = ServerLayout['config']['drift']
 
 interface Restores {
   inARow: number
@@ -101,9 +101,9 @@ export class Drift {
    * tolerated.
    */
   review(
-    planned: Change,
+    planned: HaproxyChange,
     foreign: { readonly inHaproxy: (subject: string) => boolean; readonly inFile: boolean },
-    layout: Pick<Layout, 'config' | 'findMemberInSlot'>,
+    layout: Pick<ServerLayout, 'config' | 'findMemberInSlot'>,
     nowMs: number,
   ): ReviewedChange {
     const { drift: policy } = layout.config
@@ -144,7 +144,7 @@ export class Drift {
    * Stops tolerating drift in a server or file if Muster now wants a different state for it, or if
    * `balancer.drift` is no longer `adopt`. Muster then undoes the drift.
    */
-  #forgetOldTargets(planned: Change, policy: Policy): void {
+  #forgetOldTargets(planned: HaproxyChange, policy: Policy): void {
     for (const [subject, target] of this.#kept) {
       if (policy === 'adopt' && formatWantedState(planned, subject) === target) continue
       this.#kept.delete(subject)
@@ -216,7 +216,7 @@ function getCommandSubject(command: RuntimeCommand): string {
  * Returns the address and state that Muster wants for a server, as a string for comparison. Returns an
  * empty string if the subject is not a wanted server.
  */
-function formatWantedState({ wanted }: Change, subject: string): string {
+function formatWantedState({ wanted }: HaproxyChange, subject: string): string {
   const server = wanted.servers.get(subject)
   return server === undefined ? '' : `${server.ip} ${server.port} ${server.admin}`
 }
@@ -236,7 +236,7 @@ function findUrgentServers(plan: Plan): Set<string> {
  * - commands that take a server out of rotation
  * - all commands for a server whose address changes
  */
-function withoutCommandsFor(change: Change, subjects: ReadonlySet<string>): Change {
+function withoutCommandsFor(change: HaproxyChange, subjects: ReadonlySet<string>): HaproxyChange {
   const { plan } = change
   if (subjects.size === 0 || plan.kind === 'nothing') return change
   const addressChanges = listPlannedCommands(plan).filter(({ kind }) => kind === 'addr')

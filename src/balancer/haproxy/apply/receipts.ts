@@ -1,6 +1,6 @@
 import type { Clock } from '../../../base/tools/index.ts'
 import type { Reason, Server, TargetState } from '../../pool/index.ts'
-import type { Change } from '../plan/change.ts'
+import type { HaproxyChange } from '../plan/change.ts'
 
 /** An event that triggered a pass. Receipts list these events. */
 export interface PassCause {
@@ -36,14 +36,14 @@ interface ServerChange {
 }
 
 /** Who made a change, and which events led to it. Both are recorded in the change's receipt. */
-export interface Author {
+export interface ChangeAuthor {
   /** The author of the change: `muster` itself, `operator`, `SIGHUP` or `watch`. */
   readonly actor: string
   readonly causes: readonly PassCause[]
 }
 
 /** A record of a change that was made to HAProxy. */
-export interface Receipt extends Author {
+export interface Receipt extends ChangeAuthor {
   /** Unique among the receipts of one load balancer. */
   readonly id: string
   /** How the change was applied. `file` means that only HAProxy's configuration file changed. */
@@ -130,7 +130,7 @@ export class ReceiptLog {
   }
 
   /** Returns true if earlier receipts already reported the current state of all these servers. */
-  hasReported({ servers }: Pick<Change, 'servers'>): boolean {
+  hasReported({ servers }: Pick<HaproxyChange, 'servers'>): boolean {
     return listServerChanges(this.#serversBefore, servers).length === 0
   }
 
@@ -140,9 +140,9 @@ export class ReceiptLog {
    *   defaults to all pools.
    */
   issue(
-    { actor, causes }: Author,
+    { actor, causes }: ChangeAuthor,
     { method, reasons = [], commands = [] }: Pick<Receipt, 'method'> & Partial<Receipt>,
-    change: Pick<Change, 'servers' | 'removed'> & { readonly pools?: ReadonlySet<string> } = {
+    change: Pick<HaproxyChange, 'servers' | 'removed'> & { readonly pools?: ReadonlySet<string> } = {
       servers: this.#serversBefore,
       removed: [],
     },

@@ -1,6 +1,6 @@
 import { backoffMs, Listeners, messageOf, sleep } from '../../../base/tools/index.ts'
 import {
-  type Decided,
+  type ServerDecisions,
   type MemberStates,
   type ObservedServer,
   poolOf,
@@ -18,10 +18,10 @@ import {
 } from '../config/errors.ts'
 import type { HaproxyControl } from '../drivers/haproxy-control.ts'
 import { affinityCommands } from '../file/affinity.ts'
-import { sectionName, type Structure } from '../file/config-structure.ts'
+import { sectionName, type ConfigStructure } from '../file/config-structure.ts'
 import { listStructuralDifferences } from '../file/structural-differences.ts'
 import {
-  type Change,
+  type HaproxyChange,
   listPlannedCommands,
   healthDownCommands,
   computeChangeId,
@@ -32,7 +32,7 @@ import {
   planForSlots,
   planWithoutReload,
 } from '../plan/change.ts'
-import type { CompiledConfig, Layout } from '../plan/layout.ts'
+import type { CompiledConfig, ServerLayout } from '../plan/layout.ts'
 import type { ReloadPlan } from '../plan/plan.ts'
 import { type RuntimeCommand, formatCommand } from '../runtime/commands.ts'
 import type { PreviousAgentState } from './adoption.ts'
@@ -43,16 +43,22 @@ import { Drift } from './drift.ts'
 import { FloodWatch } from './floods.ts'
 import { ShareRenewer } from './share-renewer.ts'
 import { OrderedCertificates } from './ordered-certificates.ts'
-import { type Author, type PassCause, listServerChanges, type Receipt, ReceiptLog } from './receipts.ts'
+import {
+  type ChangeAuthor,
+  type PassCause,
+  listServerChanges,
+  type Receipt,
+  ReceiptLog,
+} from './receipts.ts'
 
 interface ReconcilerDeps extends DecisionDeps {
   readonly control: HaproxyControl
 }
 
 /** A request to activate a new configuration. */
-export interface ActivationRequest extends Author {
+export interface ActivationRequest extends ChangeAuthor {
   /**
-   * The `id` of the `Preview` that the operator approved. If the actual change has a different ID, it
+   * The `id` of the `ChangePreview` that the operator approved. If the actual change has a different ID, it
    * is refused.
    */
   readonly expected?: string | undefined
@@ -61,7 +67,7 @@ export interface ActivationRequest extends Author {
 }
 
 /** The changes that a configuration would make. */
-export interface Preview {
+export interface ChangePreview {
   /** Identifies the change: 12 hexadecimal digits. */
   readonly id: string
   readonly method: 'nothing' | Receipt['method']
@@ -84,9 +90,9 @@ export interface AcmeTexts {
 }
 
 interface Job {
-  readonly change: Change
+  readonly change: HaproxyChange
   readonly observed: Observation
-  readonly author: Author
+  readonly author: ChangeAuthor
   readonly signal: AbortSignal
 }
 
@@ -106,7 +112,7 @@ const RELOAD_SPACING_MS = 1_000
 /** Muster reloads HAProxy after an `UnknownReplyError`, but at most once per this interval. */
 const UNKNOWN_REPLY_SPACING_MS = 60_000
 const NEW_BINARY: PassCause = { what: 'a different HAProxy binary was installed' }
-const EXPIRY: Author = { actor: 'muster', causes: [{ what: 'a certificate file expired' }] }
+const EXPIRY: ChangeAuthor = { actor: 'muster', causes: [{ what: 'a certificate file expired' }] }
 const NOT_RUNNING = 'HAProxy is not running; it will start with this file'
 const OLD_FILE_AT_RESTART =
   '. HAProxy is running with the current configuration, but a restart would load the old file'
@@ -132,7 +138,7 @@ export class Reconciler {
   readonly files: AttachedFiles
   readonly receiptListeners: Listeners<Receipt>
   /** The active configuration, including where each server appears in it. */
-  layout: Layout
+  layout: ServerLayout
   problem: HaproxyProblem | undefined
   reloadCount = 0
   commandCount = 0
@@ -153,9 +159,9 @@ export class Reconciler {
    * The last change that Muster completed. It is used to detect changes that someone else made
    * afterwards.
    */
-  #lastCompleted: Pick<Change, 'text' | 'servers'> | undefined
+  #lastCompleted: Pick<HaproxyChange, 'text' | 'servers'> | undefined
   /** The configuration that HAProxy rejected, and when to retry it. */
-  #refused: { readonly config: Structure; readonly retryAtMs: number } | undefined
+  #refused: { readonly config: ConfigStructure; readonly retryAtMs: number } | undefined
   /**
    * True if the last pass found that the installed HAProxy binary differs from the one that is running.
    */
@@ -171,7 +177,7 @@ export class Reconciler {
   #lastReloadMs = Number.NEGATIVE_INFINITY
   #nextReloadForUnknownReplyMs = Number.NEGATIVE_INFINITY
 
-  constructor(layout: Layout, deps: ReconcilerDeps) {
+  constructor(layout: ServerLayout, deps: ReconcilerDeps) {
     this.#deps = deps
     this.layout = layout
     this.drift = new Drift(deps.log)
@@ -440,7 +446,7 @@ export class Reconciler {
   #decide(
     observed: Pick<Observation, 'servers' | 'loaded'>,
     pools?: ReadonlySet<string>,
-  ): Decided | undefined {
+  ): ServerDecisions | undefined {
     this.#isAllApplied = false
     const decided = this.decisions.decide(observed, pools)
     if (decided === undefined) {
@@ -458,7 +464,7 @@ export class Reconciler {
    *   be infinite.
    */
   async #apply(
-    planned: Change,
+    planned: HaproxyChange,
     observed: Observation,
     previous: Observation | undefined,
     commanded: ReadonlySet<string>,
@@ -513,7 +519,7 @@ export class Reconciler {
    * @returns the `author` for the receipt, and `isAltered`, which is true if someone else changed
    *   HAProxy's servers or configuration
    */
-  #identifyAuthor({ text, servers, removed, plan }: Change, hasNewWorker: boolean) {
+  #identifyAuthor({ text, servers, removed, plan }: HaproxyChange, hasNewWorker: boolean) {
     if (this.#hasNewBinary) {
       const causes = [NEW_BINARY, ...this.#receipts.causesOfDecision]
       return { author: { actor: 'muster', causes }, isAltered: false }
@@ -534,7 +540,7 @@ export class Reconciler {
    * Returns the earliest time at which HAProxy may be reloaded. If HAProxy already rejected this
    * configuration, the reload also waits for the retry delay.
    */
-  #nextReloadMs({ wanted }: Change): number {
+  #nextReloadMs({ wanted }: HaproxyChange): number {
     const allowedMs = this.#deps.clock.nowMs() + this.reloadWaitMs()
     const refused = this.#refused
     const isRefused = refused && listStructuralDifferences(refused.config, wanted.config).length === 0
@@ -629,7 +635,7 @@ export class Reconciler {
     this.wake() // the next pass observes the new worker or, after a failure, updates the old worker's servers
   }
 
-  #markCompleted({ text, servers }: Change): void {
+  #markCompleted({ text, servers }: HaproxyChange): void {
     this.#lastCompleted = { text, servers }
     this.#isFileBehind = false
     this.decisions.forgetRemoved()
@@ -668,7 +674,7 @@ export class Reconciler {
    * `disabled` in that file, but a difference in these marks alone doesn't count. To ignore them, this
    * compares the change's `text`, which is its `file` without the marks.
    */
-  #changesFile({ text, file }: Change, observed: Observation): boolean {
+  #changesFile({ text, file }: HaproxyChange, observed: Observation): boolean {
     if (observed.file === file) return false
     const isGoneOrEdited = observed.file === undefined || this.#wasFileEdited(observed)
     return isGoneOrEdited || text !== this.#lastCompleted?.text
@@ -716,7 +722,7 @@ export class Reconciler {
    * Saves the list of the members' servers, so that it survives a restart of the agent. Does nothing if
    * a built-in template is used.
    */
-  async #saveServers({ servers }: Change): Promise<void> {
+  async #saveServers({ servers }: HaproxyChange): Promise<void> {
     if (!this.layout.hasUserTemplate) return
     const entered = servers.filter(({ decision }) => decision.targetState !== 'entering')
     const write = this.#deps.control.saveServers(entered.map(toTemplateServer))
@@ -728,7 +734,7 @@ export class Reconciler {
    * Updates maps or certificates in the running HAProxy, and issues a receipt.
    * @returns false if the change needs a reload
    */
-  async setFiles(texts: ReadonlyMap<string, string>, author: Author): Promise<boolean> {
+  async setFiles(texts: ReadonlyMap<string, string>, author: ChangeAuthor): Promise<boolean> {
     const commands = (await this.files.sendFileContents(texts))?.map(formatCommand)
     this.commandCount += commands?.length ?? 0
     if (commands?.length) this.#receipts.issue(author, { method: 'runtime', commands })
@@ -741,7 +747,7 @@ export class Reconciler {
    */
   async sendCertificateBatch(
     { accountMap, pems }: AcmeTexts,
-    author: Author,
+    author: ChangeAuthor,
   ): Promise<'done' | 'partly' | 'needs-reload'> {
     const { acme } = this.layout.config
     if (acme === undefined) return 'done'
@@ -768,7 +774,7 @@ export class Reconciler {
    *   its next start
    * @throws RuntimeSocketError, TemplateError
    */
-  async preview(config: CompiledConfig, isDown: boolean): Promise<Preview> {
+  async preview(config: CompiledConfig, isDown: boolean): Promise<ChangePreview> {
     const { layout, change, observed } = await this.#planConfig(config, isDown)
     const { plan, file } = change
     const isFileOnly = plan.kind === 'nothing' && (isDown || this.#changesFile(change, observed))
@@ -843,7 +849,7 @@ export class Reconciler {
     return { layout, observed, change: planChange(observed, decided, layout, reloadReasons) }
   }
 
-  #setLayout(layout: Layout): void {
+  #setLayout(layout: ServerLayout): void {
     this.layout = layout
     this.#refused = undefined
     this.#lastCompleted = undefined

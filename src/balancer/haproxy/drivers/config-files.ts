@@ -29,7 +29,7 @@ import {
   formatFingerprint,
   fitsInCommand,
   parseEntries,
-  type Reference,
+  type FileReference,
 } from '../file/attachments.ts'
 import { LUA_SCRIPT } from '../file/lua.ts'
 import { buildMapFiles } from '../file/domain-maps.ts'
@@ -45,7 +45,7 @@ const CERTIFICATES_PER_DIRECTORY_MAX = 256
  * Reads the files that HAProxy's configuration refers to. Unreadable files are skipped, because
  * `haproxy -c` reports them.
  */
-export async function readAttachments(references: readonly Reference[]): Promise<Attachments> {
+export async function readAttachments(references: readonly FileReference[]): Promise<Attachments> {
   const found = await Promise.all(references.map(readReference))
   return new Map(found.flat())
 }
@@ -65,7 +65,7 @@ export async function readListedCertificates(list: string): Promise<Attachments>
  */
 const READ_FLAGS = constants.O_RDONLY | constants.O_NONBLOCK
 
-async function readReference({ kind, path }: Reference): Promise<[string, Attachment][]> {
+async function readReference({ kind, path }: FileReference): Promise<[string, Attachment][]> {
   try {
     await using file = await open(path, READ_FLAGS)
     const status = await file.stat()
@@ -105,7 +105,7 @@ async function readLimitedText(file: FileHandle): Promise<string> {
  * Parses a file that HAProxy's configuration refers to. The result has the kind `other` if changes to
  * the file can only be applied by a reload.
  */
-export function parseAttachment(kind: Reference['kind'], text: string): Attachment {
+export function parseAttachment(kind: FileReference['kind'], text: string): Attachment {
   const other: Attachment = { kind: 'other', digest: sha256Hex(text) }
   const isTruncated = text.length > BYTES_MAX // `readLimitedText` appends a line to a truncated file
   if (kind === 'other' || isTruncated) return other

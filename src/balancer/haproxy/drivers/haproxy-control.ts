@@ -13,9 +13,9 @@ import {
   type Attachment,
   type Attachments,
   parseShowReply,
-  type Reference,
+  type FileReference,
 } from '../file/attachments.ts'
-import { listBindAddresses, parseStructure, type Structure } from '../file/config-structure.ts'
+import { listBindAddresses, parseStructure, type ConfigStructure } from '../file/config-structure.ts'
 import { poolMarkCommand, type PoolMark } from '../file/lua.ts'
 import { extractMapEntries } from '../file/domain-maps.ts'
 import {
@@ -53,7 +53,7 @@ import { CLEAR_AVOIDED } from '../file/avoid-host.ts'
 import { readRealWeights } from './real-weights.ts'
 import { RunningTotals } from './running-totals.ts'
 import { type RuntimeSession, withSession } from './runtime-socket.ts'
-import { renewShares, type Share, listUsedShares } from './shares.ts'
+import { renewShares, type ClientShare, listUsedShares } from './shares.ts'
 import { assertBindable } from './test-bind.ts'
 
 const SHOW_STATES = 'show servers state'
@@ -98,7 +98,7 @@ export class HaproxyControl {
    */
   #stampOnDisk: string | undefined
   /** The configuration that the worker has loaded. Undefined if it is unknown. */
-  #loaded: Structure | undefined
+  #loaded: ConfigStructure | undefined
   /** The last `show servers state` response for all servers, and its parsed form. */
   #lastStates:
     | { readonly text: string; readonly servers: ReadonlyMap<string, ObservedServer> }
@@ -123,7 +123,7 @@ export class HaproxyControl {
   }
 
   /** The worker's configuration. Empty if it is unknown. */
-  get loaded(): Structure {
+  get loaded(): ConfigStructure {
     return this.#loaded ?? []
   }
 
@@ -257,7 +257,7 @@ export class HaproxyControl {
    * requests that a client may have in a pool. Safe to call concurrently with other methods.
    * @throws RuntimeSocketError
    */
-  listUsedShares(): Promise<Share[]> {
+  listUsedShares(): Promise<ClientShare[]> {
     return this.#withSession(listUsedShares)
   }
 
@@ -266,7 +266,11 @@ export class HaproxyControl {
    * more requests to the pool. Safe to call concurrently with other methods.
    * @throws RuntimeSocketError
    */
-  renewShares(pool: string, shares: readonly Share[], proxies: readonly string[]): Promise<boolean> {
+  renewShares(
+    pool: string,
+    shares: readonly ClientShare[],
+    proxies: readonly string[],
+  ): Promise<boolean> {
     return this.#withSession(session => renewShares(session, pool, shares, proxies))
   }
 
@@ -313,7 +317,7 @@ export class HaproxyControl {
    * Queries the worker for the content that it loaded from the referenced files.
    * @throws RuntimeSocketError
    */
-  async readLoadedAttachments(references: readonly Reference[]): Promise<Attachments> {
+  async readLoadedAttachments(references: readonly FileReference[]): Promise<Attachments> {
     const found = new Map<string, Attachment>()
     if (references.every(({ kind }) => kind === 'other')) return found
     return this.#withSession(async session => {
@@ -446,7 +450,7 @@ export class HaproxyControl {
    * Records the configuration that the worker is now running. Call this after runtime commands have put
    * that configuration into effect.
    */
-  setLoaded(structure: Structure): void {
+  setLoaded(structure: ConfigStructure): void {
     this.#loaded = structure
   }
 

@@ -15,7 +15,7 @@ import {
 import { isUploadKey, toNetworkKey, type PoolClient, parseClientKey } from './blocking-clients.ts'
 import type { RuntimeSession } from './runtime-socket.ts'
 
-export interface Share extends PoolClient {
+export interface ClientShare extends PoolClient {
   readonly key: string
   /** The number of the client's requests that count against its limit of unanswered requests. */
   readonly used: number
@@ -31,7 +31,7 @@ const UPLOADS_MAX = 200
  * so that the share can be renewed before a request has to wait. A client that was limited for flooding
  * is listed as soon as it uses any of its share.
  */
-export async function listUsedShares(haproxy: RuntimeSession): Promise<Share[]> {
+export async function listUsedShares(haproxy: RuntimeSession): Promise<ClientShare[]> {
   const show = async (table: string) => parseTableRows(await haproxy.command(`show table ${table}`))
   const shares = (await show(`${TURNS_TABLE} data.gpc0 ge ${UNANSWERED_LIMITS.uploads / 2}`))
     .map(({ key, counterOf }) => ({ key, used: counterOf('gpc0') - counterOf('gpc1') }))
@@ -53,7 +53,7 @@ export async function listUsedShares(haproxy: RuntimeSession): Promise<Share[]> 
 export async function renewShares(
   haproxy: RuntimeSession,
   pool: string,
-  shares: readonly Share[],
+  shares: readonly ClientShare[],
   proxies: readonly string[],
 ): Promise<boolean> {
   for (const backend of [pool, `${pool}.unsafe`])

@@ -10,7 +10,7 @@ import {
   planAttachmentChanges,
   parseEntries,
   parseShowReply,
-  type Reference,
+  type FileReference,
   listReferences,
 } from './attachments.ts'
 import { parseStructure } from './config-structure.ts'
@@ -35,7 +35,7 @@ afterEach(async () => {
 function surroundings(maps: ReadonlyMap<string, string>) {
   let nowMs = 0
   const asked: string[] = []
-  const readLoadedAttachments = async (references: readonly Reference[]) => {
+  const readLoadedAttachments = async (references: readonly FileReference[]) => {
     const comparable = references.filter(({ kind }) => kind !== 'other').map(({ path }) => path)
     asked.push(...comparable)
     const shown = comparable.flatMap(path => {

@@ -1,9 +1,9 @@
 import { memoize } from '../../../base/tools/index.ts'
 import { ACME_LIST_PATTERN } from '../config/config.ts'
-import type { Structure } from './config-structure.ts'
+import type { ConfigStructure } from './config-structure.ts'
 
 /** A file that HAProxy's configuration refers to, and what HAProxy uses it for. */
-export interface Reference {
+export interface FileReference {
   /** HAProxy loads `other` files (error pages, CA files, lists) only at a reload. */
   readonly kind: 'map' | 'acl' | 'certificate' | 'other'
   readonly path: string
@@ -106,8 +106,8 @@ const CA_FILE = / (?:ca-file|crl-file|ca-verify-file|ca-sign-file) (\S+)/g
  * Lists the files that a configuration refers to. A file that is used in two ways, for example as both
  * a map and an ACL, gets the kind `other`.
  */
-export const listReferences = memoize((structure: Structure): readonly Reference[] => {
-  const kinds = new Map<string, Reference['kind']>()
+export const listReferences = memoize((structure: ConfigStructure): readonly FileReference[] => {
+  const kinds = new Map<string, FileReference['kind']>()
   const bases = findBaseDirectories(structure)
   const allLines = structure.flatMap(({ lines, servers }) => [
     ...lines,
@@ -124,7 +124,7 @@ export const listReferences = memoize((structure: Structure): readonly Reference
   return [...kinds].map(([path, kind]) => ({ path, kind }))
 })
 
-function* findReferencesInLine(line: string, bases: BaseDirectories): Generator<Reference> {
+function* findReferencesInLine(line: string, bases: BaseDirectories): Generator<FileReference> {
   const unordered = new Set([...line.matchAll(UNORDERED_MAP)].map(([, path]) => path))
   for (const [, path = ''] of line.matchAll(ANY_MAP))
     yield { kind: unordered.has(path) ? 'map' : 'other', path }
@@ -148,7 +148,7 @@ interface BaseDirectories {
   readonly ca: string | undefined
 }
 
-function findBaseDirectories(structure: Structure): BaseDirectories {
+function findBaseDirectories(structure: ConfigStructure): BaseDirectories {
   const lines = structure
     .filter(({ title }) => title.startsWith('global'))
     .flatMap(section => section.lines)

@@ -54,7 +54,7 @@ export interface Section {
 }
 
 /** The parsed sections of HAProxy's configuration file, in order. */
-export type Structure = readonly Section[]
+export type ConfigStructure = readonly Section[]
 
 /**
  * The placeholder title for lines that come before the first section. Such lines are either conditions,
@@ -88,7 +88,7 @@ let lastBackends: Backends = new Map()
  * the same effect in HAProxy.
  * @param cache the parsed server lines from earlier versions of the file. New lines are added to it.
  */
-export function parseStructure(text: string, cache: LineCache = new Map()): Structure {
+export function parseStructure(text: string, cache: LineCache = new Map()): ConfigStructure {
   const parser = new Parser(cache)
   const [head = '', ...rest] = text.split('\nbackend ')
   for (const line of head.split('\n')) parser.readLine(line)
@@ -242,7 +242,7 @@ class Parser {
     return cache
   }
 
-  sections(): Structure {
+  sections(): ConfigStructure {
     return this.#drafts.map(draft => {
       if (draft.section !== undefined) return draft.section
       const { title, lines, servers, conditionalServers, canHaveServers, cookieKeys, cache } = draft
@@ -289,7 +289,7 @@ export function withDisabledServers(text: string, servers: readonly string[]): s
 }
 
 /** Maps each `backend/server` to its parsed line. Servers inside an `.if` are omitted. */
-export const serverLines = memoize((structure: Structure): ReadonlyMap<string, ServerLine> => {
+export const serverLines = memoize((structure: ConfigStructure): ReadonlyMap<string, ServerLine> => {
   const lines = new Map<string, ServerLine>()
   for (const { servers } of structure) for (const line of servers) lines.set(line.key, line)
   return lines
@@ -310,7 +310,7 @@ export function sectionName(title: string): string {
  * @returns `conditional` if that depends on how the `.if` conditions evaluate, and otherwise `always`
  *   or `never`
  */
-export function classifyBinds(structure: Structure): 'always' | 'conditional' | 'never' {
+export function classifyBinds(structure: ConfigStructure): 'always' | 'conditional' | 'never' {
   const keywords = structure.flatMap(({ title, lines }) => {
     const isFrontend = FRONTEND_FOR_CLIENTS.test(title) && !lines.includes('disabled')
     return lines
@@ -342,7 +342,7 @@ function bindsInAllBranches(branches: string): boolean {
  * Returns the addresses that HAProxy listens on. `transparent` addresses are omitted, because HAProxy
  * can listen on them before they are assigned to this host.
  */
-export function listBindAddresses(structure: Structure): string[] {
+export function listBindAddresses(structure: ConfigStructure): string[] {
   const lines = structure.flatMap(section => section.lines.filter(line => line.startsWith('bind ')))
   const words = lines.map(line => line.split(' ')).filter(line => !line.includes('transparent'))
   return words.flatMap(([, addresses = '']) => addresses.split(','))
@@ -351,7 +351,7 @@ export function listBindAddresses(structure: Structure): string[] {
 /**
  * Maps each backend to its `dynamic-cookie-key`. Leaves out keys that the runtime socket cannot change.
  */
-export function cookieKeys(structure: Structure): Map<string, string> {
+export function cookieKeys(structure: ConfigStructure): Map<string, string> {
   const keys = new Map<string, string>()
   for (const { title, cookieKey } of structure)
     if (cookieKey !== undefined) keys.set(sectionName(title), cookieKey)

@@ -5,7 +5,7 @@ import {
   OWN_REQUESTS,
   workerSocketDirectory,
 } from '../config/config.ts'
-import { sectionName, type Section, type ServerLine, type Structure } from './config-structure.ts'
+import { sectionName, type Section, type ServerLine, type ConfigStructure } from './config-structure.ts'
 
 /**
  * A problem with a custom template. Either the template lacks a line without which requests are lost
@@ -48,7 +48,7 @@ interface ProxySection extends Section {
  * 14,000 requests failed, and with them none did. A drain loses no requests either way.
  */
 export function findMissingSettings(
-  structure: Structure,
+  structure: ConfigStructure,
   config: Pick<BalancerConfig, 'runDir'>,
   hasMember: (server: string) => boolean = () => true,
 ): MissingSetting[] {
@@ -70,7 +70,7 @@ export function findMissingSettings(
  * Scans a configuration for missing settings and unchecked servers. The result is memoized because
  * every report needs it, and with 50 pools the scan took a third of a busy agent's time.
  */
-const scanConfig = memoize((structure: Structure) => {
+const scanConfig = memoize((structure: ConfigStructure) => {
   const proxies = listProxySections(structure).filter(
     ({ title }) => sectionName(title) !== OWN_REQUESTS,
   )
@@ -90,7 +90,7 @@ const scanConfig = memoize((structure: Structure) => {
  * Finds a `chroot` or `user` setting in the `global` section that would keep HAProxy's workers from
  * opening the request queue's socket.
  */
-function findMissingQueueSettings(structure: Structure, chroot: string): MissingSetting[] {
+function findMissingQueueSettings(structure: ConfigStructure, chroot: string): MissingSetting[] {
   const lines = structure.find(({ title }) => title === 'global')?.lines ?? []
   const valueOf = (keyword: string) =>
     lines.find(line => line.startsWith(`${keyword} `))?.slice(keyword.length + 1)
@@ -105,14 +105,14 @@ function findMissingQueueSettings(structure: Structure, chroot: string): Missing
 const EXPECT = 'tcp-check expect '
 
 /** Returns the response that a pool's `tcp-check` expects, or undefined if it accepts any response. */
-export function findExpectedResponse(structure: Structure, pool: string): string | undefined {
+export function findExpectedResponse(structure: ConfigStructure, pool: string): string | undefined {
   const proxies = listProxySections(structure).filter(({ title }) => !title.startsWith('frontend'))
   const lines = proxies.find(({ title }) => sectionName(title) === pool)?.lines
   return lines?.findLast(line => line.startsWith(EXPECT))?.slice(EXPECT.length)
 }
 
 /** Returns true if a backend serves HAProxy's statistics page and has no servers. */
-export function isStatisticsPage(structure: Structure, backend: string): boolean {
+export function isStatisticsPage(structure: ConfigStructure, backend: string): boolean {
   return structure.some(
     ({ title, lines, servers }) =>
       (title === `listen ${backend}` || title === `backend ${backend}`) &&
@@ -123,7 +123,7 @@ export function isStatisticsPage(structure: Structure, backend: string): boolean
 }
 
 /** Returns true if HAProxy writes any log to its standard output, where the agent reads it. */
-export function logsToStdout(structure: Structure): boolean {
+export function logsToStdout(structure: ConfigStructure): boolean {
   return structure.some(({ lines }) => lines.some(line => line.startsWith('log stdout ')))
 }
 
@@ -131,18 +131,18 @@ export function logsToStdout(structure: Structure): boolean {
  * Returns true if the configuration sends requests to the request queue's socket at `path` while no
  * server is up.
  */
-export function usesQueue(structure: Structure, path: string): boolean {
+export function usesQueue(structure: ConfigStructure, path: string): boolean {
   return listServersWithoutIp(structure).some(({ rest }) => rest.includes(path))
 }
 
 /** Lists the servers that have a host name or a socket path instead of an IP address. */
-const listServersWithoutIp = memoize((structure: Structure) =>
+const listServersWithoutIp = memoize((structure: ConfigStructure) =>
   structure.flatMap(({ servers, conditionalServers }) =>
     [...servers, ...conditionalServers].filter(({ ip }) => ip === undefined),
   ),
 )
 
-const listProxySections = memoize((structure: Structure): readonly ProxySection[] => {
+const listProxySections = memoize((structure: ConfigStructure): readonly ProxySection[] => {
   let inherited: readonly string[] = []
   return structure.flatMap(section => {
     if (section.title.startsWith('defaults')) inherited = section.lines

@@ -4,7 +4,7 @@
  * load balancer (docs/decisions/0032).
  */
 import { type BalancerConfig, socketPaths } from '../config/config.ts'
-import type { Structure } from './config-structure.ts'
+import type { ConfigStructure } from './config-structure.ts'
 
 /**
  * The name of both the `peers` section and the local peer. During a reload, the old worker sends its
@@ -38,7 +38,7 @@ export function peersLines(config: BalancerConfig): string[] {
 }
 
 /** Returns true if the configuration contains `peersLines`, and a stick table that uses those peers. */
-export function hasSharedTables(structure: Structure): boolean {
+export function hasSharedTables(structure: ConfigStructure): boolean {
   const section = structure.find(({ title }) => title === `peers ${PEERS}`)
   if (section?.lines.some(line => line.startsWith(`server ${linkName(1)} `)) !== true) return false
   const isShared = (line: string) =>

@@ -19,7 +19,7 @@ import {
 } from '../config/config.ts'
 import { hasAccessRestrictions, listProtections } from '../config/protections.ts'
 import type { PoolSettings } from '../config/schema.ts'
-import { sectionName, type Structure } from './config-structure.ts'
+import { sectionName, type ConfigStructure } from './config-structure.ts'
 import { BODY_LENGTH } from './client-protection.ts'
 
 /**
@@ -73,7 +73,7 @@ export function rateTableLines({ pools }: BalancerConfig): string[] {
  * Returns true if every backend of the pool contains `protectionLines`. A custom template may lack
  * them.
  */
-export function hasProtectionLines(structure: Structure, pool: string): boolean {
+export function hasProtectionLines(structure: ConfigStructure, pool: string): boolean {
   const backends = structure.filter(
     ({ title }) => /^(?:backend|listen) /.test(title) && poolOf(sectionName(title)) === pool,
   )

@@ -1,11 +1,11 @@
 import { joinNames } from '../../../base/tools/index.ts'
-import type { Section, ServerLine, Structure } from './config-structure.ts'
+import type { Section, ServerLine, ConfigStructure } from './config-structure.ts'
 
 /**
  * Describes the differences between two configurations that need a reload. An empty result means that
  * runtime commands can make the whole change.
  */
-export function listStructuralDifferences(running: Structure, wanted: Structure): string[] {
+export function listStructuralDifferences(running: ConfigStructure, wanted: ConfigStructure): string[] {
   if (running === wanted) return []
   const before = new Map(running.map(section => [section.title, section]))
   const after = new Map(wanted.map(section => [section.title, section]))

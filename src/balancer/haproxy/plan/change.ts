@@ -1,30 +1,30 @@
 import { createHash } from 'node:crypto'
 import { formatAddress, groupBy } from '../../../base/tools/index.ts'
-import type { Decided, ObservedServer, Server } from '../../pool/index.ts'
+import type { ServerDecisions, ObservedServer, Server } from '../../pool/index.ts'
 import { type Attachments, parseEntries } from '../file/attachments.ts'
 import {
   backendOf,
   sectionName,
   serverLines,
   type ServerLine,
-  type Structure,
+  type ConfigStructure,
   withDisabledServers,
 } from '../file/config-structure.ts'
 import { extractMapEntries, buildMapFiles } from '../file/domain-maps.ts'
 import { type RuntimeCommand, formatCommand, payloadOf } from '../runtime/commands.ts'
-import type { Layout, ServerFinder, ServerOnLine } from './layout.ts'
+import type { ServerLayout, ServerFinder, ServerOnLine } from './layout.ts'
 import {
   serversToDisableInFile,
   type Plan,
   plan,
   findRenamedServers,
-  type Running,
+  type RunningHaproxyState,
   type ServerTarget,
-  type Wanted,
+  type DesiredHaproxyState,
 } from './plan.ts'
 
 /** A snapshot of the running HAProxy and its files. */
-export interface Observation extends Running {
+export interface Observation extends RunningHaproxyState {
   /** The PID of HAProxy's worker process, or undefined if HAProxy isn't running. */
   readonly workerPid: number | undefined
   readonly servers: ReadonlyMap<string, ObservedServer>
@@ -58,7 +58,7 @@ export function isSameHaproxy(before: Observation | undefined, now: Observation)
 }
 
 /** A change to HAProxy: the new configuration file, and the plan that puts it into effect. */
-export interface Change {
+export interface HaproxyChange {
   /** The rendered template. */
   readonly text: string
   /**
@@ -66,7 +66,7 @@ export interface Change {
    * servers that are down.
    */
   readonly file: string
-  readonly wanted: Wanted
+  readonly wanted: DesiredHaproxyState
   readonly plan: Plan
   /** The servers in this load balancer's pools, each with the decision about its state. */
   readonly servers: readonly Readonly<Server>[]
@@ -82,16 +82,16 @@ export interface Change {
  */
 export function planChange(
   observed: Observation,
-  decided: Pick<Decided, 'servers' | 'removed'>,
-  layout: Layout,
+  decided: Pick<ServerDecisions, 'servers' | 'removed'>,
+  layout: ServerLayout,
   reloadReasons: readonly string[] = [],
-): Change {
+): HaproxyChange {
   const { removed } = decided
   const servers = layout.filterByConfiguredPools(decided.servers)
   const { text, structure: config } = layout.renderFile(servers)
   const targets = buildTargets(config, layout.createServerFinder(servers))
   addTargetsForRemovedServers(targets, observed, removed, layout)
-  const wanted: Wanted = {
+  const wanted: DesiredHaproxyState = {
     config,
     servers: targets,
     attachments: withRenderedMaps(text, observed.wantedAttachments, layout),
@@ -111,7 +111,11 @@ export function planChange(
  * Returns `attachments`, with the contents of each Muster-generated map replaced by the map entries in
  * `text`, the newly rendered configuration.
  */
-function withRenderedMaps(text: string, attachments: Attachments, { config }: Layout): Attachments {
+function withRenderedMaps(
+  text: string,
+  attachments: Attachments,
+  { config }: ServerLayout,
+): Attachments {
   if (attachments.size === 0) return attachments
   const wanted = new Map(attachments)
   for (const [path, entries] of buildMapFiles(extractMapEntries(text), config)) {
@@ -125,7 +129,7 @@ function withRenderedMaps(text: string, attachments: Attachments, { config }: La
  * Plans the part of a change that can be applied without a reload. The plan covers only the servers
  * that HAProxy already has and that aren't renamed.
  */
-export function planWithoutReload({ wanted }: Change, observed: Observation): Plan {
+export function planWithoutReload({ wanted }: HaproxyChange, observed: Observation): Plan {
   const { servers, loaded } = observed
   const renamed = findRenamedServers(observed, wanted)
   const keepsName = ([key]: [string, unknown]) => servers.has(key) && !renamed.has(key)
@@ -138,9 +142,9 @@ export function planWithoutReload({ wanted }: Change, observed: Observation): Pl
  * configuration file. Intended for the built-in template.
  */
 export function planForSlots(
-  running: Running,
-  { servers }: Pick<Decided, 'servers'>,
-  layout: Layout,
+  running: RunningHaproxyState,
+  { servers }: Pick<ServerDecisions, 'servers'>,
+  layout: ServerLayout,
 ): Plan {
   const findServer = layout.createServerFinder(servers)
   const targets = new Map<string, ServerTarget>()
@@ -172,7 +176,7 @@ export function formatPlannedCommands(planned: Plan): string[] {
  * Returns a short hash that identifies a change. Two changes have the same ID if they have the same
  * file and the same commands.
  */
-export function computeChangeId({ text, plan: planned }: Change): string {
+export function computeChangeId({ text, plan: planned }: HaproxyChange): string {
   const reasons = planned.kind === 'reload' ? planned.reasons : []
   const commands = listPlannedCommands(planned).map(command => [
     formatCommand(command),
@@ -199,7 +203,7 @@ export function healthDownCommands(
   })
 }
 
-function buildTargets(structure: Structure, findServer: ServerFinder): Map<string, ServerTarget> {
+function buildTargets(structure: ConfigStructure, findServer: ServerFinder): Map<string, ServerTarget> {
   const targets = new Map<string, ServerTarget>()
   for (const { title, servers } of structure) {
     const findInBackend = findServer(sectionName(title))
@@ -290,7 +294,7 @@ function addTargetsForRemovedServers(
   targets: Map<string, ServerTarget>,
   { servers, loaded }: Observation,
   removed: readonly Readonly<Server>[],
-  layout: Layout,
+  layout: ServerLayout,
 ): void {
   if (removed.length === 0) return
   const toAddressKeys = ({ endpoint, wanted }: Server) => [endpoint, `${wanted.pool} ${wanted.ip}`]

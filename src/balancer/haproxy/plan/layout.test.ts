@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { BUILT_IN_TEMPLATES } from '../file/built-in-templates.ts'
 import type { BalancerConfig } from '../config/config.ts'
-import { Layout } from './layout.ts'
+import { ServerLayout } from './layout.ts'
 import { ServerTable, type WantedServer } from '../../pool/index.ts'
 import { compileTemplate } from '../file/template.ts'
 import { settingsOf } from '../../../../test/support/balancer-settings.ts'
@@ -39,7 +39,7 @@ const change = fc.record({
 })
 
 test('a member can announce a pool that is named after an Object method, such as "constructor"', async () => {
-  const layout = new Layout(
+  const layout = new ServerLayout(
     config,
     await compileTemplate(BUILT_IN_TEMPLATES.slots, 'slots', config),
     4_096,
@@ -52,7 +52,7 @@ test('a pool and a frontend can be named after Object methods, such as "toString
   const frontends = { toString: { bind: ':80', pool: 'constructor' } }
   const strange = { ...config, ...settingsOf({ frontends, pools: { constructor: {} } }) }
   const render = await compileTemplate(BUILT_IN_TEMPLATES.slots, 'slots', strange)
-  expect(new Layout(strange, render, 4_096).renderFile([]).text).toContain('backend constructor')
+  expect(new ServerLayout(strange, render, 4_096).renderFile([]).text).toContain('backend constructor')
 })
 
 test('the same servers in the same slots always render the same file, regardless of earlier renders', {
@@ -62,7 +62,7 @@ test('the same servers in the same slots always render the same file, regardless
   fc.assert(
     fc.property(fc.array(change, { minLength: 2, maxLength: 12 }), changes => {
       const table = new ServerTable(() => false)
-      const layout = new Layout(config, render, 4_096)
+      const layout = new ServerLayout(config, render, 4_096)
       let wanted: readonly WantedServer[] = FILLING
       for (const [nowMs, { servers, prove, all }] of changes.entries()) {
         const isReplaced = (old: WantedServer) =>

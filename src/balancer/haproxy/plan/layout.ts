@@ -4,7 +4,7 @@ import {
   type LineCache,
   parseStructure,
   type ServerLine,
-  type Structure,
+  type ConfigStructure,
 } from '../file/config-structure.ts'
 import { type DataCache, buildTemplateData } from '../file/data.ts'
 import type { Render } from '../file/template.ts'
@@ -27,7 +27,7 @@ interface RenderedFile {
   /** The cache key: all data that the text depends on, except the configuration. */
   readonly key: string
   readonly text: string
-  readonly structure: Structure
+  readonly structure: ConfigStructure
 }
 
 type SlotsByPool = ReadonlyMap<string, SlotMap>
@@ -38,7 +38,7 @@ type SlotsByPool = ReadonlyMap<string, SlotMap>
  * name. Each new configuration gets a new layout, so that `muster plan` can show its effect without
  * applying it.
  */
-export class Layout {
+export class ServerLayout {
   readonly config: BalancerConfig
   readonly usesSlots: boolean
   readonly hasUserTemplate: boolean
@@ -77,8 +77,8 @@ export class Layout {
   }
 
   /** Returns a layout for another configuration. All servers keep their slots. */
-  withConfig({ config, render }: CompiledConfig): Layout {
-    return new Layout(config, render, this.#descriptors, this.#slots)
+  withConfig({ config, render }: CompiledConfig): ServerLayout {
+    return new ServerLayout(config, render, this.#descriptors, this.#slots)
   }
 
   /**

@@ -6,7 +6,7 @@ import { type Log, type Random, seededRandom, silentLog } from '../../../base/to
 import type { Balancer } from '../balancer.ts'
 import { poolsOf } from '../../../../test/support/balancer-settings.ts'
 import type { BalancerConfig } from '../config/config.ts'
-import type { Preview } from '../apply/reconciler.ts'
+import type { ChangePreview } from '../apply/reconciler.ts'
 import type { Receipt } from '../apply/receipts.ts'
 import type { WantedServer } from '../../pool/index.ts'
 import { PlanStaleError } from '../config/errors.ts'
@@ -173,7 +173,7 @@ async function comparePlans(pairCount: number): Promise<void> {
   async function planAndApply(
     config: BalancerConfig,
     again = 3,
-  ): Promise<{ preview: Preview; receipt?: Receipt }> {
+  ): Promise<{ preview: ChangePreview; receipt?: Receipt }> {
     const preview = await balancer.plan(config)
     expect(await readFile(made.config.configPath, 'utf8')).toBe(preview.before)
     sent.length = 0

@@ -5,7 +5,7 @@ import {
   cookieKeys,
   type ServerLine,
   serverLines,
-  type Structure,
+  type ConfigStructure,
 } from '../file/config-structure.ts'
 import { listStructuralDifferences } from '../file/structural-differences.ts'
 import type { AdminState, ObservedServer } from '../../pool/index.ts'
@@ -42,9 +42,9 @@ export interface ServerTarget {
 }
 
 /** The state of a running HAProxy. */
-export interface Running {
+export interface RunningHaproxyState {
   /** The configuration that the worker has loaded. */
-  readonly loaded: Structure
+  readonly loaded: ConfigStructure
   /** The servers that HAProxy has, by `backend/server`. */
   readonly servers: ReadonlyMap<string, LiveServer>
   /** The content of maps, ACLs and certificates. */
@@ -56,8 +56,8 @@ export interface Running {
   readonly takesPayload?: boolean
 }
 
-export interface Wanted {
-  readonly config: Structure
+export interface DesiredHaproxyState {
+  readonly config: ConfigStructure
   /** The servers that HAProxy should have, by `backend/server`. */
   readonly servers: ReadonlyMap<string, ServerTarget>
   readonly attachments?: Attachments
@@ -92,7 +92,11 @@ const LINE_REASONS_MAX = 5
  * Plans the smallest change that brings HAProxy from `running` to `wanted`.
  * @param reloadReasons If not empty, forces a reload for these reasons.
  */
-export function plan(running: Running, wanted: Wanted, reloadReasons: readonly string[] = []): Plan {
+export function plan(
+  running: RunningHaproxyState,
+  wanted: DesiredHaproxyState,
+  reloadReasons: readonly string[] = [],
+): Plan {
   const { attachments = new Map(), takesPayload } = running
   const attached = planAttachmentChanges(attachments, wanted.attachments ?? new Map(), takesPayload)
   const reasons = [
@@ -127,7 +131,10 @@ export function plan(running: Running, wanted: Wanted, reloadReasons: readonly s
  * Finds the servers that a reload will rename, for example because their member now has a second
  * server. These servers must stay in rotation under their old name until the reload.
  */
-export function findRenamedServers({ servers }: Running, wanted: Wanted): ReadonlySet<string> {
+export function findRenamedServers(
+  { servers }: RunningHaproxyState,
+  wanted: DesiredHaproxyState,
+): ReadonlySet<string> {
   const isNew = ([server, { admin = 'ready' }]: [string, ServerTarget]) =>
     admin === 'ready' && !servers.has(server)
   const endpoints = new Set([...wanted.servers].filter(isNew).map(entry => endpointKey(...entry)))
@@ -136,7 +143,10 @@ export function findRenamedServers({ servers }: Running, wanted: Wanted): Readon
 }
 
 /** Describes the changes to `server` lines that can only take effect through a reload. */
-function describeChangedLines(loaded: Structure, { config, servers }: Wanted): string[] {
+function describeChangedLines(
+  loaded: ConfigStructure,
+  { config, servers }: DesiredHaproxyState,
+): string[] {
   if (loaded === config) return []
   const reasons: string[] = []
   const before = serverLines(loaded)
@@ -179,7 +189,7 @@ function findSettingNeedingReload(
  * Returns the commands that update changed dynamic cookie keys. Adding or removing a key isn't handled
  * here, because that requires a reload.
  */
-function planCookieKeyChanges(loaded: Structure, wanted: Structure): RuntimeCommand[] {
+function planCookieKeyChanges(loaded: ConfigStructure, wanted: ConfigStructure): RuntimeCommand[] {
   const before = cookieKeys(loaded)
   return [...cookieKeys(wanted)]
     .filter(([backend, key]) => before.has(backend) && before.get(backend) !== key)
@@ -193,7 +203,10 @@ function planCookieKeyChanges(loaded: Structure, wanted: Structure): RuntimeComm
  * is only listed if another server in its backend is up.
  * @returns Server keys such as `web/slot1`, in the order of the file.
  */
-export function serversToDisableInFile(running: Running, wanted: Wanted): string[] {
+export function serversToDisableInFile(
+  running: RunningHaproxyState,
+  wanted: DesiredHaproxyState,
+): string[] {
   const down = findDownServers(running, wanted)
   if (down.size === 0) return []
   const upEndpoints = listReadyEndpoints(running, ({ isUp }) => isUp !== false)
@@ -211,7 +224,7 @@ export function serversToDisableInFile(running: Running, wanted: Wanted): string
 }
 
 /** Finds the servers that should be in rotation, but must pass a health check first. */
-function findDownServers(running: Running, wanted: Wanted): Set<string> {
+function findDownServers(running: RunningHaproxyState, wanted: DesiredHaproxyState): Set<string> {
   const down = new Set<string>()
   const downEndpoints = listReadyEndpoints(running, ({ isUp }) => isUp === false)
   for (const [server, target] of wanted.servers) {
@@ -228,7 +241,10 @@ function findDownServers(running: Running, wanted: Wanted): Set<string> {
  * Returns the commands to send to a new HAProxy worker right after it has loaded the configuration
  * file.
  */
-function planCommandsAfterReload(running: Running, wanted: Wanted): RuntimeCommand[] {
+function planCommandsAfterReload(
+  running: RunningHaproxyState,
+  wanted: DesiredHaproxyState,
+): RuntimeCommand[] {
   const phases: Phases = { out: [], settings: [], states: [] }
   const healthCommands: RuntimeCommand[] = []
   const down = findDownServers(running, wanted)
@@ -254,7 +270,7 @@ function planCommandsAfterReload(running: Running, wanted: Wanted): RuntimeComma
  * the names.
  */
 function listReadyEndpoints(
-  { servers }: Running,
+  { servers }: RunningHaproxyState,
   matches: (server: LiveServer) => boolean,
 ): Set<string> {
   const endpoints = new Set<string>()

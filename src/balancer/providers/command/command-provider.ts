@@ -1,5 +1,5 @@
 import { type Scope, sleep } from '../../../base/tools/index.ts'
-import type { From } from '../../pool/schema.ts'
+import type { ProviderSelection } from '../../pool/schema.ts'
 import { parseTargets } from '../file/targets.ts'
 import type { PoolContext, Provider } from '../provider.ts'
 import type { Entries } from '../registry.ts'
@@ -11,7 +11,7 @@ import { readCommandOutput } from './drivers/read-output.ts'
  * is the same as for the `file` provider.
  */
 export function startCommandProvider(
-  { run, interval, timeout }: NonNullable<From['command']>,
+  { run, interval, timeout }: NonNullable<ProviderSelection['command']>,
   context: PoolContext,
   scope: Scope,
 ): Promise<Provider> {

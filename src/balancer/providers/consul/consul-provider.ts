@@ -3,7 +3,7 @@
  * their health.
  */
 import { HttpClient, StatusError } from '../../../base/outbound/index.ts'
-import type { From } from '../../pool/schema.ts'
+import type { ProviderSelection } from '../../pool/schema.ts'
 import { AnyList, blockingQuery, type ListResponse } from '../drivers/blocking-query.ts'
 import {
   asDraining,
@@ -20,7 +20,7 @@ import { followRegistry } from '../registry-provider.ts'
 import { readConsulConnection } from './connection.ts'
 import { ConsulInstance } from './health.ts'
 
-type ConsulSelection = NonNullable<From['consul']>
+type ConsulSelection = NonNullable<ProviderSelection['consul']>
 
 /**
  * The timeout for asking Consul why instances disappeared. The new server list can be delayed by this

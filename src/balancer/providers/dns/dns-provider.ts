@@ -6,7 +6,7 @@ import {
   type Scope,
   sleep,
 } from '../../../base/tools/index.ts'
-import type { From } from '../../pool/schema.ts'
+import type { ProviderSelection } from '../../pool/schema.ts'
 import { ENTRIES_MAX } from '../entries.ts'
 import type { PoolContext, Provider } from '../provider.ts'
 import type { Entries, Entry, Registry } from '../registry.ts'
@@ -14,7 +14,7 @@ import { followRegistry } from '../registry-provider.ts'
 import { NameServers, readResolvConf, type SrvRecord } from './drivers/resolver.ts'
 import { expandSearchDomains } from './search.ts'
 
-type DnsFrom = NonNullable<From['dns']>
+type DnsFrom = NonNullable<ProviderSelection['dns']>
 
 /**
  * The longest time for which the addresses of an SRV target are cached, even if their TTL is longer.

@@ -1,5 +1,5 @@
 import type { MemberContainers, RouteClaims } from '../../routes/index.ts'
-import type { Listing, Provider } from '../provider.ts'
+import type { ServerListing, Provider } from '../provider.ts'
 import type { ProviderAlert } from '../sentences.ts'
 import type { ContainerWatcher } from './container-watcher.ts'
 import type { OtherHosts } from './other-hosts.ts'
@@ -35,7 +35,7 @@ export class DockerProvider implements Provider {
    * Lists the servers. While Docker isn't responding, the list is based on the containers that Docker
    * reported last.
    */
-  list(): Listing {
+  list(): ServerListing {
     const servers = this.watcher === undefined ? [] : this.watcher.localServers(this.#node)
     return servers === undefined ? { unknown: 'Docker has not answered yet' } : { servers }
   }

@@ -12,7 +12,7 @@ import {
 } from '../../../base/tools/index.ts'
 import type { PassCause } from '../../haproxy/index.ts'
 import { SERVER_NAME, type Source, type WantedServer } from '../../pool/index.ts'
-import type { Listing, PoolContext, Provider } from '../provider.ts'
+import type { ServerListing, PoolContext, Provider } from '../provider.ts'
 import { HostAddresses } from '../drivers/host-addresses.ts'
 import { parseTargets, type Target, type Targets } from './targets.ts'
 
@@ -55,7 +55,7 @@ class FileProvider implements Provider {
   readonly #context: PoolContext
   readonly #addresses: HostAddresses
   readonly #changes: Listeners<readonly PassCause[]>
-  #listing: Listing = { unknown: 'it has not been read yet' }
+  #listing: ServerListing = { unknown: 'it has not been read yet' }
   /**
    * The read in progress. No second read starts until it finishes, because a read that hangs blocks one
    * of the four threads in Node's thread pool.
@@ -71,7 +71,7 @@ class FileProvider implements Provider {
    * targets.
    */
   #cachedListing:
-    | { readonly found: Targets; readonly ips: string; readonly listing: Listing }
+    | { readonly found: Targets; readonly ips: string; readonly listing: ServerListing }
     | undefined
   /** True if the last poll found a usable list. */
   #wasGood = false
@@ -85,7 +85,7 @@ class FileProvider implements Provider {
     this.#changes = new Listeners('file', context.log)
   }
 
-  list(): Listing {
+  list(): ServerListing {
     return this.#listing
   }
 
@@ -110,7 +110,7 @@ class FileProvider implements Provider {
     timer.cancel()
   }
 
-  #publish(listing: Listing): void {
+  #publish(listing: ServerListing): void {
     const isGood = !('unknown' in listing)
     // Ignore the first bad read after a good one, because a program that rewrites the file in place
     // leaves it empty for a moment.
@@ -121,7 +121,7 @@ class FileProvider implements Provider {
     this.#changes.notify(isGood ? [{ what: `${this.#path} changed` }] : [])
   }
 
-  async #poll(signal: AbortSignal): Promise<Listing> {
+  async #poll(signal: AbortSignal): Promise<ServerListing> {
     const found = await this.#read(signal).then(text => this.#parseIfTrusted(text), describeReadError)
     if (typeof found === 'string') return { unknown: found }
     const names = found.targets.map(({ host }) => host).filter(host => isIP(host) === 0)
@@ -140,7 +140,7 @@ class FileProvider implements Provider {
     return this.#cachedListing.listing
   }
 
-  #buildListing(found: Targets): Listing {
+  #buildListing(found: Targets): ServerListing {
     const entries = found.targets.map(target => this.#toServer(target))
     const servers = entries.filter(entry => typeof entry !== 'string')
     const refused = [...found.refused, ...entries.filter(entry => typeof entry === 'string')]

@@ -1,7 +1,7 @@
 /** Implements the `kubernetes` provider, which reads a service's endpoints from its EndpointSlices. */
 import * as z from 'zod'
 import { type Clock, quoteLine, type Random } from '../../../base/tools/index.ts'
-import type { From } from '../../pool/schema.ts'
+import type { ProviderSelection } from '../../pool/schema.ts'
 import type { PoolContext, StartProvider } from '../provider.ts'
 import type { Entries, Registry } from '../registry.ts'
 import { followRegistry } from '../registry-provider.ts'
@@ -9,7 +9,7 @@ import { KubernetesApi } from './api.ts'
 import { DeploymentWorkload } from './deployment.ts'
 import { KubernetesService, Slice, toEntries, explainNoEndpoints } from './slices.ts'
 
-type FromKubernetes = NonNullable<From['kubernetes']>
+type FromKubernetes = NonNullable<ProviderSelection['kubernetes']>
 
 const SLICES_MAX = 10_000
 /**

@@ -3,7 +3,7 @@
  * `provider = "nomad"`.
  */
 import * as z from 'zod'
-import type { From } from '../../pool/schema.ts'
+import type { ProviderSelection } from '../../pool/schema.ts'
 import {
   asDraining,
   hasTags,
@@ -17,7 +17,7 @@ import { followRegistry } from '../registry-provider.ts'
 import { jobPath, NomadApi } from './nomad-api.ts'
 import { NomadWorkload } from './nomad-workload.ts'
 
-type FromNomad = NonNullable<From['nomad']>
+type FromNomad = NonNullable<ProviderSelection['nomad']>
 
 /**
  * The time limit for asking Nomad why allocations disappeared. The new server list waits for the

@@ -1,7 +1,7 @@
 /** Implements the `swarm` provider, which lists the tasks of one Docker Swarm service. */
 import { isDeepStrictEqual } from 'node:util'
 import { listAllInterfaceIps, quoteLine } from '../../../base/tools/index.ts'
-import type { From } from '../../pool/schema.ts'
+import type { ProviderSelection } from '../../pool/schema.ts'
 import type { PoolContext, StartProvider } from '../provider.ts'
 import { followRegistry } from '../registry-provider.ts'
 import type { Entries, Entry, Registry } from '../registry.ts'
@@ -16,7 +16,7 @@ import { createSwarmWorkload } from './workload.ts'
  */
 const REFRESH_MS = 30_000
 
-type FromSwarm = NonNullable<From['swarm']>
+type FromSwarm = NonNullable<ProviderSelection['swarm']>
 
 /**
  * One `SwarmManagerClient` for each settings object. All pools of a load balancer have the same

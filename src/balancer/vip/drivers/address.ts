@@ -8,7 +8,7 @@ import * as network from './network.ts'
 import type { Election } from '../election.ts'
 import type { VrrpInstance } from '../config-text.ts'
 import { type HostAddress, isIpv6, type VipInterface } from '../place.ts'
-import type { AddressProblem, Obstacle } from '../status.ts'
+import type { AddressProblem, HandoverBlocker } from '../status.ts'
 import type { AddressFacts, WantedVip } from '../view.ts'
 import { Watchdog } from '../watchdog.ts'
 
@@ -85,7 +85,7 @@ export class SharedAddress {
     | { readonly to: string; readonly via: string; readonly works: boolean }
     | 'unknown'
     | undefined = 'unknown'
-  #obstacle: Obstacle | undefined
+  #obstacle: HandoverBlocker | undefined
   #staleSocketsUntilMs = 0
   #mustEndKeepAlive = false
 

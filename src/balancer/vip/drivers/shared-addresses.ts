@@ -36,7 +36,7 @@ import { type Partition, type PartitionDetectorDeps, PartitionDetector } from '.
 import {
   type AddressProblem,
   type AddressStatus,
-  type Arrival,
+  type TrafficTakeover,
   type HookAlert,
   type Move,
   type MoveRefusal,
@@ -124,7 +124,7 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
   readonly #balancer: LocalBalancer
   readonly #poller: ReportPoller
   readonly #moves: Listeners<Move>
-  readonly #arrivals: Listeners<Arrival>
+  readonly #arrivals: Listeners<TrafficTakeover>
   readonly #detector: PartitionDetector
   readonly #portChecks: PortChecks
   readonly #passes: Listeners
@@ -221,7 +221,7 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
     return this.#moves.add(listener)
   }
 
-  onTrafficArrival(listener: (arrival: Arrival) => void): () => void {
+  onTrafficArrival(listener: (arrival: TrafficTakeover) => void): () => void {
     return this.#arrivals.add(listener)
   }
 
@@ -505,7 +505,7 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
       balancer: this.#balancer,
       wake: this.wake,
       split: () => this.#partition,
-      onArrival: (arrival: Arrival) => this.#arrivals.notify(arrival),
+      onArrival: (arrival: TrafficTakeover) => this.#arrivals.notify(arrival),
     }
     const hasHook = election.ip === DNS || deps.settings().failover.hook !== null
     const address = new (hasHook ? HookedAddress : SharedAddress)(election, deps)

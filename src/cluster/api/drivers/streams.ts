@@ -1,10 +1,10 @@
 import type { ServerResponse } from 'node:http'
 import { hideSecretsInJson } from '../../../base/tools/index.ts'
-import type { RawResponse, Watch } from '../endpoints.ts'
+import type { RawResponse, SubscribeToStream } from '../endpoints.ts'
 import type { ApiRoute } from '../route.ts'
 import { sendApiResponse, sendError } from './send.ts'
 
-type Events = Watch<{ readonly event: string; readonly data: unknown }>
+type Events = SubscribeToStream<{ readonly event: string; readonly data: unknown }>
 
 const STREAMS_MAX = 32
 const TOO_MANY = `${STREAMS_MAX} dashboards are already open, which is the maximum; close one of them`

@@ -39,7 +39,7 @@ import { Disk } from './disk.ts'
  * An application's volumes and backup repository on this host. The caller must hold the repository's
  * lock while it reads a snapshot.
  */
-export interface Stores extends ApplicationStorage {
+export interface StorageWithRepository extends ApplicationStorage {
   readonly repository: Repository
 }
 
@@ -49,7 +49,7 @@ export interface Stores extends ApplicationStorage {
  * @returns The archive, with its estimated size in `bytes` if that is known.
  */
 export async function openArchive(
-  stores: Stores,
+  stores: StorageWithRepository,
   request: RequestFor<'beginRead'>,
   signal: AbortSignal,
 ): Promise<Archive & { readonly bytes?: number }> {
@@ -78,7 +78,7 @@ export async function openArchive(
  * Returns a `Source` that stages a volume from a snapshot. The snapshot must be accessible from this
  * host.
  */
-export function createSnapshotSource(stores: Stores, snapshot: SnapshotCopy): Source {
+export function createSnapshotSource(stores: StorageWithRepository, snapshot: SnapshotCopy): Source {
   return (staged, signal) =>
     supportsSqlDump(snapshot.method)
       ? createArchiveSource({ format: 'sql', chunks: readSnapshotDump(stores, snapshot, signal) })(
@@ -119,7 +119,7 @@ export function toPrivateServer(
 }
 
 async function openVolume(
-  stores: Stores,
+  stores: StorageWithRepository,
   { volume, asDump, isStopped }: RequestFor<'beginRead'>,
   signal: AbortSignal,
 ) {
@@ -153,7 +153,7 @@ async function openVolume(
 }
 
 async function* streamFromTemporaryCopy(
-  { stateDir, application, volumes }: Stores,
+  { stateDir, application, volumes }: StorageWithRepository,
   volume: string,
   signal: AbortSignal,
   steps: {
@@ -168,7 +168,7 @@ async function* streamFromTemporaryCopy(
 }
 
 async function copySnapshot(
-  stores: Stores,
+  stores: StorageWithRepository,
   snapshot: SnapshotCopy,
   files: AppDirectory,
   signal: AbortSignal,
@@ -185,7 +185,7 @@ async function copySnapshot(
     )
 }
 
-function readSnapshotDump(stores: Stores, snapshot: SnapshotCopy, signal: AbortSignal) {
+function readSnapshotDump(stores: StorageWithRepository, snapshot: SnapshotCopy, signal: AbortSignal) {
   return readDump(
     findOffsiteLocation(stores, snapshot) ?? stores.repository.location,
     snapshot.id,
@@ -193,7 +193,7 @@ function readSnapshotDump(stores: Stores, snapshot: SnapshotCopy, signal: AbortS
   )
 }
 
-function findOffsiteLocation({ repository }: Stores, { isOffsite }: SnapshotCopy) {
+function findOffsiteLocation({ repository }: StorageWithRepository, { isOffsite }: SnapshotCopy) {
   if (!isOffsite) return undefined
   const offsite = repository.readSettings()?.offsite
   assert(offsite !== undefined, 'a host lists only a bucket that it can reach')

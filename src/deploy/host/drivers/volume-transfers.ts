@@ -30,8 +30,13 @@ import {
 import type { Release } from '../../../replicas/applications/schema.ts'
 import { Repository } from '../../../replicas/backups/index.ts'
 import type { RequestFor, ResponseFor } from '../../protocol/operations.ts'
-import { decompressPiece, LAST_PIECE, type Piece, toPieces } from '../../protocol/pieces.ts'
-import { createSnapshotSource, openArchive, toPrivateServer, type Stores } from './archives.ts'
+import { decompressPiece, LAST_PIECE, type ArchiveChunk, toPieces } from '../../protocol/pieces.ts'
+import {
+  createSnapshotSource,
+  openArchive,
+  toPrivateServer,
+  type StorageWithRepository,
+} from './archives.ts'
 import { Disk } from './disk.ts'
 import { readWrittenFiles } from './set-aside.ts'
 
@@ -53,7 +58,7 @@ type OnMoved = (commit: PendingCommit, onLine: Work['onLine']) => Promise<void>
 const RECOVERY_WAIT_MS = 10_000
 
 export class Transfers {
-  readonly #stores: Stores
+  readonly #stores: StorageWithRepository
   readonly #replacement: Replacement
   readonly #onMoved: OnMoved
   /** For each staged volume, the files written outside the volumes that are being moved into it. */
@@ -63,7 +68,7 @@ export class Transfers {
   /** The IDs of the verifications whose contents are still staged. */
   readonly verified: string[] = []
   #lock: FileLock | undefined
-  #reading: { pieces: AsyncGenerator<Piece>; stop: AbortController } | undefined
+  #reading: { pieces: AsyncGenerator<ArchiveChunk>; stop: AbortController } | undefined
   #writing: { stream: PassThrough; stop: AbortController; staged: Promise<void> } | undefined
 
   constructor(storage: ApplicationStorage, onMoved: OnMoved) {
@@ -134,7 +139,7 @@ export class Transfers {
     return { format, bytes }
   }
 
-  async read(): Promise<Piece> {
+  async read(): Promise<ArchiveChunk> {
     if (this.#reading === undefined) throw new Error('the connection was lost during the transfer')
     return (await this.#reading.pieces.next()).value ?? LAST_PIECE
   }
@@ -158,7 +163,7 @@ export class Transfers {
    * Writes one piece of the archive, and resolves once the piece has been consumed. For the last piece,
    * it resolves once the whole archive is staged.
    */
-  async write({ payload }: Piece): Promise<void> {
+  async write({ payload }: ArchiveChunk): Promise<void> {
     if (this.#writing === undefined) throw new Error('the connection was lost during the transfer')
     const { stream, staged } = this.#writing
     const data = payload && (await decompressPiece(payload))

@@ -3,7 +3,7 @@ import type { MemberChange, Delegate, SwimConfig } from '../swim-types.ts'
 import type { Keyring } from '../wire/keyring.ts'
 import { type Member, MEMBERS_MAX } from '../member.ts'
 import type { Versions } from '../wire/messages.ts'
-import { PROFILES, type Profile, type Timing } from '../profiles.ts'
+import { PROFILES, type Profile, type ProfileTiming } from '../profiles.ts'
 import { ENCRYPTION_OVERHEAD_BYTES } from '../wire/encryption.ts'
 import { chooseAdvertisedAddress } from './addresses.ts'
 
@@ -30,7 +30,7 @@ export interface MemberlistConfig {
    * if they differ in this setting.
    */
   readonly compress?: boolean | undefined
-  readonly overrides?: Partial<Timing> | undefined
+  readonly overrides?: Partial<ProfileTiming> | undefined
 }
 
 /**

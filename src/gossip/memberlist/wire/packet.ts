@@ -34,7 +34,7 @@ export interface SealOptions {
 
 /**
  * Packs encoded messages into one packet, or into several if there are more than 127. Does not
- * check the size of a packet: `Sender` chooses messages that fit.
+ * check the size of a packet: `PacketSender` chooses messages that fit.
  */
 export function sealPacket(parts: readonly Uint8Array[], options: PacketOptions): Uint8Array[] {
   return groupParts(parts).map(group => sealGroup(group, options))

@@ -3,7 +3,7 @@ import {
   computeLargeClusterDelayMs,
   deferred,
   type Deps,
-  Feed,
+  BoundedAsyncQueue,
   formatAddress,
   Listeners,
   messageOf,
@@ -59,7 +59,7 @@ export class Serf implements AsyncDisposable {
   readonly #events: Listeners<SerfEvent>
   readonly #changes: Listeners
   /** The responses to this node's running queries, by the Lamport time of the query. */
-  readonly #responseFeeds = new Map<LTime, Feed<ReceivedResponse>>()
+  readonly #responseFeeds = new Map<LTime, BoundedAsyncQueue<ReceivedResponse>>()
   readonly #keyRequests = new KeyRequests({
     query: params => this.query(params),
     memberCount: () => this.memberlist.aliveCount(),
@@ -356,11 +356,11 @@ export class Serf implements AsyncDisposable {
    * @returns a feed of acks and responses, which ends at the query's deadline
    * @throws MessageTooLargeError if the query exceeds the size limit
    */
-  async query(params: QueryParams): Promise<Feed<ReceivedResponse>> {
+  async query(params: QueryParams): Promise<BoundedAsyncQueue<ReceivedResponse>> {
     if (this.state() === 'shutdown') throw new SerfStateError('query after shutdown')
     const { ltime, effects } = this.#core.queries.send(params, this.#nowMs())
     // The core accepts only one ack and one response per member, so the feed needs no limit.
-    const responses = new Feed<ReceivedResponse>(Number.POSITIVE_INFINITY, () => {
+    const responses = new BoundedAsyncQueue<ReceivedResponse>(Number.POSITIVE_INFINITY, () => {
       this.#core.queries.closeQuery(ltime)
       this.#responseFeeds.delete(ltime)
     })

@@ -8,7 +8,7 @@ import {
   type Decoded,
   decodeMsgpack,
   type MsgpackValue,
-  Raw,
+  RawValue,
 } from '../../../base/codec/index.ts'
 import type { SerfEvent } from '../events.ts'
 import type { SerfMember } from '../member.ts'
@@ -64,7 +64,7 @@ function responsesOf(taken: readonly SessionStep[]): Buffer {
 
 /** Converts a decoded value to a value that encodes to the same bytes. */
 function encodable(value: Decoded): MsgpackValue {
-  if (value instanceof Raw) return value.text
+  if (value instanceof RawValue) return value.text
   if (value instanceof Map)
     return new Map(Array.from(value, ([key, item]) => [key, encodable(item)] as const))
   if (Array.isArray(value)) return value.map(encodable)
@@ -122,10 +122,10 @@ test('member and event records encode to the recorded bytes', () => {
         const encodable = decodeMembers(fields).map(member.encode)
         expect(Buffer.from(encodeRecord({ Members: encodable })).toString('hex')).toBe(hex)
         members++
-      } else if (kind instanceof Raw && kind.text === 'user') {
+      } else if (kind instanceof RawValue && kind.text === 'user') {
         const event = {
           kind: 'user' as const,
-          name: (fields.get('Name') as Raw).text,
+          name: (fields.get('Name') as RawValue).text,
           payload: (fields.get('Payload') ?? new Uint8Array(0)) as Uint8Array,
           ltime: fields.get('LTime') as number,
           coalesce: fields.get('Coalesce') as boolean,
@@ -190,7 +190,7 @@ test('members are filtered as in Serf: ^ and $ are added without a group, missin
     ...member.decode(
       new Map<string, Decoded>([
         ['Addr', Uint8Array.of(10, 0, 0, 1)],
-        ['Status', new Raw(Buffer.from('alive'))],
+        ['Status', new RawValue(Buffer.from('alive'))],
       ]),
     ),
     name,

@@ -17,7 +17,7 @@ import {
   encodeMsgpack,
   Float64,
   type MsgpackValue,
-  Raw,
+  RawValue,
 } from '../../../base/codec/index.ts'
 import type { SerfEvent } from '../events.ts'
 import type { ReceivedResponse } from '../effects.ts'
@@ -187,7 +187,7 @@ const textsOf = (fields: Fields) => Array.from(fields, ([key, text]) => [key, as
 
 /** Sorts the keys of every map, since the recorded agent wrote maps in random order. */
 function canonical(value: Decoded): MsgpackValue {
-  if (value instanceof Raw) return value.text
+  if (value instanceof RawValue) return value.text
   if (Array.isArray(value)) return value.map(canonical)
   if (!(value instanceof Map)) return value as null | boolean | number | bigint | Uint8Array | Float64
   return new Map(

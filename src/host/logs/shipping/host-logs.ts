@@ -3,18 +3,20 @@ import type { LogRecord } from '../record.ts'
 import type { LogLine } from '../sink.ts'
 
 /** A line of the agent's own log. */
-export type OwnLine = Required<LogLine>
+export type AgentLogLine = Required<LogLine>
 
 export interface OwnLog {
   /**
    * Calls the listener for each line of the agent's own log, but not for the copied output of services.
    * @returns a function that removes the listener
    */
-  readonly onOwnLine?: ((listener: (line: OwnLine) => void) => () => void) | undefined
+  readonly onOwnLine?: ((listener: (line: AgentLogLine) => void) => () => void) | undefined
 }
 
 /** The fields of a record that are parsed from the stored line. */
-export type Content = Pick<LogRecord, 'text' | 'severity' | 'request'> & { readonly atMs?: number }
+export type ParsedLineFields = Pick<LogRecord, 'text' | 'severity' | 'request'> & {
+  readonly atMs?: number
+}
 
 /** The data and functions that shipping needs from the running node. */
 export interface HostLogs {
@@ -24,7 +26,7 @@ export interface HostLogs {
    * Parses a stored line in the same way as `muster logs`.
    * @returns undefined if the line shouldn't be shipped
    */
-  readonly parseLine: (log: string, text: string) => Content | undefined
+  readonly parseLine: (log: string, text: string) => ParsedLineFields | undefined
   /** Describes an entry of the event log in one sentence. */
   readonly describeEvent: (event: EventLogRecord) => string
 }

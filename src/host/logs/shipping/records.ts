@@ -2,7 +2,7 @@
 import type { EventLogRecord } from '../../../base/event-log/index.ts'
 import { ACCESS_LOG, toServiceName } from '../drivers/logs.ts'
 import type { LogRecord } from '../record.ts'
-import type { Content, HostLogs, OwnLine } from './host-logs.ts'
+import type { ParsedLineFields, HostLogs, AgentLogLine } from './host-logs.ts'
 import { AGENT_LOG, HISTORY } from './positions.ts'
 
 const WARNING = 4
@@ -85,7 +85,7 @@ export class RecordFactory {
     return { ...this.#origin, dataset: 'gap', id, host, offset, atMs, text, severity: WARNING }
   }
 
-  #parseLine(text: string): Content | undefined {
+  #parseLine(text: string): ParsedLineFields | undefined {
     return this.#log === AGENT_LOG ? parseOwnLine(text) : this.#host.parseLine(this.#log, text)
   }
 }
@@ -100,11 +100,11 @@ function resolveOrigin(log: string): Pick<LogRecord, 'dataset' | 'service' | 'in
 }
 
 /** Formats a line of the agent's own log for storage, as `TIME SEVERITY TEXT`. */
-export function formatOwnLine({ atMs, severity, text }: OwnLine): string {
+export function formatOwnLine({ atMs, severity, text }: AgentLogLine): string {
   return `${Math.round(atMs)} ${severity} ${text.slice(0, OWN_CHARACTERS_MAX).replaceAll('\n', ' ')}\n`
 }
 
-function parseOwnLine(line: string): Content {
+function parseOwnLine(line: string): ParsedLineFields {
   const [, atMs, severity, text] = /^(\d{1,15}) ([0-7]) (.*)$/s.exec(line) ?? []
   return text === undefined ? { text: line } : { atMs: Number(atMs), severity: Number(severity), text }
 }

@@ -1,6 +1,6 @@
 import { messageOf, sleep } from '../../../base/tools/index.ts'
 import type { ReplaceCause } from '../replacement.ts'
-import type { Owner, ServiceSpec } from '../spec.ts'
+import type { ServiceOwner, ServiceSpec } from '../spec.ts'
 import type { ServiceStatus } from '../status.ts'
 import type { WantedServices } from '../wanted-services.ts'
 import { ExitFile } from './exit-file.ts'
@@ -13,7 +13,7 @@ const DOCKER_WAIT_MS_MAX = 5_000
 
 export interface OutputLine {
   readonly spec: ServiceSpec
-  readonly owner: Owner
+  readonly owner: ServiceOwner
   readonly line: string
 }
 
@@ -58,7 +58,7 @@ export class Instances {
     return this.all().find(({ instanceId }) => instanceId === id)
   }
 
-  ownedBy(owner: Owner): Service[] {
+  ownedBy(owner: ServiceOwner): Service[] {
     return this.all().filter(service => service.owner === owner)
   }
 
@@ -83,7 +83,7 @@ export class Instances {
    */
   async add(
     specs: ReadonlyMap<string, ServiceSpec>,
-    owner: Owner,
+    owner: ServiceOwner,
     hasNewConfig: boolean,
     replaced?: ReplaceCause,
   ): Promise<void> {
@@ -145,7 +145,7 @@ export class Instances {
     }
   }
 
-  #createService(key: string, spec: ServiceSpec, owner: Owner, hasNewConfig: boolean): Service {
+  #createService(key: string, spec: ServiceSpec, owner: ServiceOwner, hasNewConfig: boolean): Service {
     const { name } = spec
     const log = this.#deps.log.child({ service: name })
     const deps = { ...this.#deps, log, owner }

@@ -1,7 +1,7 @@
 /** The dependencies and options that callers pass to the supervisor. */
 import type { Deps } from '../../../base/tools/index.ts'
 import type { RuntimeDeps } from '../runtime.ts'
-import type { Owner } from '../spec.ts'
+import type { ServiceOwner } from '../spec.ts'
 import type { Drainer } from '../status.ts'
 import type { ServiceDeps } from './service.ts'
 
@@ -9,7 +9,7 @@ export type SupervisorDeps = Deps & Pick<RuntimeDeps, 'keptLines'> & Pick<Servic
 
 export interface StopOptions {
   /** Stops only this owner's services. By default, the services of all owners are stopped. */
-  readonly owner?: Owner
+  readonly owner?: ServiceOwner
   /**
    * The time from the stop signal to SIGKILL, overriding `stop.timeout`. With 0, services are killed
    * immediately.

@@ -1,6 +1,6 @@
 import { type Deps, groupBy, messageOf } from '../../../base/tools/index.ts'
 import { successorHasNewConfig, mayDrainLong } from '../replace-policy.ts'
-import { type Owner, SECOND_SUFFIX, type ServiceSpec } from '../spec.ts'
+import { type ServiceOwner, SECOND_SUFFIX, type ServiceSpec } from '../spec.ts'
 import type { Drainer, ServiceStatus } from '../status.ts'
 import { planNextSteps, findReplacedVolumeWriter, type Step } from '../steps.ts'
 import type { WantedServices } from '../wanted-services.ts'
@@ -23,7 +23,7 @@ const STOP_REASONS = {
 
 interface ReconcilerDeps extends Pick<Deps, 'clock' | 'log'> {
   /** Returns true if none of the owner's services may start. */
-  readonly isStopping: (owner: Owner) => boolean
+  readonly isStopping: (owner: ServiceOwner) => boolean
   readonly pullServiceImage: (spec: ServiceSpec, isAlwaysPulled: boolean) => Promise<void>
   /** Called after a surplus replica has been removed. */
   readonly onRemoved: (status: ServiceStatus) => void
@@ -75,7 +75,7 @@ export class Reconciler {
     this.#deps.onReconciled()
   }
 
-  planSteps(owner: Owner): Step[] {
+  planSteps(owner: ServiceOwner): Step[] {
     if (this.#deps.isStopping(owner)) return []
     const owned = this.#instances.ownedBy(owner).filter(({ isBusy }) => !isBusy)
     const canStopSafely = owner !== 'configuration' || this.#drainer !== undefined

@@ -13,7 +13,7 @@ import { isFinalExit, mayExitWithoutRestart } from '../exit-policy.ts'
 import { LaunchError } from '../errors.ts'
 import { selectLinesAround } from '../failure.ts'
 import { LastOutput } from '../last-output.ts'
-import { StopTimes, type Urgency } from '../grace-period.ts'
+import { StopTimes, type StopUrgency } from '../grace-period.ts'
 import { MemoryTrend } from '../memory-trend.ts'
 import { ProbeExplainer, resolveReadinessTarget } from '../probe-rules.ts'
 import type { CheckLimit, ServiceReason } from '../reason.ts'
@@ -29,14 +29,14 @@ import type { Instance, ReleaseOptions, Runtime, RuntimeEvents } from '../runtim
 import { ServiceCore, type ServiceEffect, type ServiceState } from '../service-core.ts'
 import {
   toServiceEndpoint,
-  type Owner,
+  type ServiceOwner,
   reportsOwnReadiness,
   type ServiceSpec,
   withFreePorts,
 } from '../spec.ts'
 import { logNewState } from '../state-log.ts'
 import type { Drainer, ServiceStatus } from '../status.ts'
-import { type Difference, findDifference, type ManagedService } from '../steps.ts'
+import { type OutdatedReason, findDifference, type ManagedService } from '../steps.ts'
 import type { ExitFile } from './exit-file.ts'
 import { PortCheck } from './port-check.ts'
 import { checkReadiness, waitForFreePort } from './readiness.ts'
@@ -68,7 +68,7 @@ export class Service implements ManagedService {
    * Resolves once an instance that the previous agent left running has been adopted, or none was found.
    */
   readonly adopting: Promise<void>
-  readonly owner: Owner
+  readonly owner: ServiceOwner
   spec: ServiceSpec
   hasNewConfig: boolean
   mustRestart = false
@@ -127,7 +127,13 @@ export class Service implements ManagedService {
   #lastState: ServiceState = 'stopped'
   #timer: Timer | undefined
 
-  constructor(key: string, spec: ServiceSpec, owner: Owner, hasNewConfig: boolean, deps: ServiceDeps) {
+  constructor(
+    key: string,
+    spec: ServiceSpec,
+    owner: ServiceOwner,
+    hasNewConfig: boolean,
+    deps: ServiceDeps,
+  ) {
     this.key = key
     this.owner = owner
     this.spec = spec
@@ -191,7 +197,7 @@ export class Service implements ManagedService {
     }
   }
 
-  get #difference(): Difference | undefined {
+  get #difference(): OutdatedReason | undefined {
     return findDifference(this.#deps.wantedSpec(), this)
   }
 
@@ -290,7 +296,7 @@ export class Service implements ManagedService {
    * Marks this replica as surplus, which means that it is no longer needed. Because the cluster has
    * enough other replicas, this one stops without waiting for its pool's disruption budget.
    */
-  markSurplus(urgency: Urgency): void {
+  markSurplus(urgency: StopUrgency): void {
     const mayWait = !this.mustRestart && this.replaceCause === undefined && !this.isSurplus
     this.#stopTimes.markSurplus(urgency, mayWait)
     this.isSurplus = true

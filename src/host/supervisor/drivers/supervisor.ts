@@ -9,11 +9,11 @@ import {
   toServiceName,
 } from '../../logs/index.ts'
 import { findMissingInstances, listRecordedKeys } from '../adoption.ts'
-import type { Urgency } from '../grace-period.ts'
+import type { StopUrgency } from '../grace-period.ts'
 import { mayReplace, ReplaceBackoff } from '../replace-policy.ts'
 import { computeShortLifetimeMs, type ReplaceCause } from '../replacement.ts'
 import {
-  type Owner,
+  type ServiceOwner,
   PRE_DEPLOY_SUFFIX,
   buildPreDeploySpec,
   parseReplicaNumber,
@@ -22,7 +22,7 @@ import {
   type ServiceSpec,
 } from '../spec.ts'
 import type { Drainer, ServiceStatus } from '../status.ts'
-import type { Difference } from '../steps.ts'
+import type { OutdatedReason } from '../steps.ts'
 import { WantedServices } from '../wanted-services.ts'
 import type { CommandRun } from './command-run.ts'
 import { CommandRuns } from './command-runs.ts'
@@ -51,7 +51,7 @@ export class Supervisor implements AsyncDisposable {
   readonly #runtimes: Runtimes
   readonly #wanted = new WantedServices()
   /** Owners whose services must not start before the next call of `setServices`. */
-  readonly #stoppedOwners = new Set<Owner>()
+  readonly #stoppedOwners = new Set<ServiceOwner>()
   readonly #instances: Instances
   readonly #reconciler: Reconciler
   readonly #commands: CommandRuns
@@ -94,8 +94,9 @@ export class Supervisor implements AsyncDisposable {
     this.#portCheck = startPortCheck(this.#instances, deps)
   }
 
-  services(owner?: Owner): ServiceStatus[] {
-    const isOwned = (service: { readonly owner: Owner }) => service.owner === (owner ?? service.owner)
+  services(owner?: ServiceOwner): ServiceStatus[] {
+    const isOwned = (service: { readonly owner: ServiceOwner }) =>
+      service.owner === (owner ?? service.owner)
     return (
       this.#leftRunning?.filter(isOwned) ??
       this.#instances
@@ -109,7 +110,7 @@ export class Supervisor implements AsyncDisposable {
    * Returns the list that was last passed to `setServices`. For a service with `scale`, it contains the
    * template, not the replicas.
    */
-  configuredServices(owner: Owner): readonly ServiceSpec[] {
+  configuredServices(owner: ServiceOwner): readonly ServiceSpec[] {
     return this.#wanted.configured(owner)
   }
 
@@ -142,7 +143,7 @@ export class Supervisor implements AsyncDisposable {
    * removes the listener.
    */
   onOutput(
-    owner: Owner,
+    owner: ServiceOwner,
     listener: (line: string, service: string, application?: string) => void,
   ): () => void {
     return this.#output.add(output => {
@@ -168,7 +169,7 @@ export class Supervisor implements AsyncDisposable {
    * ready. Output listeners that are added after this call can miss lines.
    * @throws StateDirError, in which case nothing has changed
    */
-  async setServices(owner: Owner, configured: readonly ServiceSpec[]): Promise<void> {
+  async setServices(owner: ServiceOwner, configured: readonly ServiceSpec[]): Promise<void> {
     this.assertPathsValid(configured)
     if (this.#closing !== undefined) return
     const isFirstCall = !this.#wanted.owners().includes(owner)
@@ -227,7 +228,7 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /** Drains and stops a replica, without waiting for other services on this host. */
-  removeReplica(name: string, urgency: Urgency = 'urgent'): void {
+  removeReplica(name: string, urgency: StopUrgency = 'urgent'): void {
     this.#wanted.removeReplica(name)
     for (const service of this.#instances.findByName(name)) service.markSurplus(urgency)
     this.#reconciler.schedulePass()
@@ -290,9 +291,9 @@ export class Supervisor implements AsyncDisposable {
 
   /** Returns the services that `setServices` would change. */
   previewChanges(
-    owner: Owner,
+    owner: ServiceOwner,
     next: readonly ServiceSpec[],
-  ): { name: string; change: 'new' | Difference }[] {
+  ): { name: string; change: 'new' | OutdatedReason }[] {
     return this.#wanted.previewChanges(owner, next)
   }
 
@@ -512,7 +513,7 @@ export class Supervisor implements AsyncDisposable {
    * Returns true if the owner's services are being stopped or the supervisor is shutting down, so that
    * none of them may start.
    */
-  #isStopping(owner: Owner): boolean {
+  #isStopping(owner: ServiceOwner): boolean {
     return this.#closing !== undefined || this.#stoppedOwners.has(owner)
   }
 

@@ -65,7 +65,7 @@ export interface VolumeState {
 }
 
 /** Why a volume's contents can't be replaced by renaming its directory. */
-export type Obstacle = 'bind-mount-has-files' | 'mount-point' | 'other-driver' | 'unsafe-parent'
+export type ReplaceBlocker = 'bind-mount-has-files' | 'mount-point' | 'other-driver' | 'unsafe-parent'
 
 export class VolumeLostError extends MusterError {
   readonly code = 'VOLUME_LOST'
@@ -241,7 +241,11 @@ export class Volumes {
   }
 
   /** Returns why a volume's directory can't be replaced by a rename, or undefined if it can. */
-  async findRenameObstacle({ name, exists, directory }: VolumeState): Promise<Obstacle | undefined> {
+  async findRenameObstacle({
+    name,
+    exists,
+    directory,
+  }: VolumeState): Promise<ReplaceBlocker | undefined> {
     if (exists && directory === undefined) return 'other-driver'
     const path = directory ? revealPath(directory) : this.resolveMountSource(name)
     if (isBindMount(name) && directory && (await hasFiles(directory))) return 'bind-mount-has-files'

@@ -23,7 +23,7 @@ import { writeSnapshotMetadata, makeDirectory } from './snapshots.ts'
 import { isSameDirectory, readIdentity, type Volumes, withRecord } from './application-volumes.ts'
 
 /** Where a `Source` writes a volume's new contents. The source fills either `files` or `dump`. */
-export interface Staged {
+export interface StagingPaths {
   readonly volume: string
   readonly files: AppDirectory
   /** The path at which to create a SQL dump. The file doesn't exist yet. */
@@ -35,10 +35,10 @@ export interface Staged {
 /**
  * Writes the new contents for a volume to its staging directory, without touching the volume itself.
  */
-export type Source = (staged: Staged, signal: AbortSignal) => Promise<void>
+export type Source = (staged: StagingPaths, signal: AbortSignal) => Promise<void>
 
 /** The change that a commit makes to one volume. */
-export interface Change {
+export interface VolumeChange {
   readonly volume: string
   /** The pulled images that will run on the new contents. */
   readonly images: readonly VolumeImage[]
@@ -124,7 +124,10 @@ export class Replacement {
    * @throws if a container is still writing to a volume, or if a rename fails. `completeOrUndo` then undoes the
    *   partial commit.
    */
-  async commit(changes: readonly Change[], deploy: Omit<PendingCommit, 'volumes'>): Promise<void> {
+  async commit(
+    changes: readonly VolumeChange[],
+    deploy: Omit<PendingCommit, 'volumes'>,
+  ): Promise<void> {
     const volumes: PendingCommit['volumes'] = []
     for (const change of changes) volumes.push(await this.#prepareCommit(change))
     await this.#volumes.updateRecords(records => ({ ...records, commit: { ...deploy, volumes } }))
@@ -179,7 +182,7 @@ export class Replacement {
     volume,
     images,
     replaced,
-  }: Change): Promise<PendingCommit['volumes'][number]> {
+  }: VolumeChange): Promise<PendingCommit['volumes'][number]> {
     await this.#volumes.assertNoWriter(volume)
     const sequence = await this.#volumes.allocateSequenceNumber(volume)
     const { record } = await this.#volumes.inspect(volume)
@@ -256,7 +259,7 @@ export class Replacement {
     return snapshot
   }
 
-  #buildStagingPaths(volume: string, path: string): Staged {
+  #buildStagingPaths(volume: string, path: string): StagingPaths {
     const files = new AppDirectory(`${path}${STAGING_SUFFIX}/files`)
     return { volume, files, dump: `${path}${STAGING_SUFFIX}/dump.sql`, disk: path + STAGING_SUFFIX }
   }

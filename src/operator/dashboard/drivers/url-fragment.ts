@@ -2,10 +2,10 @@
  * Reads and writes the URL's fragment (after `#`). Its parameters are:
  * - `code`: the one-time code of a login link
  * - `at`: the time to show, as Unix time in ms
- * - `application`, `pool` and `view`: the view to show, see `PagePlace`
+ * - `application`, `pool` and `view`: the view to show, see `PageLocation`
  */
 import { effect, untracked } from '@preact/signals'
-import { login, opened, past, type PagePlace, place, search, selectedTimeMs } from '../state.ts'
+import { login, opened, past, type PageLocation, place, search, selectedTimeMs } from '../state.ts'
 import { type AgentError, callApi, logIn } from './agent.ts'
 
 /** The minimum interval between requests for past reports while the user drags the time slider. */
@@ -47,7 +47,7 @@ export function watchSelectedTime(): void {
 /**
  * Returns the link to a view of the dashboard. The link preserves the time that the user has selected.
  */
-export function linkTo({ application, pool, view }: PagePlace): string {
+export function linkTo({ application, pool, view }: PageLocation): string {
   const params = Object.entries({ application, pool, view, at: selectedTimeMs.value }).filter(
     ([, value]) => value !== undefined,
   )

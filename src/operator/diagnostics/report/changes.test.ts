@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import type { EventLogRecord } from '../../../base/event-log/index.ts'
 import type { Alert } from '../../../cluster/api/index.ts'
 import { alertWith } from '../../../../test/support/sample-facts.ts'
-import { Changes } from './changes.ts'
+import { RecentChanges } from './changes.ts'
 import { ContainerChanges } from './container-changes.ts'
 
 /**
@@ -10,7 +10,7 @@ import { ContainerChanges } from './container-changes.ts'
  * @param entries event log entries, each paired with its time in seconds
  */
 function rowsOf(...entries: [second: number, entry: object][]): string[] {
-  const changes = new Changes()
+  const changes = new RecentChanges()
   for (const [index, [second, entry]] of entries.entries())
     changes.add({ index, at: second * 1_000, ...entry } as EventLogRecord)
   const rows = changes.list(3_000_000).map(({ what, why }) => (why === '' ? what : `${what}: ${why}`))

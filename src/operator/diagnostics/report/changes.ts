@@ -34,7 +34,7 @@ type RecordOf<Kind> = Extract<EventLogRecord, { kind: Kind }>
  * The recent changes in the cluster. A change that repeats is listed once, with a count such as
  * `3 times`.
  */
-export class Changes {
+export class RecentChanges {
   /** The changes, newest first. */
   #list: (Change & { readonly times: number })[] = []
   /**

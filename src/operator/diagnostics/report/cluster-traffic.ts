@@ -15,7 +15,7 @@ import {
   type MetricQuery,
   RECENT_MS,
   sumAcrossBalancers,
-  type Tally,
+  type RequestTotals,
 } from '../../../balancer/metrics/index.ts'
 import {
   type AllMetrics,
@@ -96,7 +96,7 @@ export class ClusterTraffic {
 type Part = 'second' | 'servers' | 'whole'
 
 function sumRecentCounts(all: AllCounts): RecentCounts {
-  const countsOf = (tally: Tally) => toRequestCounts(tally, RECENT_MS)
+  const countsOf = (tally: RequestTotals) => toRequestCounts(tally, RECENT_MS)
   const { [ALL_POOLS]: total = countsOf(emptyTally()), ...pools } = sumBalancerCounts(
     all,
     'whole',
@@ -108,7 +108,7 @@ function sumRecentCounts(all: AllCounts): RecentCounts {
 function sumBalancerCounts<T>(
   all: AllCounts,
   part: Part,
-  convert: (tally: Tally) => T,
+  convert: (tally: RequestTotals) => T,
 ): Record<string, T> {
   const rollups = [...all.values()].map(counts =>
     typeof counts === 'object' ? counts[part] : undefined,
@@ -126,7 +126,7 @@ function listMissingBalancers(all: AllCounts, part: Part): TrafficSample['missin
   return missing.length === 0 ? undefined : missing
 }
 
-function toTrafficMetrics(tally: Tally): TrafficMetrics {
+function toTrafficMetrics(tally: RequestTotals): TrafficMetrics {
   const { requests, failed, waiting, timed, timedMs, windowMs } = tally
   const rounded = (rate: number) => Math.round(rate * 10) / 10
   return {

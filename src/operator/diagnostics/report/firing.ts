@@ -10,7 +10,7 @@ export const ALERT_PAUSE_MS_MAX = 3_000
  * Implements the `for` clause of Prometheus: an alert fires once its condition has been true for long
  * enough. This class does no I/O.
  */
-export class Firing {
+export class FiringAlerts {
   readonly #active = new Map<
     string,
     { readonly firstMs: number; readonly sinceMs: number; goneAtMs?: number | undefined }

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../../../test/simulator/index.ts'
-import { Gaps } from './gaps.ts'
+import { AgentDowntime } from './gaps.ts'
 
 test.for([
   ['the first agent of a host reports no gap', 0],
@@ -10,7 +10,7 @@ test.for([
   clock.advance(60_000)
   let beatAtMs: number = previousBeatMs
   const entries: object[] = []
-  const gaps = new Gaps({
+  const gaps = new AgentDowntime({
     clock,
     eventLog: {
       lastIndex: 0,

@@ -19,7 +19,7 @@ const PAUSE_MS_MAX = 8_000
  * Records the periods during which this load balancer's agent was not running, because it had exited or
  * was frozen.
  */
-export class Gaps {
+export class AgentDowntime {
   readonly #deps: GapsDeps
   /**
    * The time of the last heartbeat. Undefined until `start` has read the previous agent's heartbeat.

@@ -6,7 +6,7 @@ import { silentLog } from '../../../base/tools/index.ts'
 import { type Alert, buildSummary } from '../../../cluster/api/index.ts'
 import { VirtualClock } from '../../../../test/support/index.ts'
 import { alertWith } from '../../../../test/support/sample-facts.ts'
-import { type Notified, Notifier } from './notifier.ts'
+import { type LastNotification, Notifier } from './notifier.ts'
 
 const WEB = alertWith('web', { errorLine: 'Error: no database' })
 const JOBS = alertWith('jobs')
@@ -27,7 +27,7 @@ function openCluster(...nodes: string[]) {
   writeFileSync(path, '')
   const clock = new VirtualClock()
   const broken = new Set<string>()
-  const files = new Map<string, Notified>()
+  const files = new Map<string, LastNotification>()
   const start = (node: string) =>
     new Notifier({
       clock,

@@ -29,14 +29,14 @@ import {
 } from '../../../base/tools/index.ts'
 import type { EventLog } from '../../../base/event-log/index.ts'
 import { SentAlert } from '../responses.ts'
-import { Firing, ALERT_PAUSE_MS_MAX } from './firing.ts'
+import { FiringAlerts, ALERT_PAUSE_MS_MAX } from './firing.ts'
 
 /**
  * The last message that any load balancer sent: its wall clock time, and the alerts that have been
  * reported and not yet resolved.
  */
 export const NOTIFIED = z.object({ atMs: z.number(), alerts: z.array(SentAlert) })
-export type Notified = z.output<typeof NOTIFIED>
+export type LastNotification = z.output<typeof NOTIFIED>
 
 /** The current state of the cluster, which the notifier receives once a second. */
 export interface NotifierInput {
@@ -53,7 +53,7 @@ export interface NotifierInput {
    */
   readonly position: number
   /** The last sent message, as known to each of the other load balancers. */
-  readonly notified: readonly Notified[]
+  readonly notified: readonly LastNotification[]
 }
 
 interface NotifierDeps {
@@ -61,7 +61,7 @@ interface NotifierDeps {
   readonly log: Log
   readonly node: string
   readonly eventLog: Pick<EventLog, 'append'>
-  readonly file: Pick<StateFile<Notified>, 'read' | 'write'>
+  readonly file: Pick<StateFile<LastNotification>, 'read' | 'write'>
   /** Returns the current value of the `notify` setting. */
   readonly command: () => string | undefined
   /** Returns the secrets that must not appear in the command's error messages. */
@@ -112,9 +112,9 @@ export class Notifier {
    * Tracks how long the unreported alerts have been firing. The timers restart whenever any load
    * balancer sends a message.
    */
-  #waiting = new Firing()
+  #waiting = new FiringAlerts()
   /** Tracks how long alerts have been less severe than when they were reported. */
-  readonly #lowered = new Firing()
+  readonly #lowered = new FiringAlerts()
   /**
    * The firing alerts that aren't reported because their cause has already been reported. They stay
    * suppressed for a minute after the cause ends, because failed requests remain in the counts for that
@@ -125,7 +125,7 @@ export class Notifier {
    * The last message that was sent. Its time is on the monotonic clock, because the wall clock can jump
    * backward.
    */
-  #notified: Notified | undefined
+  #notified: LastNotification | undefined
   /** The time at which each alert in `#notified` was last seen firing. */
   #seenAtMs = new Map<string, number>()
   /** The time of the last message, if that message reported new alerts. */
@@ -139,7 +139,7 @@ export class Notifier {
     this.#deps = deps
   }
 
-  get notified(): Notified | undefined {
+  get notified(): LastNotification | undefined {
     const { clock } = this.#deps
     const last = this.#notified
     return last && { ...last, atMs: Math.round(last.atMs - clock.nowMs() + clock.wallMs()) }
@@ -297,7 +297,7 @@ export class Notifier {
    * message. The times are not compared, because a message appears slightly newer each time another
    * load balancer sends it back.
    */
-  #storeLastMessage(notified: Notified): void {
+  #storeLastMessage(notified: LastNotification): void {
     const before = this.#notified?.alerts ?? []
     const keyOf = (alerts: readonly SentAlert[]) =>
       alerts.map(({ id, group }) => `${id} ${group}`).join()
@@ -306,7 +306,7 @@ export class Notifier {
     const hasNew = notified.alerts.some(({ group }) => !before.some(told => told.group === group))
     this.#groupAtMs = hasNew ? nowMs : Number.NEGATIVE_INFINITY
     this.#notified = this.#toMonotonicTime(notified)
-    this.#waiting = new Firing()
+    this.#waiting = new FiringAlerts()
     this.#seenAtMs = new Map(notified.alerts.map(({ id }) => [id, this.#seenAtMs.get(id) ?? nowMs]))
     this.#dueSinceMs = undefined
     this.#retry = { failures: 0, atMs: 0 }
@@ -314,7 +314,7 @@ export class Notifier {
     this.#deps.file.write(notified).catch(() => undefined)
   }
 
-  #toMonotonicTime(notified: Notified): Notified {
+  #toMonotonicTime(notified: LastNotification): LastNotification {
     const { clock } = this.#deps
     return { ...notified, atMs: clock.nowMs() - Math.max(0, clock.wallMs() - notified.atMs) }
   }

@@ -16,7 +16,7 @@ import type { Serf } from '../../../gossip/serf/index.ts'
 import { fromSharedAlert, limitToWarnings, toPublicAlert, toSharedAlert } from '../alerts/alert.ts'
 import type { BalancerView } from '../responses.ts'
 import { canCacheResponse } from '../why/other-agents.ts'
-import type { Notified } from './notifier.ts'
+import type { LastNotification } from './notifier.ts'
 
 interface Deps {
   readonly serf: Pick<Serf, 'local' | 'members'>
@@ -29,7 +29,7 @@ export interface DatedBalancerView {
   readonly balancer: string
   readonly alerts: readonly Alert[]
   readonly notifies: boolean
-  readonly notified: Notified | undefined
+  readonly notified: LastNotification | undefined
 }
 
 /**

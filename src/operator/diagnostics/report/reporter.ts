@@ -44,11 +44,11 @@ import { collectFacts } from '../why/collect.ts'
 import { SHARED_ALERTS_MAX } from '../why/own-facts.ts'
 import { toScaleReport } from '../why/scale.ts'
 import type { BalancerSource, Sources } from '../why/sources.ts'
-import { CHANGE_KINDS, Changes } from './changes.ts'
+import { CHANGE_KINDS, RecentChanges } from './changes.ts'
 import type { ClusterTraffic } from './cluster-traffic.ts'
 import { ContainerChanges } from './container-changes.ts'
-import { Firing } from './firing.ts'
-import { Gaps } from './gaps.ts'
+import { FiringAlerts } from './firing.ts'
+import { AgentDowntime } from './gaps.ts'
 import { NOTIFIED, Notifier } from './notifier.ts'
 import { type DatedBalancerView, OtherBalancerViews, toResponse } from './other-balancers.ts'
 import * as parts from './report-sections.ts'
@@ -124,12 +124,12 @@ export class Reporter {
   readonly notifier: Notifier
   readonly #deps: ReporterDeps
   readonly #traffic = new TrafficWatch()
-  readonly #firing = new Firing()
+  readonly #firing = new FiringAlerts()
   readonly #unobserved = new UnobservedAlerts()
-  readonly #changes = new Changes()
+  readonly #changes = new RecentChanges()
   readonly #containers = new ContainerChanges()
   readonly #others: OtherBalancerViews
-  readonly #gaps: Gaps
+  readonly #gaps: AgentDowntime
   readonly #isLinkDown: () => boolean
   #cutOff: readonly RaisedAlert[] = []
   #haproxyDown: readonly RaisedAlert[] = []
@@ -178,7 +178,7 @@ export class Reporter {
       summaryOf: alerts => this.#buildSummary(alerts),
       serversSummary: () => this.#serversSummary,
     })
-    this.#gaps = new Gaps({
+    this.#gaps = new AgentDowntime({
       clock,
       eventLog,
       heartbeat: new Heartbeat(config()),

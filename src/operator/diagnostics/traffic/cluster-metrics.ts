@@ -26,10 +26,10 @@ import {
   type Rollup,
   startOfStep,
   STEPS,
-  type Tally,
+  type RequestTotals,
 } from '../../../balancer/metrics/index.ts'
 import { absenceText, failureText } from '../../../balancer/metrics/sentences.ts'
-import { type MetricsLack, gapText, metricsLimitationText } from './sentences.ts'
+import { type IncompleteMetricsReason, gapText, metricsLimitationText } from './sentences.ts'
 
 /** The responses of all load balancers to one metrics query. */
 export interface AllMetrics {
@@ -62,14 +62,17 @@ export function combineBalancerMetrics(query: MetricQuery, wallMs: number, all: 
  * when it ends, so a period can contain more failures than requests. In that case, `requests` is raised
  * to match.
  */
-export function toRequestCounts(tally: Tally, windowMs: number): RequestCounts {
+export function toRequestCounts(tally: RequestTotals, windowMs: number): RequestCounts {
   const failed = Math.round(tally.failed)
   const clientErrors = Math.round(tally.clientErrors)
   const requests = Math.max(Math.round(tally.requests), failed, clientErrors)
   return { requests, failed, clientErrors, times: computeResponseTimes(tally, windowMs) }
 }
 
-export function computeResponseTimes({ times }: Tally, windowMs: number): ResponseTimes | undefined {
+export function computeResponseTimes(
+  { times }: RequestTotals,
+  windowMs: number,
+): ResponseTimes | undefined {
   const percentiles = computePercentiles(times)
   return percentiles && { ...percentiles, responses: countUpTo(times), windowMs }
 }
@@ -110,7 +113,10 @@ export function buildFailureList(all: AllMetrics): FailureList {
 
 function describeCoverage({ query: { range }, untilMs, responses, missing }: AllMetrics) {
   const lacks = [...responses].flatMap(([balancer, { lacks, whole }]) =>
-    (whole.isSampled ? [...lacks, 'sampled' as MetricsLack] : lacks).map(lack => ({ lack, balancer })),
+    (whole.isSampled ? [...lacks, 'sampled' as IncompleteMetricsReason] : lacks).map(lack => ({
+      lack,
+      balancer,
+    })),
   )
   const notes = [...groupBy(lacks, ({ lack }) => lack)].map(([lack, group]) =>
     metricsLimitationText(
@@ -191,7 +197,7 @@ function computeGapMs(
   return gapMs >= GAP_MS_MIN ? gapMs : 0
 }
 
-function sumPoolOverRange({ responses }: AllMetrics, pool: string): Tally {
+function sumPoolOverRange({ responses }: AllMetrics, pool: string): RequestTotals {
   const tallies = [...responses.values()].flatMap(({ whole }) => whole.pools.get(pool) ?? [])
   return tallies.reduce(addTally, emptyTally())
 }

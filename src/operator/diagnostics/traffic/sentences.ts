@@ -2,9 +2,12 @@
 import { formatAge, joinNames } from '../../../base/tools/index.ts'
 
 /** A reason why the metrics of some load balancers are incomplete. */
-export type MetricsLack = 'log-off' | 'log-unknown' | 'sampled' | 'unsaved'
+export type IncompleteMetricsReason = 'log-off' | 'log-unknown' | 'sampled' | 'unsaved'
 
-export function metricsLimitationText(lack: MetricsLack, balancers: readonly string[]): string {
+export function metricsLimitationText(
+  lack: IncompleteMetricsReason,
+  balancers: readonly string[],
+): string {
   const names = joinNames(balancers)
   return {
     'log-off': `Response times and paths are not available from ${names}, because balancer.access_log is false.`,

@@ -172,7 +172,7 @@ test.each([
 ])('the status of %s stops showing a configuration error once the files are fixed', async (_, host) => {
   let raised: ReturnType<Sources['raised']> = [{ code: 'config-invalid', message: 'a typo' }]
   const fileProblem = async () => {
-    raised = [] // as `Configuring` does when the files match the active configuration
+    raised = [] // as `ConfigManager` does when the files match the active configuration
     return undefined
   }
   const { alerts } = await buildQuickReport({ ...host, raised: () => raised, fileProblem })

@@ -13,7 +13,7 @@ import {
   type Remark,
   type CfgSection,
 } from './sections.ts'
-import { type Inheritance, SERVER_KEYWORDS } from './server-keywords.ts'
+import { type OptionInheritance, SERVER_KEYWORDS } from './server-keywords.ts'
 
 /**
  * A pool made from one or more backends. Backends with the same servers share a pool, because a member
@@ -38,7 +38,7 @@ export interface MemberLoop {
 interface Option {
   readonly keyword: string
   /** Undefined for a keyword that Muster does not know. */
-  readonly inheritance: Inheritance | undefined
+  readonly inheritance: OptionInheritance | undefined
   readonly value: string | undefined
   /** The option exactly as it appears in the file. */
   readonly text: string

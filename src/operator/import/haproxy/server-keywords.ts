@@ -6,10 +6,10 @@
  * - `none`: the option is omitted, because it describes the state, identity or host name of one
  *   particular server.
  */
-export type Inheritance = 'same' | 'own' | 'none'
+export type OptionInheritance = 'same' | 'own' | 'none'
 
 export interface Keyword {
-  readonly inheritance: Inheritance
+  readonly inheritance: OptionInheritance
   readonly hasValue: boolean
 }
 
@@ -17,7 +17,7 @@ export interface Keyword {
  * All options of `server` lines in HAProxy 2.6 to 3.2, as listed by `haproxy -dKcfg`. A trailing `=`
  * marks an option that takes a value.
  */
-const KEYWORDS: Readonly<Record<Inheritance, string>> = {
+const KEYWORDS: Readonly<Record<OptionInheritance, string>> = {
   own: 'addr= agent-addr= cookie= id= track=',
   none: `backup no-backup disabled enabled guid= redir= init-addr= resolvers= resolve-net= resolve-opts=
     resolve-prefer=`,
@@ -41,7 +41,7 @@ export const SERVER_KEYWORDS: ReadonlyMap<string, Keyword> = new Map(
       .split(/\s+/)
       .map((word): [string, Keyword] => [
         word.replace('=', ''),
-        { inheritance: inheritance as Inheritance, hasValue: word.endsWith('=') },
+        { inheritance: inheritance as OptionInheritance, hasValue: word.endsWith('=') },
       ]),
   ),
 )

@@ -1,7 +1,7 @@
 import { groupBy } from '../../../base/tools/index.ts'
 import { classifyBinds, parseStructure } from '../../../balancer/haproxy/index.ts'
 import type { ImportDifference } from '../differences.ts'
-import type { Imported, SourceFile } from '../imported.ts'
+import type { ImportResult, SourceFile } from '../imported.ts'
 import { type MemberLoop, type Pool, buildPools } from './members.ts'
 import { checkObsoleteKeyword } from './old-keywords.ts'
 import {
@@ -31,7 +31,7 @@ interface TemplatePart {
  * Converts a `haproxy.cfg` to a template by copying its lines and adding a loop over the pool's members
  * to each backend. Any other change requires a `Remark`, which tells the operator about the difference.
  */
-export function importHaproxy({ path, text }: SourceFile): Imported {
+export function importHaproxy({ path, text }: SourceFile): ImportResult {
   const lines = parseCfgLines(text)
   const sections = parseCfgSections(lines)
   const pools = buildPools(sections, escapeBraces)

@@ -8,7 +8,7 @@ import {
   Refusal,
   createOmissionRule,
 } from './line-tracker.ts'
-import type { ImportHost, Imported, ImportedSettings, SourceFile } from '../imported.ts'
+import type { ImportHost, ImportResult, ImportedSettings, SourceFile } from '../imported.ts'
 import {
   reportUnsafeFiles,
   toCommandSetting,
@@ -126,7 +126,7 @@ interface Inherited {
  * Converts supervisord's programs to services, including the programs in the files that `[include]`
  * lists.
  */
-export function importSupervisord(file: SourceFile, host: ImportHost): Imported {
+export function importSupervisord(file: SourceFile, host: ImportHost): ImportResult {
   const mainFileTracker = new LineTracker(parseIniLines(file))
   const included = mainFileTracker
     .consume(({ section, key }) => section === 'include' && key === 'files')

@@ -2,13 +2,13 @@
 import { type Clock, sleep } from '../../../../src/base/tools/index.ts'
 import type { Machine } from '../../../harness/machine-tier.ts'
 import { type ScaleTier, WORKERS } from '../../../harness/scale-tier.ts'
-import type { Load } from '../../../../src/load/index.ts'
+import type { LoadGenerator } from '../../../../src/load/index.ts'
 import { inTrafficOn, queuedOn } from './census.ts'
 
 /** A tier under load, and what the acts have done to it. */
 export interface Rig {
   readonly tier: ScaleTier
-  readonly load: Load
+  readonly load: LoadGenerator
   readonly clock: Clock
   readonly replicas: number
   /** The usual requests per second, without WebSocket messages, which need no worker. */

@@ -3,7 +3,7 @@ import { expect } from 'vitest'
 import { systemClock, systemRandom } from '../../../../src/base/tools/index.ts'
 import {
   listFailureReasons,
-  type Kind,
+  type RequestKind,
   KINDS,
   type LoadStats,
   startLoad,
@@ -23,7 +23,7 @@ export interface Scenario extends Pick<ScaleTierConfig, 'hosts' | 'containers' |
   /** Requests per second of each kind. Default 20. */
   readonly rate?: number
   /** Default: all kinds. */
-  readonly kinds?: readonly Kind[]
+  readonly kinds?: readonly RequestKind[]
   /** The pool's health check. */
   readonly check?: object
   /** How long the replicas must stay unchanged after each act. */

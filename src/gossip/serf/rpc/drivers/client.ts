@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net'
-import { type Clock, Feed, systemClock } from '../../../../base/tools/index.ts'
+import { type Clock, BoundedAsyncQueue, systemClock } from '../../../../base/tools/index.ts'
 import { asMap, asText, wire } from '../../../../base/codec/index.ts'
 import type { SerfMember } from '../../member.ts'
 import type { ReceivedResponse } from '../../effects.ts'
@@ -275,7 +275,9 @@ export class RpcClient implements Disposable {
     signal?.throwIfAborted()
     const connection = this.#connection
     const onAbort = () => feed.end()
-    const feed = new Feed<Fields>(FEED_RECORDS_MAX, () => signal?.removeEventListener('abort', onAbort))
+    const feed = new BoundedAsyncQueue<Fields>(FEED_RECORDS_MAX, () =>
+      signal?.removeEventListener('abort', onAbort),
+    )
     const reply = await connection.call(command, body, { feed })
     throwIfRefused(reply)
     if (signal?.aborted === true) onAbort()

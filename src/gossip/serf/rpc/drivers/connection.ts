@@ -1,5 +1,10 @@
 import { connect, type Socket } from 'node:net'
-import { type Clock, type Feed, messageOf, type Timer } from '../../../../base/tools/index.ts'
+import {
+  type Clock,
+  type BoundedAsyncQueue,
+  messageOf,
+  type Timer,
+} from '../../../../base/tools/index.ts'
 import {
   RpcClosedError,
   RpcProtocolError,
@@ -23,13 +28,13 @@ export interface CallOptions {
    */
   readonly timeoutMs?: number
   /** Receives the records that the agent sends after the response. */
-  readonly feed?: Feed<Fields>
+  readonly feed?: BoundedAsyncQueue<Fields>
 }
 
 /** A request that is still waiting for the agent's response. */
 interface Call {
   readonly expectsBody: boolean
-  readonly feed: Feed<Fields> | undefined
+  readonly feed: BoundedAsyncQueue<Fields> | undefined
   readonly timer: Timer | undefined
   resolve(response: Reply): void
   reject(failure: Error): void
@@ -42,7 +47,7 @@ export class RpcConnection {
   readonly #responseTimeoutMs: number
   readonly #reader = new ReplyReader((seq, error) => this.#hasBody(seq, error))
   readonly #calls = new Map<Seq, Call>()
-  readonly #feeds = new Map<Seq, Feed<Fields>>()
+  readonly #feeds = new Map<Seq, BoundedAsyncQueue<Fields>>()
   #lastSeq = 0
   #endReason: Error | undefined
 

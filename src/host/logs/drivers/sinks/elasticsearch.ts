@@ -9,7 +9,7 @@ import { toEcs } from '../../ecs.ts'
 import { formatIndexName, buildIndexTemplate, matchesIndex } from '../../index-template.ts'
 import type { LogRecord } from '../../record.ts'
 import type { ShipSettings } from '../../schema.ts'
-import type { LogSink, Rejected } from '../../sink.ts'
+import type { LogSink, RejectedLines } from '../../sink.ts'
 import { HttpTarget, hasStatus } from './http-target.ts'
 
 type Settings = NonNullable<ShipSettings['elasticsearch']>
@@ -65,7 +65,7 @@ class ElasticsearchSink implements LogSink<LogRecord> {
     this.#log = log
   }
 
-  async write(records: readonly LogRecord[], signal: AbortSignal): Promise<Rejected | undefined> {
+  async write(records: readonly LogRecord[], signal: AbortSignal): Promise<RejectedLines | undefined> {
     try {
       const index = formatIndexName(this.#index, records.at(-1)?.atMs ?? 0)
       if (index !== this.#checkedIndex) await this.#installTemplate(index, signal)
@@ -81,7 +81,7 @@ class ElasticsearchSink implements LogSink<LogRecord> {
    * Sends records. If a record's fields conflict with the index's mapping, the record is sent again
    * with only its timestamp and message.
    */
-  async #send(records: readonly LogRecord[], signal: AbortSignal): Promise<Rejected | undefined> {
+  async #send(records: readonly LogRecord[], signal: AbortSignal): Promise<RejectedLines | undefined> {
     const conflicts = await this.#bulkCreate(records, toEcs, signal)
     if (conflicts[0] === undefined) return undefined
     this.#warnOnce(

@@ -18,7 +18,7 @@ import {
 } from '../../../../base/outbound/index.ts'
 import type { LogRecord } from '../../record.ts'
 import type { ShipSettings } from '../../schema.ts'
-import type { Rejected } from '../../sink.ts'
+import type { RejectedLines } from '../../sink.ts'
 
 /**
  * The maximum number of records in one request. A single read from a log can return thousands of short
@@ -57,7 +57,7 @@ type Settings = Partial<
  *   them
  * @throws in the same cases as `LogSink.write`
  */
-type SendBatch = (records: readonly LogRecord[]) => Promise<Rejected | undefined>
+type SendBatch = (records: readonly LogRecord[]) => Promise<RejectedLines | undefined>
 
 const compress = promisify(gzip)
 
@@ -69,7 +69,7 @@ export class HttpTarget {
    * them.
    */
   #confirmed = new Set<string>()
-  #rejected: Rejected | undefined
+  #rejected: RejectedLines | undefined
   #pause: { readonly untilMs: number; readonly failure: StatusError } | undefined
 
   constructor(settings: Settings, clock: Clock) {
@@ -82,7 +82,7 @@ export class HttpTarget {
    * confirmed are skipped. Otherwise a target that accepts one request per second would get the first
    * batch again and again.
    */
-  async writePage(page: readonly LogRecord[], send: SendBatch): Promise<Rejected | undefined> {
+  async writePage(page: readonly LogRecord[], send: SendBatch): Promise<RejectedLines | undefined> {
     const confirmed = this.#confirmed
     const records = page.filter(({ id }) => !confirmed.has(id))
     this.#confirmed = new Set(page.filter(({ id }) => confirmed.has(id)).map(({ id }) => id))
@@ -146,7 +146,7 @@ export class HttpTarget {
     }
   }
 
-  #confirm(records: readonly LogRecord[], rejected: Rejected | undefined): void {
+  #confirm(records: readonly LogRecord[], rejected: RejectedLines | undefined): void {
     for (const { id } of records) this.#confirmed.add(id)
     if (rejected === undefined) return
     this.#rejected = { count: rejected.count + (this.#rejected?.count ?? 0), reason: rejected.reason }

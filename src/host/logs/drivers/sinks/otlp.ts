@@ -7,7 +7,7 @@ import { type Deps, quoteLine } from '../../../../base/tools/index.ts'
 import { toOtlp } from '../../otlp.ts'
 import type { LogRecord } from '../../record.ts'
 import type { ShipSettings } from '../../schema.ts'
-import type { LogSink, Rejected } from '../../sink.ts'
+import type { LogSink, RejectedLines } from '../../sink.ts'
 import { HttpTarget, hasStatus } from './http-target.ts'
 
 const PATH = '/v1/logs'
@@ -43,7 +43,7 @@ export function otlpSink(
   async function post(
     records: readonly LogRecord[],
     signal: AbortSignal,
-  ): Promise<Rejected | undefined> {
+  ): Promise<RejectedLines | undefined> {
     const request = { path: PATH, signal }
     const body = JSON.stringify(toOtlp(records))
     const { value, status, headers } = await target.post(request, 'application/json', body, Response)
@@ -62,7 +62,7 @@ export function otlpSink(
   async function send(
     records: readonly LogRecord[],
     signal: AbortSignal,
-  ): Promise<Rejected | undefined> {
+  ): Promise<RejectedLines | undefined> {
     try {
       return await post(records, signal)
     } catch (failure) {
@@ -83,7 +83,10 @@ export function otlpSink(
   }
 }
 
-function countRejected(response: z.infer<typeof Response>, sentCount: number): Rejected | undefined {
+function countRejected(
+  response: z.infer<typeof Response>,
+  sentCount: number,
+): RejectedLines | undefined {
   const partial = response?.partialSuccess ?? response?.partial_success
   const rejected = Math.min(
     partial?.rejectedLogRecords ?? partial?.rejected_log_records ?? 0,

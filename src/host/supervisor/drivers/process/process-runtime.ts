@@ -27,7 +27,7 @@ import type {
   RuntimeDeps,
   RuntimeEvents,
 } from '../../runtime.ts'
-import type { Owner, ServiceSpec } from '../../spec.ts'
+import type { ServiceOwner, ServiceSpec } from '../../spec.ts'
 import { runBeforeSteps } from './before.ts'
 import { DeathWatch } from './death-watch.ts'
 import { spawnFinishCommand } from './finish.ts'
@@ -363,7 +363,7 @@ export class ProcessRuntime implements Runtime {
  * Returns a map from the key of each recorded service to its owner, including services that have
  * exited. The owner is undefined if the record is damaged.
  */
-export function readRecordedOwners(stateDir: string): Map<string, Owner | undefined> {
+export function readRecordedOwners(stateDir: string): Map<string, ServiceOwner | undefined> {
   const files = readdirSync(stateDir)
   const keysWith = (suffix: string) =>
     files.filter(file => file.endsWith(suffix)).map(file => file.slice(0, -suffix.length))

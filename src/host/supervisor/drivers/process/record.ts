@@ -13,7 +13,7 @@ import {
 import {
   toServiceEndpoint,
   computeSpecHash,
-  type Owner,
+  type ServiceOwner,
   placeholderSpec,
   type ServiceEndpoint,
   type ServiceSpec,
@@ -29,7 +29,7 @@ import type { RuntimeDeps } from '../../runtime.ts'
 export interface ProcessRecord extends ProcessIdentity {
   readonly version: 1
   /** The owner of the service. `RecordFile` fills it in when it saves the record. */
-  readonly owner?: Owner | undefined
+  readonly owner?: ServiceOwner | undefined
   readonly specHash: string
   readonly ready: boolean
   /** The signal that stops the process if its service is no longer configured. */
@@ -66,7 +66,7 @@ const RETRY_MS = 5_000
 /** The file from which the next agent learns about a running service. */
 export class RecordFile {
   readonly #path: string
-  readonly #owner: Owner
+  readonly #owner: ServiceOwner
   readonly #clock: Clock
   readonly #log: Log
   #saving: Promise<void> = Promise.resolve()
