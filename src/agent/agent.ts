@@ -2,7 +2,7 @@ import { type Clock, deferred, type Log, messageOf, type Scope } from '../base/t
 import type { HostConditions } from '../host/announce/index.ts'
 import type { Serf } from '../gossip/serf/index.ts'
 import type { ServiceReason, Supervisor } from '../host/supervisor/index.ts'
-import type { ConfigManager } from './apply/configuring.ts'
+import type { ConfigManager } from './apply/config-manager.ts'
 import { listOtherBalancers } from '../cluster/tags/index.ts'
 import type { Components } from './component.ts'
 import { type HostServices, computeBudgetWaitMs } from './services/services.ts'

@@ -29,7 +29,7 @@ import {
 } from '../base/tools/index.ts'
 import type { EventLog } from '../base/event-log/index.ts'
 import type { Serf } from '../gossip/serf/index.ts'
-import type { BalancerWiring } from './balancer/balancing.ts'
+import type { BalancerWiring } from './balancer/balancer-wiring.ts'
 import type { AgentConfig } from '../config/index.ts'
 import { listOtherBalancers } from '../cluster/tags/index.ts'
 

@@ -57,7 +57,7 @@ import {
   replaceOutdatedServices,
   watchResourceLimits,
 } from './components/services.ts'
-import { prepareLogShipping } from './components/shipping.ts'
+import { prepareLogShipping } from './components/log-shipping.ts'
 import { startTraefikProvider } from './components/traefik.ts'
 
 /**

@@ -1,6 +1,6 @@
 import { type Deps, type Log, messageOf, type Scope, sleep } from '../../base/tools/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
-import type { ConfigManager } from './configuring.ts'
+import type { ConfigManager } from './config-manager.ts'
 import { type FileVersions, readFileVersions } from './drivers/file-versions.ts'
 
 const POLL_MS = 1_000

@@ -5,7 +5,7 @@ import { createNetworkMatcher, parseHostPort } from '../../base/tools/index.ts'
 import { getLocalReplicas, listAnnouncedPools } from '../../cluster/tags/index.ts'
 import type { Serf, SerfMember } from '../../gossip/serf/index.ts'
 import type { Topology } from '../../replicas/applications/index.ts'
-import type { BalancerWiring } from './balancing.ts'
+import type { BalancerWiring } from './balancer-wiring.ts'
 
 /**
  * Lists the cluster's hosts. Hosts that are named in a release come first, because the failover logic

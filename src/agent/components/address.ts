@@ -15,7 +15,7 @@ import {
 } from '../../balancer/vip/index.ts'
 import type { AddressMessage } from '../../balancer/vip/sentences.ts'
 import type { Applications } from '../../replicas/applications/index.ts'
-import type { BalancerWiring } from '../balancer/balancing.ts'
+import type { BalancerWiring } from '../balancer/balancer-wiring.ts'
 import { listClusterHosts, listPoolHosts, listScaleToZeroPools } from '../balancer/pool-hosts.ts'
 import type { StickTables } from '../balancer/stick-tables.ts'
 import { findFrontendPorts } from './applications.ts'

@@ -25,8 +25,8 @@ import {
   describeSinglePointsOfFailure,
   UsageMeter,
 } from '../../replicas/applications/index.ts'
-import type { ConfigManager } from '../apply/configuring.ts'
-import type { BalancerWiring } from '../balancer/balancing.ts'
+import type { ConfigManager } from '../apply/config-manager.ts'
+import type { BalancerWiring } from '../balancer/balancer-wiring.ts'
 import { readProcessMemoryBytes } from '../drivers/usage.ts'
 import type { NewNode } from './gossip.ts'
 

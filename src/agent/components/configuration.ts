@@ -1,11 +1,11 @@
 import { type AgentConfig, saveLastGoodConfig } from '../../config/index.ts'
 import type { EventHandlers } from '../../gossip/handlers/index.ts'
 import type { Overrides } from '../../replicas/autoscaler/index.ts'
-import { ConfigManager } from '../apply/configuring.ts'
+import { ConfigManager } from '../apply/config-manager.ts'
 import type { HostServices } from '../services/services.ts'
 import type { BalancerParts } from './balancer.ts'
 import type { NewNode } from './gossip.ts'
-import type { LogShipping } from './shipping.ts'
+import type { LogShipping } from './log-shipping.ts'
 import { startWatchingConfig } from '../apply/watching.ts'
 
 /**

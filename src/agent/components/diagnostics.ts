@@ -25,13 +25,13 @@ import { type Overview, requireReplicas } from '../../replicas/autoscaler/index.
 import type { ContainerWatcher } from '../../balancer/providers/index.ts'
 import type { SharedAddresses } from '../../balancer/vip/index.ts'
 import { arrivalText } from '../../balancer/vip/sentences.ts'
-import type { ConfigManager } from '../apply/configuring.ts'
+import type { ConfigManager } from '../apply/config-manager.ts'
 import { readHistory } from '../event-log/event-log-api.ts'
 import { buildAgentStatus } from '../status.ts'
 import { findFrontendPorts } from './applications.ts'
 import type { BalancerParts } from './balancer.ts'
 import type { NodeContext } from './context.ts'
-import type { LogShipping } from './shipping.ts'
+import type { LogShipping } from './log-shipping.ts'
 
 interface DiagnosedParts extends BalancerParts {
   readonly addresses: SharedAddresses | undefined

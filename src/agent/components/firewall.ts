@@ -2,7 +2,7 @@ import { componentLog, Scope } from '../../base/tools/index.ts'
 import { Firewall } from '../../host/firewall/index.ts'
 import { listApplications } from '../../replicas/applications/index.ts'
 import { builderUserName, applicationUserName } from '../../replicas/applications/schema.ts'
-import type { ConfigManager } from '../apply/configuring.ts'
+import type { ConfigManager } from '../apply/config-manager.ts'
 import type { HostContext, NodeContext } from './context.ts'
 
 /**

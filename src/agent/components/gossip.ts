@@ -21,7 +21,7 @@ import { collectEarlyEvents, type EventHandlers, startHandlers } from '../../gos
 import type { SerfEvent, SerfMember } from '../../gossip/serf/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
 import type { Agent } from '../agent.ts'
-import type { BalancerWiring } from '../balancer/balancing.ts'
+import type { BalancerWiring } from '../balancer/balancer-wiring.ts'
 import type { EventLogWriter } from '../event-log/event-log-writer.ts'
 import { rpcAlerts, startRpc } from '../rpc/rpc.ts'
 import type { HostContext, NodeContext } from './context.ts'

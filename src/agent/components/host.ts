@@ -8,7 +8,7 @@ import { ensureTrustedDirectory, lockRunDir } from '../drivers/run-dir-lock.ts'
 import { type EventLogWriter, startEventLogWriter } from '../event-log/event-log-writer.ts'
 import { startServices } from '../services/services.ts'
 import type { HostContext } from './context.ts'
-import type { LogShipping } from './shipping.ts'
+import type { LogShipping } from './log-shipping.ts'
 import { ALL_ROUTES } from '../routes.ts'
 
 /**

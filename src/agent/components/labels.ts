@@ -11,8 +11,8 @@ import {
   watchContainers,
 } from '../../balancer/providers/index.ts'
 import { RouteClaims, SavedRoutes } from '../../balancer/routes/index.ts'
-import type { ConfigManager } from '../apply/configuring.ts'
-import type { BalancerWiring } from '../balancer/balancing.ts'
+import type { ConfigManager } from '../apply/config-manager.ts'
+import type { BalancerWiring } from '../balancer/balancer-wiring.ts'
 import type { HostContext, NodeContext } from './context.ts'
 import type { NewNode } from './gossip.ts'
 

@@ -2,7 +2,7 @@ import { RefusedError } from '../../cluster/api/index.ts'
 import { isContainerMainProcess } from '../../base/tools/index.ts'
 import type { HostConditions } from '../../host/announce/index.ts'
 import { Agent } from '../agent.ts'
-import type { ConfigManager } from '../apply/configuring.ts'
+import type { ConfigManager } from '../apply/config-manager.ts'
 import type { HostServices } from '../services/services.ts'
 import type { NodeContext } from './context.ts'
 

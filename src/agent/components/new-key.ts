@@ -7,7 +7,7 @@ import * as z from 'zod'
 import { poll, sleep, StateFile } from '../../base/tools/index.ts'
 import type { DockerProvider } from '../../balancer/providers/index.ts'
 import type { Firewall } from '../../host/firewall/index.ts'
-import type { BalancerWiring } from '../balancer/balancing.ts'
+import type { BalancerWiring } from '../balancer/balancer-wiring.ts'
 import type { HostContext, NodeContext } from './context.ts'
 
 /**

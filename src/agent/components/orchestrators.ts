@@ -7,7 +7,7 @@ import {
   type Overrides,
   type Scaling,
 } from '../../replicas/autoscaler/index.ts'
-import type { BalancerWiring } from '../balancer/balancing.ts'
+import type { BalancerWiring } from '../balancer/balancer-wiring.ts'
 import type { NewNode } from './gossip.ts'
 
 /**

@@ -4,7 +4,7 @@ import { probeSite, SiteWatch, WATCHED_SITES } from '../../balancer/probes/index
 import { listAllInterfaceIps, messageOf, poll, StateFile } from '../../base/tools/index.ts'
 import { listAliveBalancers } from '../../cluster/tags/index.ts'
 import { readPublicIps } from '../../replicas/applications/index.ts'
-import type { BalancerWiring } from '../balancer/balancing.ts'
+import type { BalancerWiring } from '../balancer/balancer-wiring.ts'
 import type { NodeContext } from './context.ts'
 
 /**

@@ -1,8 +1,8 @@
 import { componentLog } from '../../base/tools/index.ts'
 import type { ReportedDeploys } from '../../replicas/rollout/index.ts'
 import { HostUsage, type Overrides, Scaling } from '../../replicas/autoscaler/index.ts'
-import type { ConfigManager } from '../apply/configuring.ts'
-import type { BalancerWiring } from '../balancer/balancing.ts'
+import type { ConfigManager } from '../apply/config-manager.ts'
+import type { BalancerWiring } from '../balancer/balancer-wiring.ts'
 import { findProcesses } from '../services/host-meter.ts'
 import type { NewNode } from './gossip.ts'
 

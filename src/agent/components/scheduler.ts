@@ -8,7 +8,7 @@ import {
   replaceOutliers,
   Scheduler,
 } from '../../replicas/scheduler/index.ts'
-import type { BalancerWiring } from '../balancer/balancing.ts'
+import type { BalancerWiring } from '../balancer/balancer-wiring.ts'
 import { readMemory } from '../drivers/usage.ts'
 import { measureMemory } from '../services/host-meter.ts'
 import type { NewNode } from './gossip.ts'

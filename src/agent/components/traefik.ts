@@ -4,7 +4,7 @@ import { Drains, TRAEFIK_CALL } from '../../balancer/drain/index.ts'
 import { createAllowedServerTest, type WantedServer } from '../../balancer/pool/index.ts'
 import { GossipProvider, loadTraefikFeed } from '../../balancer/providers/index.ts'
 import { CompleteReleases } from '../../replicas/applications/index.ts'
-import type { BalancerWiring } from '../balancer/balancing.ts'
+import type { BalancerWiring } from '../balancer/balancer-wiring.ts'
 import type { NodeContext } from './context.ts'
 
 /**

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { ipFromBytes, ipToBytes, parseHostPort } from './address.ts'
-import { BoundedAsyncQueue } from './feed.ts'
+import { BoundedAsyncQueue } from './async-queue.ts'
 import { seededRandom, shuffle } from './random.ts'
 import { Scope } from './scope.ts'
 

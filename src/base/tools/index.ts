@@ -59,7 +59,7 @@ export {
 export { parseDuration, formatGoDuration } from './duration.ts'
 export { parseEnvFile } from './env-file.ts'
 export { assert, hasCode, MusterError, messageOf, UsageError } from './errors.ts'
-export { BoundedAsyncQueue } from './feed.ts'
+export { BoundedAsyncQueue } from './async-queue.ts'
 export {
   CONTROL_CHARACTERS,
   formatAge,

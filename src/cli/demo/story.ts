@@ -26,7 +26,7 @@ import {
 import { listFailureReasons, type LoadGenerator, type LoadStats, startLoad } from '../../load/index.ts'
 import { describeFailure } from '../prove/report.ts'
 import { type HistoryKinds, Narrator } from './narrator.ts'
-import { HOSTS, type Replicas, SCALE, DemoCluster } from './story-cluster.ts'
+import { HOSTS, type Replicas, SCALE, DemoCluster } from './demo-cluster.ts'
 
 const CALM_PER_SECOND = 20
 const BUSY_PER_SECOND = 100

@@ -1,7 +1,7 @@
 import { type Clock, type Random, sleep } from '../../base/tools/index.ts'
 import { type RequestKind, KINDS } from '../kinds.ts'
 import { LagMeter, type ProcessLag } from '../lag-meter.ts'
-import { RequestPacer } from '../pace.ts'
+import { RequestPacer } from '../request-pacer.ts'
 import { type LoadStats, type Outcome, type Reconciliation, RequestLog } from '../request-log.ts'
 import { HttpClients } from './http-clients.ts'
 import { type LoadConfig, withDefaults } from './load-config.ts'

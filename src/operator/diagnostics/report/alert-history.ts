@@ -9,7 +9,7 @@ import {
 } from '../../../cluster/api/index.ts'
 import { bySeverity, type Clock, groupBy, isFault } from '../../../base/tools/index.ts'
 import type { EventLog, PoolServer } from '../../../base/event-log/index.ts'
-import { ALERT_PAUSE_MS_MAX } from './firing.ts'
+import { ALERT_PAUSE_MS_MAX } from './firing-alerts.ts'
 
 /** How long a new agent may need to detect the alerts that were firing under the previous agent. */
 const REDETECTION_MS = 15_000

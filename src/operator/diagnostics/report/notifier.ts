@@ -29,7 +29,7 @@ import {
 } from '../../../base/tools/index.ts'
 import type { EventLog } from '../../../base/event-log/index.ts'
 import { SentAlert } from '../responses.ts'
-import { FiringAlerts, ALERT_PAUSE_MS_MAX } from './firing.ts'
+import { FiringAlerts, ALERT_PAUSE_MS_MAX } from './firing-alerts.ts'
 
 /**
  * The last message that any load balancer sent: its wall clock time, and the alerts that have been

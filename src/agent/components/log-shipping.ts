@@ -9,7 +9,7 @@ import {
   type SinkStatus,
 } from '../../host/logs/index.ts'
 import type { Agent } from '../agent.ts'
-import type { BalancerWiring } from '../balancer/balancing.ts'
+import type { BalancerWiring } from '../balancer/balancer-wiring.ts'
 import { createLogFormatters } from '../services/logs.ts'
 import type { HostContext, NodeContext } from './context.ts'
 

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../../../test/simulator/index.ts'
-import { AgentDowntime } from './gaps.ts'
+import { AgentDowntime } from './agent-downtime.ts'
 
 test.for([
   ['the first agent of a host reports no gap', 0],

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { computeFlushTimeoutMs } from './shipping.ts'
+import { computeFlushTimeoutMs } from './log-shipping.ts'
 
 test.each([
   ['a host', 60_000, undefined, false, 5_000],

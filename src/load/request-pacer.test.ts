@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { RequestPacer } from './pace.ts'
+import { RequestPacer } from './request-pacer.ts'
 
 test('the rate does not depend on the tick interval, and at most one second of a stall is made up afterward', () => {
   const pace = new RequestPacer(333, 0)

@@ -8,7 +8,7 @@ import type { ActivationRequest, ChangePreview, Receipt } from '../../balancer/h
 import { type BalancerProblem, toBalancerProblem } from '../../balancer/haproxy/sentences.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
 import type { SettingsWithTemplate } from '../balancer/balancer-config.ts'
-import type { BalancerWiring } from '../balancer/balancing.ts'
+import type { BalancerWiring } from '../balancer/balancer-wiring.ts'
 import { listAcmeDomains } from '../certificates/start-certificates.ts'
 import {
   type AgentConfig,

@@ -8,9 +8,9 @@ import {
   type ChangePreview,
 } from '../../balancer/haproxy/index.ts'
 import type { SettingsWithTemplate } from '../balancer/balancer-config.ts'
-import type { BalancerWiring } from '../balancer/balancing.ts'
+import type { BalancerWiring } from '../balancer/balancer-wiring.ts'
 import { type AgentConfig, loadConfig } from '../../config/index.ts'
-import { ConfigManager } from './configuring.ts'
+import { ConfigManager } from './config-manager.ts'
 import type { EventHandlers } from '../../gossip/handlers/index.ts'
 import type { NodeTags } from '../../host/announce/node-tags.ts'
 import type { HostServices } from '../services/services.ts'
