@@ -1,8 +1,15 @@
-import { expect, test } from 'vitest'
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import { afterEach, expect, onTestFinished, test, vi } from 'vitest'
+import { temporaryDirectory } from '../../../test/support/drivers/site.ts'
+import { endAll } from '../../../test/support/index.ts'
+import { alertWith } from '../../../test/support/sample-facts.ts'
 import { UsageError } from '../../base/tools/index.ts'
 import type { DrainReport } from '../../cluster/api/index.ts'
 import { runDrain } from './drain.ts'
 import { drainsText, describeDrainProgress } from '../output/drain-text.ts'
+
+afterEach(endAll)
 
 const lb = (name: string, more: object = {}) => ({
   name,
@@ -73,4 +80,28 @@ test('drain rejects contradictory or empty options before it contacts the agent'
     await expect(runDrain({ wait: true, socket: '/nowhere', ...options }, server)).rejects.toThrow(
       UsageError,
     )
+})
+
+// A real agent reports the old state only for a few milliseconds, so this test scripts the responses.
+test('undoing a drain warns about a dead server even if the load balancer is slow to apply the undo', async () => {
+  const why = { node: 'lb-1', states: [], related: [], records: [], silent: [] }
+  const inHaproxy = { from: 'haproxy', about: 'web/web-2', seenBy: 'lb-1' }
+  const responses = [
+    { drains: [DRAIN], silent: [] },
+    { ...why, alerts: [], evidence: [{ ...inHaproxy, facts: { state: 'drain' } }] },
+    { ...why, alerts: [alertWith('web-2')], evidence: [{ ...inHaproxy, facts: { state: 'down' } }] },
+  ]
+  const agent = createServer((_, response) => {
+    response.setHeader('content-type', 'application/json')
+    response.end(JSON.stringify(responses.length > 1 ? responses.shift() : responses[0]))
+  })
+  const socket = `${temporaryDirectory()}/agent.sock`
+  await once(agent.listen(socket), 'listening')
+  onTestFinished(() => void agent.close())
+  const stderr = vi.spyOn(process.stderr, 'write').mockReturnValue(true)
+  onTestFinished(() => stderr.mockRestore())
+
+  await runDrain({ wait: true, undo: true, socket }, 'web-2')
+
+  expect(stderr.mock.calls.join('')).toMatch(/^web-2 is no longer drained\nbut web-2 /)
 })

@@ -133,7 +133,11 @@ async function warnIfServerIsUnhealthy(options: DrainOptions, server: string): P
       () => undefined,
     )
     fault = why?.alerts.filter(isFault).map(alertText)[0]
-    return fault === undefined
+    // Until the load balancer has applied the undo, it reports no faults for the server.
+    const isStillDrained = why?.evidence.some(
+      ({ from, facts }) => from === 'haproxy' && facts.state === 'drain',
+    )
+    return fault === undefined && !isStillDrained
   }, RETURN_WAIT)
   if (fault !== undefined) printMessage(`but ${printable(fault)}`)
 }
