@@ -61,8 +61,8 @@ import { prepareLogShipping } from './components/log-shipping.ts'
 import { startTraefikProvider } from './components/traefik.ts'
 
 /**
- * Starts the agent's components, one per line. The order matters, because each component may use the
- * earlier ones and is stopped before them.
+ * Starts the agent's components. The order matters, because each component may use the earlier ones and
+ * is stopped before them.
  *
  * Resolves once gossip is running, the services' processes have started and, on a load balancer,
  * HAProxy accepts traffic. Joining the cluster continues in the background.

@@ -1,7 +1,7 @@
 /**
  * The application module models an application. `file/` parses its `muster.yaml`, `release/` builds
  * each host's part of a release, and `detect/` inspects its repository to propose a configuration. The
- * whole module is pure, so it does no I/O.
+ * module does no I/O.
  */
 export {
   type Docker,

@@ -1,6 +1,6 @@
 /**
  * Prevents an application from receiving requests or certificates for another application's domains.
- * This file is pure.
+ * This file does no I/O.
  */
 import { hostOf, memoize, splitDomain } from '../base/tools/index.ts'
 import { isRecord } from './settings.ts'
@@ -10,13 +10,14 @@ interface Claim {
   readonly name: string
   readonly setting: string
   /**
-   * True if the claim comes from a route. Routes take precedence over every pool's `domains`, so a
+   * True if the domain is listed in a route. Routes take precedence over every pool's `domains`, so a
    * wildcard in a route also captures the subdomains that other applications list.
    */
   readonly isRoute?: boolean
   /**
-   * True if the claim covers only one path of the domain. A claim for a path on `*` takes precedence
-   * over the default pool, which otherwise gets the requests for domains that no pool lists.
+   * True if the setting covers only one path of the domain, such as `example.org/api`. A path on the
+   * domain `*` takes precedence over the default pool, which otherwise gets the requests for domains
+   * that no pool lists.
    */
   readonly hasPath?: boolean
   /** The frontend to which the claim is limited, if any. */

@@ -65,7 +65,7 @@ export interface LoadStats extends ActStats {
   readonly failures: readonly Failure[]
   /** The number of responses that took longer than `SLOW_MS`. */
   readonly slow: number
-  /** How many of the `slow` responses were delayed mainly by stalls in this process. */
+  /** How many of the `slow` responses were slow mainly because the load generator itself stalled. */
   readonly slowOwn: number
   /**
    * The number of POSTs that got a good response but appear in no ledger. They count as lost. Only
@@ -78,7 +78,9 @@ export interface LoadStats extends ActStats {
 export interface Reconciliation {
   /** Ids of requests that ran more than once. */
   readonly doubled: readonly string[]
-  /** Ids of POSTs with a good response that are in no ledger. They count as lost. */
+  /**
+   * IDs of POSTs that got a good response, but that no server recorded as executed. They count as lost.
+   */
   readonly unexecuted: readonly string[]
 }
 
@@ -87,8 +89,9 @@ export const SLOW_MS = 100
 /** The maximum number of lost requests to list in the statistics. This is enough to see a pattern. */
 const LOST_LISTED_MAX = 50
 /**
- * The maximum number of lost requests, and of unknown requests, for which details are kept. A killed or
- * hung server never has more requests than this in flight.
+ * The maximum number of failed requests for which details are kept. The limit applies separately to
+ * those counted as `lost` and as `unknown`. A killed or hung server never has more requests than this
+ * in flight.
  */
 const FAILURES_MAX = 5000
 /** The maximum number of server names to track. A limit is needed because servers can send any name. */
@@ -148,8 +151,8 @@ export class RequestLog {
   #held = 0
 
   /**
-   * @param run the prefix for all request IDs of this run, so that several runs can share the same
-   *   server ledgers
+   * @param run the prefix for all request IDs of this run. Each server keeps a list of the IDs that it
+   *   has executed (its ledger), and the prefix lets several runs share that list.
    * @param act the name of the first act
    */
   constructor(run: string, act = 'start') {
@@ -176,9 +179,9 @@ export class RequestLog {
   }
 
   /**
-   * Marks the end of a kill. Call this once the killed server is gone. Requests that are sent from now
-   * on can no longer be counted as unknown. Without a server name, the oldest kill in progress is
-   * ended.
+   * Marks the end of a kill. Call this once the killed server is gone. The kill no longer excuses
+   * requests that are sent from now on: if they fail, they count as `lost` rather than `unknown`.
+   * Without a server name, the oldest kill in progress is ended.
    */
   recordKillEnd(server?: string): void {
     const index = server === undefined ? 0 : this.#killing.indexOf(server)

@@ -137,7 +137,8 @@ export class ConfigManager {
   async checkReleaseSet(application: string, releaseSet: ReleaseSet): Promise<void> {
     const next = this.withReleaseSet(application, releaseSet)
     this.#deps.services.assertApplicable(next.services, this.#computeTags(next))
-    // Planning is expensive, because it covers all pools.
+    // Skip planning if the load balancer's settings are unchanged, because planning all pools is
+    // expensive.
     if (isDeepStrictEqual(next.balancer, this.#active.balancer)) return
     const { refusal } = (await this.#planBalancer(toBalancerSettings(next))) ?? {}
     if (refusal !== undefined) throw new RefusedError(refusal)
@@ -406,8 +407,8 @@ function classifyFailure(failure: unknown): BalancerProblem {
 }
 
 /**
- * Returns true if a failed change should raise an alert, either because the files contain an error or
- * because no operator saw the failure.
+ * Returns true if a failed configuration change should raise an alert. It should if the files contain
+ * an error, or if SIGHUP or the file watcher triggered the change, since no operator then saw it fail.
  */
 function needsAlert(failure: unknown, actor: string): boolean {
   if (actor === 'SIGHUP' || actor === 'watch') return true

@@ -221,8 +221,8 @@ export class BalancerWiring implements BalancerForDrains {
   }
 
   /**
-   * Returns alerts for servers that are down and are only listed in a user's template, because no
-   * member reports the state of those servers.
+   * Returns an alert for each server that is down and is listed only in a user's template. These
+   * servers need their own alert, because no member reports their state.
    */
   #templateServerAlerts(): RaisedAlert[] {
     if (['slots', 'named'].includes(this.settings().template)) return []

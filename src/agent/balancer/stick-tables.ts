@@ -41,7 +41,10 @@ interface Partner {
   readonly gone: AbortController
 }
 
-/** The delay before retrying a link. The delay doubles after each failed attempt. */
+/**
+ * The delay before reconnecting to another load balancer to share stick tables. The delay doubles after
+ * each failed attempt.
+ */
 const RETRY_BACKOFF = { minMs: 20, maxMs: 1_000 }
 /**
  * How long this load balancer waits for a partner's table entries before it gives up and raises an
@@ -62,7 +65,8 @@ export class StickTables {
   }
 
   /**
-   * Starts opening and accepting links.
+   * Starts opening and accepting links, which are the connections over which load balancers share their
+   * stick tables.
    * @returns a function that closes all links.
    */
   start(): () => void {

@@ -121,8 +121,9 @@ function otherBalancerAlerts(deps: ReportDeps): CertificateAlert[] {
       }
       if (Math.abs(aheadMs) < CLOCK_DIFFERENCE_MS_MIN) return []
       const [ahead, behind] = aheadMs > 0 ? [node, balancer] : [balancer, node]
-      // Round to whole minutes to hide the network latency. Otherwise, one load balancer could report
-      // 365 days and the other 364.
+      // Round to whole minutes, because network latency makes each load balancer measure a slightly
+      // different value. The alert rounds down, so a difference of one year could otherwise appear as
+      // 365 days on one load balancer and as 364 days on the other.
       const differenceMs = Math.round(Math.abs(aheadMs) / 60_000) * 60_000
       return [{ code: 'clock-differs', ahead, behind, differenceMs }]
     },

@@ -253,8 +253,8 @@ async function buildServiceContext(
   const { application, user, cwd, writableLayer, image, volumes, networks } = spec
   const entrypoint = spec.entrypoint === undefined ? undefined : splitCommandLine(spec.entrypoint)
   const dockerSocket = config.docker.socket
-  // Open each volume first, so that `muster run`, like the service itself, can't write to a volume
-  // whose data was lost.
+  // `open` throws if a volume's data was lost. This keeps `muster run` from writing to such a volume,
+  // just as the service itself can't.
   const { mounts, volumes: own } = toVolumeUser(spec, dockerSocket)
   for (const { volume } of mounts) await own?.open(volume)
   const env = mergeEnvVariables(spec)

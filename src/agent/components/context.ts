@@ -58,8 +58,9 @@ export interface NodeContext extends HostContext {
   readonly records: MemberRecords
   readonly state: SharedState
   /**
-   * The cluster's members, without their entries for any pool whose `allow_servers` excludes them.
-   * Components that count replicas use this instead of `serf`.
+   * A filtered view of the cluster's members. If a pool's `allow_servers` excludes a member, the view
+   * hides that member's services in the pool. Components that count replicas use this instead of
+   * `serf`.
    */
   readonly allowed: AllowedMembers
   /** The current cluster keys, or undefined if gossip isn't encrypted. */

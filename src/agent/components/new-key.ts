@@ -55,10 +55,10 @@ export function expelAbsentMembers(
   const pending = keyChangeMarker(config)
   scope.run(async signal => {
     if ((await pending.read().catch(() => true)) === undefined) return
-    // Don't expel anyone until this host has rejoined a cluster that includes a load balancer. If this
-    // host stays alone, it may be the only one with the wrong key, and expelling the others would break
-    // the site. Load balancers get the new key last, so they must be able to reach the servers until
-    // then.
+    // Don't remove absent members until this host has rejoined a cluster that includes a load balancer.
+    // A host that is still alone may be the only one with the wrong key, so removing the other members
+    // would break the site. Also, load balancers are the last to get the new key, and the firewall must
+    // keep letting them reach the servers in the meantime.
     const isClusterBack = async () =>
       serf.members().length > 1 && (balancing !== undefined || firewall.hasBalancerInCluster())
     await poll(isClusterBack, { pauseMs: 1_000, clock, signal })
@@ -72,8 +72,9 @@ export function expelAbsentMembers(
 }
 
 /**
- * Returns the marker file that exists from a key change until the absent members have been expelled.
- * The marker is kept on disk because the agent may restart in between.
+ * Returns a marker file. It is created when the cluster key changes, and deleted once the members that
+ * didn't rejoin with the new key have been removed. It is on disk because the agent may restart in
+ * between.
  */
 function keyChangeMarker({ state_dir }: HostContext['config']): StateFile<boolean> {
   return new StateFile(join(state_dir, 'new-key.json'), z.boolean())

@@ -53,8 +53,8 @@ async function createRegistrations(node: NewNode, configuring: ConfigManager) {
   const drains = new Drains(node)
   const isDrained = (service: ServiceStatus) => {
     const hostDrain = drains.findForHost(node.node, service.spec.pool)
-    // When a host is drained, its replicas stay registered, because the scheduler stops each of them
-    // once another host has replaced it. A forced drain deregisters them immediately.
+    // The replicas on a drained host stay registered for now, because the scheduler only stops each one
+    // after its replacement runs on another host. A forced drain deregisters them immediately.
     const isHostOut = hostDrain !== undefined && (hostDrain.forced || service.spec.scale === undefined)
     return isHostOut || drains.isInstanceDrained(service) || tags.isDraining(service)
   }

@@ -14,8 +14,8 @@ import { measureMemory } from '../services/host-meter.ts'
 import type { NewNode } from './gossip.ts'
 
 /**
- * How often `allow_servers` is announced. If another member overwrites an entry in the shared state, it
- * is restored within this time.
+ * How often a load balancer announces its `allow_servers` settings in the shared state. If another
+ * member overwrites the announcement, it is restored within this time.
  */
 const ANNOUNCE_INTERVAL_MS = 1_000
 
@@ -51,8 +51,8 @@ export async function scheduleReplicas(
 }
 
 /**
- * Tells all hosts which members this load balancer's pools allow. The announcement is checked every
- * second, because any member can overwrite the shared state.
+ * Publishes each pool's `allow_servers` setting in the shared state, so that all hosts know it. Any
+ * member can overwrite the shared state, so the values are checked and corrected every second.
  */
 export function announceAllowedServers(node: NewNode, balancing: BalancerWiring | undefined): void {
   if (balancing === undefined) return

@@ -227,9 +227,9 @@ async function createProcessLookup(
     if (scope !== undefined) return readScopePids(scope).flatMap(each => byPid.get(each) ?? [])
     if (containerId !== undefined) return processes.filter(({ cgroup }) => cgroup.includes(containerId))
     if (pid === undefined) return []
-    // A process that carries the service's mark only counts if the service runs as root or as the same
-    // user as that process. Otherwise, a malicious process could copy another service's mark to inflate
-    // that service's reported usage.
+    // The mark is a value that all of a service's processes inherit. A malicious process could copy it
+    // to inflate the service's reported usage. A marked process therefore only counts if the service
+    // runs as the same user as that process, or as root.
     const isOwn = (daemon: ProcessUsage) =>
       [0, readProcessUid(daemon.pid)].includes(readProcessUid(pid) ?? -1)
     const found = new Set([

@@ -386,7 +386,8 @@ export class HostServices {
     this.#reloadEnvFiles(service)
     eventLog.append({ kind: 'command', actor, command: shell`restart ${service}`, outcome: 'begun' })
     this.#forgetDrains()
-    // Don't report an earlier change's failure for this restart.
+    // Forget an earlier change that can no longer be rolled back. Otherwise that change's failure would
+    // be reported as the result of this restart.
     if (!this.mayRollBack) this.#rollback = undefined
     for (const name of names) supervisor.restart(name) // the supervisor restarts them one at a time
     const spec = this.#findSpec(service)
@@ -532,8 +533,9 @@ export class HostServices {
   }
 
   /**
-   * Adds a drain that every planned stop must also wait for. Use this if a service gets requests that
-   * bypass the cluster's load balancers, for example through a service registry.
+   * Registers an additional drain function, which every planned stop of a service waits for. Use this
+   * if a service gets requests that bypass the cluster's load balancers, for example through a service
+   * registry.
    */
   addDrain(drain: Drainer['drain']): void {
     this.#otherDrains.push(drain)
@@ -555,8 +557,8 @@ export class HostServices {
    *   only uses it to make sure that waiting for the disruption budget leaves time for the drain.
    * @param options.sinceMs When the agent began to stop, which defaults to now. `drainMsMax` is
    *   measured from this time.
-   * @param options.beforeDatabases Called when only the databases are still running, because other
-   *   hosts may still be using them.
+   * @param options.beforeDatabases Called once all other services have stopped. The databases keep
+   *   running until it finishes, because other hosts may still be using them.
    */
   async stopAll({
     drain,
@@ -644,9 +646,9 @@ const JOIN_WAIT_MS = 20_000
  */
 const NO_JOIN_WAIT_MS = 3_000
 /**
- * The extra wait after a load balancer is found, which gives the rest of the cluster time to join. One
- * load balancer decides which service may stop first, so all members need to know about that load
- * balancer.
+ * The extra wait after a load balancer is found, which gives the rest of the cluster time to join. The
+ * load balancer whose name sorts first decides whether a service may stop, and it may not be the first
+ * one that this node finds.
  */
 const SETTLE_MS = 3_000
 

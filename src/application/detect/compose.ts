@@ -424,8 +424,8 @@ async function convertMount(
 ): Promise<string[]> {
   const { type, source, target, read_only: isReadOnly } = mount
   const mode = isReadOnly ? ':ro' : ''
-  // An anonymous volume often only exists to shield a directory such as `node_modules` from a bind
-  // mount of the code, so it isn't needed.
+  // Drop an anonymous volume at a directory such as `node_modules`. Such a volume usually only exists
+  // so that a bind mount of the code doesn't hide the directory.
   if (source === undefined)
     return type === 'tmpfs' || /\/(node_modules|vendor|\.?venv|\.next)\/?$/.test(target)
       ? []

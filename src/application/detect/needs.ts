@@ -29,8 +29,8 @@ import {
 } from './variables.ts'
 
 /**
- * Matches libraries that suggest that the application reads settings or a secret key from environment
- * variables, whose names may only appear in its code.
+ * Matches libraries such as dotenv and jsonwebtoken. An application that uses one probably reads
+ * settings or a secret key from environment variables, even if no `.env.example` lists them.
  */
 const ENV_READING_LIBRARIES =
   /dotenv$|decouple|environ$|jwt|^(pydantic-settings|viper|envconfig|@nestjs\/config|jsonwebtoken|python-jose|(express|cookie)-session|(next|better)-auth|flask-(login|wtf))$/
@@ -227,9 +227,10 @@ function containsSourceCode(project: Project, directory: string): boolean {
 }
 
 /**
- * Limits a service without volumes if it may keep state locally. A service that may write files is
- * limited to one host, because each host would write its own files, which can't be merged afterwards. A
- * service that keeps other state, such as sessions in memory, is limited to one replica.
+ * Restricts the scaling of a service that has no volumes but may keep local state. A service that may
+ * write files is limited to one host, because each host would write its own files, which can't be
+ * merged afterwards. A service that keeps other state, such as sessions in memory, is limited to one
+ * replica.
  */
 export function limitReplicas(
   name: string,

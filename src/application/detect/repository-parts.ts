@@ -64,7 +64,7 @@ const FIXED_PORT = /(?:\blisten\(|\bport(?:: number)?\s*:?[=:]|"(?:0\.0\.0\.0)?:
 
 /**
  * Returns the applications in the repository's root and its subdirectories. If nothing is recognized,
- * returns a single unknown part.
+ * returns one placeholder, so that the user is asked for the build and start commands.
  */
 export function findParts(root: Project, { site, notes }: DraftConfig): DetectedApp[] {
   const unknown = root.findPaths(UNKNOWN_MANIFEST).map(path => posix.dirname(path))
@@ -517,7 +517,7 @@ function askPort(
 }
 
 /**
- * Adds a service with one replica for each worker, and a scheduled job for each `cron` entry in
+ * Adds a single-replica service for each worker. Also adds a scheduled job for each `cron` entry in
  * `app.json` (Dokku's format).
  */
 export function addWorkers(

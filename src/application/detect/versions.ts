@@ -249,16 +249,16 @@ function toNpmRange(text: string): string {
 function readDependencyNodeRanges(directory: Project): (string | undefined)[] {
   const { packages = {} } = directory.json<{ packages: Record<string, Manifest> }>('package-lock.json')
   const { dependencies, devDependencies } = directory.manifest
-  // Keep only the major versions in each range. The newest release of a major version satisfies any
-  // minimum minor version, so a minor version isn't worth a note to the user.
+  // Keep only the major versions, so that `>=20.9` becomes `>=20`. Otherwise, a user who chose Node 20
+  // would be told that this contradicts `>=20.9`, although the newest release of Node 20 satisfies it.
   return Object.keys({ ...dependencies, ...devDependencies }).map(name =>
     packages[`node_modules/${name}`]?.engines?.['node']?.replace(/(\d+)\.[\d.x]+/g, '$1'),
   )
 }
 
 /**
- * Returns the Ruby version range that a Gemfile requires. The patch number is kept because Bundler
- * enforces it, even if the Gemfile reads the version from another file.
+ * Returns the Ruby version range that a Gemfile requires, either directly or by referring to a file
+ * such as `.ruby-version`. The patch number is kept in both cases, because Bundler enforces it.
  */
 function readGemfileRubyRanges(text: string, directory: Project): (string | undefined)[] {
   const line = /^ruby[ (]([^#\n]*)/m.exec(text)?.[1] ?? ''

@@ -425,8 +425,8 @@ export function readApplication(
 
 /**
  * Returns true if a service stores data, and therefore runs on a single host by default. Writable
- * volumes count as data, unless the service has a `schedule`, or has `scale`, which allows each host to
- * have separate volumes.
+ * volumes count as data, unless the service has a `schedule` or a `scale` setting. With `scale`, each
+ * host may have its own separate volumes.
  */
 export function hasData({ data, settings }: Pick<ApplicationService, 'data' | 'settings'>): boolean {
   const isSingle = settings.scale === undefined && settings.schedule === undefined

@@ -58,8 +58,8 @@ function buildVolumeMounts({ name, settings }: DeclaredService, volumes: readonl
     return currentVolume === mount.volume ? line : formatMount({ ...mount, volume: currentVolume })
   })
   // If a service runs a pulled image and already mounts a volume, don't mount that volume at a second
-  // path. The extra mount would keep the deploy planner from noticing that a database still reads its
-  // data from the path that the earlier release used.
+  // path. A database may still read its data from the path that the earlier release used. The deploy
+  // planner must notice that, and the extra mount would hide it.
   const added = [...sources].filter(
     ([, source]) =>
       settings.image === undefined || !written.some(line => parseMount(line).volume === source),
@@ -68,7 +68,7 @@ function buildVolumeMounts({ name, settings }: DeclaredService, volumes: readonl
 }
 
 /**
- * Returns the `data` settings with which a process of an earlier release uses the current volumes. All
+ * Returns the `data` settings that let a service from an earlier release use the current volumes. All
  * processes on a host see the same symlinks to the data, so the result also includes the data paths of
  * services that were added after that release.
  */

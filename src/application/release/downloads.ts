@@ -52,8 +52,8 @@ export function createDownloadCommands(
       // versions.
       shell`version=$("$mise" latest ${tool})`,
       `[ -n "$version" ] || { echo 'mise cannot find this version'; exit 1; }`,
-      // An installation records its own path, so install into the final directory and then copy the
-      // result to the cache.
+      // The installed files contain the path of their own directory, so install into the final
+      // directory and then copy the result to the cache.
       shell`"$mise" install-into ${language}@"$version" "$folder"`,
       'cp -a "$folder" "$cache.new"',
       'sync -f "$cache.new"',

@@ -78,8 +78,8 @@ export function recreateApplication(
 }
 
 /**
- * Returns the part of a release's origin that one host stores, so that the host only gets the secrets
- * that it needs.
+ * Reduces `origin`, the description from which a rollback recreates a release, to what one host should
+ * store. This way, the host only gets the secrets that it needs.
  * @param entrusted The names of services whose full settings the host gets even though it doesn't run
  *   them.
  */

@@ -83,7 +83,10 @@ export interface AssetsPlan {
    * their names, are then not shared with other releases.
    */
   readonly isSite: boolean
-  /** The tree of the previous release, whose assets this directory also serves. */
+  /**
+   * The name of the previous release's file tree (a stored directory of files). Its assets are added to
+   * this directory, so that they are still served.
+   */
   readonly earlier?: string | undefined
 }
 
@@ -124,7 +127,10 @@ export function isStoredInSecretsPart({
   return isSecret || BALANCER_SECTIONS.includes(String(setting[0]))
 }
 
-/** Returns the name of the release part from which a container mounts repository files. */
+/**
+ * Returns the name of the part of the release that holds the repository files that a container mounts.
+ * A database that mounts such files has its own part, and all other containers share the part `code`.
+ */
 export function chooseSettingsPart({ name, hasSettingsPart }: ApplicationService): string {
   return hasSettingsPart ? `settings-${name}` : 'code'
 }
@@ -317,7 +323,8 @@ export function findDockerBuild(application: ApplicationSpec, part: string) {
 }
 
 /**
- * Returns the name of the Docker image that a tree contains, or undefined if the tree is not an image.
+ * Returns the Docker image name for one of a release's file trees, given the tree's name (such as
+ * `image-web.DIGEST`). Returns undefined if the tree doesn't contain an image.
  */
 export function toImageName(application: string, tree: string): string | undefined {
   const [, service, tag = 'latest'] = /^image-([^.]+)(?:\.(\w+))?/.exec(tree) ?? []

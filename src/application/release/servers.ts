@@ -61,9 +61,9 @@ export function buildWebServerCommand(
 }
 
 /**
- * Lists the data directories that overlap a service's served directory, but from which clients can't
- * download anything. As in `link-data.sh`, a path without a file extension is assumed to be a
- * directory.
+ * Lists the data directories from which clients can't download anything, even though they overlap the
+ * directory that the service serves. As in `link-data.sh`, a path without a file extension is assumed
+ * to be a directory.
  */
 export function listUnservedDirectories(
   service: DeclaredService,
@@ -91,9 +91,9 @@ function buildPathArguments(service: DeclaredService, services: readonly Declare
 }
 
 /**
- * Lists the data paths that the web server must not serve, relative to the service's `cwd`. The data
- * paths of other services are always included, even on a host that doesn't run those services, where
- * the paths only contain files from the repository.
+ * Lists the data paths that the web server must not serve, relative to the service's `cwd`. The list
+ * includes the data paths of other services. This is true even on a host that doesn't run those
+ * services, although their paths contain only files from the repository there.
  */
 function listUnservedDataPaths(
   service: DeclaredService,

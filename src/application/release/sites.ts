@@ -1,13 +1,15 @@
 /**
- * If a host's only processes are static sites, it gets the release part `site` instead of `app`. The
- * `site` part contains only the directories that those sites need. This file does no I/O.
+ * A release is divided into parts, and processes normally run from the part called `app`. A host whose
+ * only processes are static sites gets the `site` part instead, which contains only the directories
+ * that those sites need. This file does no I/O.
  */
 import { normalizePath } from '../../host/volumes/index.ts'
 import { listDataPaths, isContainer, resolvePathInCode } from '../../replicas/applications/index.ts'
 import type { ApplicationService, ApplicationSpec } from '../file/file.ts'
 
 /**
- * Returns the release part in which a host's processes run, or undefined if the host runs no processes.
+ * Returns the part of the release that a host's processes run from: `site` if they are all plain static
+ * sites, or `app` for the full code. Returns undefined if the host runs no processes.
  */
 export function chooseProcessPart(
   { services, lacksSitePart }: ApplicationSpec,
@@ -19,8 +21,9 @@ export function chooseProcessPart(
 }
 
 /**
- * Lists the paths in the `app` part that the `site` part also contains. Paths in `data` are included
- * because their initial contents come from the release.
+ * Lists the paths that a host needs if its only processes are static sites: each site's `static`,
+ * `assets` and `data` paths. The `data` paths are included because their initial contents come from the
+ * release.
  */
 export function listSitePaths({ services }: ApplicationSpec): string[] {
   const paths = services
@@ -35,8 +38,8 @@ export function listSitePaths({ services }: ApplicationSpec): string[] {
 }
 
 /**
- * Returns true for a static site that has no `pre_deploy`, `before` or `finish` command. Such a command
- * could need any file in the repository.
+ * Returns true for a static site that has no `pre_deploy`, `before` or `finish` command. Such a site
+ * only needs its own directories, whereas a command could need any file in the repository.
  */
 function isPlainSite({ static: directory, settings }: ApplicationService): boolean {
   return (

@@ -47,7 +47,10 @@ export function readCertificate(host: string, pem: string): Certificate | undefi
   return { pem, authority, fingerprint: leaf.fingerprint256, startsAtMs, endsAtMs, renewAtMs }
 }
 
-/** Returns the first certificate of a PEM file, or undefined if HAProxy could not load the file. */
+/**
+ * Returns the first certificate of a PEM file, or undefined if HAProxy wouldn't be able to load the
+ * file.
+ */
 export function parseLeafCertificate(pem: string): X509Certificate | undefined {
   if (pem.length > PEM_BYTES_MAX) return undefined
   try {
@@ -119,7 +122,8 @@ export function shouldReplace(
   own: Certificate | undefined,
   authority: string,
 ): boolean {
-  // Even a certificate from a different authority is better than the placeholder.
+  // Without a certificate, this load balancer serves a placeholder certificate. Any real certificate is
+  // better than that, even one from a different authority.
   if (own === undefined) return true
   if (other.authority !== authority) return false
   if (own.authority !== authority) return true

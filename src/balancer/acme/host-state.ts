@@ -116,8 +116,9 @@ export class HostState {
   /**
    * Returns true while a recently added domain is waiting for its first certificate, and no order has
    * failed.
-   * @param lastCertificateMs The last time that any domain got a certificate. A domain remains new as
-   *   long as the queue of orders is making progress.
+   * @param lastCertificateMs The last time that any domain got a certificate. As long as other domains
+   *   keep getting certificates, this domain still counts as recently added, because it may be queued
+   *   behind them.
    */
   isAwaitingFirstCertificate(nowMs: number, lastCertificateMs = 0): boolean {
     const { count = 0, problem } = this.attempt ?? {}
@@ -140,8 +141,8 @@ export class HostState {
   }
 
   /**
-   * Returns the certificate that another load balancer shared if it should replace this load balancer's
-   * certificate, or otherwise undefined.
+   * Checks a certificate that another load balancer shared. Returns it if it should replace this load
+   * balancer's certificate, and undefined otherwise.
    */
   findNewerCertificate({ pem }: SharedHost): Certificate | undefined {
     const isOtherPem = pem !== undefined && pem !== this.certificate?.pem
@@ -162,8 +163,8 @@ export class HostState {
   }
 
   /**
-   * Corrects stored times that are in the future because the clock was set back, since they would make
-   * the delays too long.
+   * Corrects stored times that are in the future, which happens when the clock is set back. Otherwise,
+   * the delays that are measured from these times would be too long.
    */
   clampFutureTimes(nowMs: number): void {
     if (this.#attempt !== undefined) this.#attempt.atMs = Math.min(this.#attempt.atMs, nowMs)

@@ -72,8 +72,9 @@ export type SavedLimits = z.output<typeof limitsSchema>
 export class Limits {
   readonly directory: string
   /**
-   * The time at which each bucket is full again, or at which each pause ends. These times only move
-   * forward, so if two load balancers disagree, the later time is the more up-to-date one.
+   * The time at which each rate limit's token bucket is full again, or at which each `Retry-After`
+   * pause ends. These times only move forward, so if two load balancers disagree, the later time is the
+   * more up-to-date one.
    */
   readonly #times = new Map<string, number>()
 

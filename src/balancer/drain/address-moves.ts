@@ -44,8 +44,8 @@ export async function askForAddresses(serf: Serf, peers: Peers): Promise<Address
 }
 
 /**
- * Hands over a virtual IP that this load balancer holds, or runs the failover hook if `to` is this load
- * balancer.
+ * Moves a virtual IP from this load balancer to another one. If `to` is this load balancer, runs the
+ * failover hook instead.
  * @throws NotFoundError or RefusedError, in which case the virtual IP was not moved.
  */
 export async function moveAddress(

@@ -127,8 +127,9 @@ export class BalancerDrains {
   }
 
   /**
-   * Sets the virtual IPs, so that operators can drain a load balancer that holds one. They can't be
-   * passed to the constructor, because they depend on the drains and therefore start later.
+   * Sets the component that manages the virtual IPs, so that operators can drain a load balancer that
+   * holds one. That component depends on this class and starts later, so it can't be passed to the
+   * constructor.
    */
   setAddresses(addresses: AddressesForDrains): void {
     this.#addresses = addresses
@@ -164,8 +165,8 @@ export class BalancerDrains {
   }
 
   /**
-   * Returns the servers, with the state set to `draining` on each one that an operator's drain takes
-   * out of rotation.
+   * Returns all the servers. If an operator's drain is in effect for a server, that server's state is
+   * set to `draining`.
    */
   markDrained(servers: readonly WantedServer[]): readonly WantedServer[] {
     this.#updateSuspendedDrains()
@@ -402,7 +403,8 @@ export class BalancerDrains {
     for (const change of changes) {
       this.#logChange(change)
       if (change.after !== undefined || change.writer === undefined) continue
-      // `muster drain --undo` also readmits the servers of a failed member, even if they have no drain.
+      // `muster drain --undo` also lets the servers of a failed member return to rotation once they
+      // pass a probe, even if they were never drained.
       for (const server of this.#poolServers())
         if (drainAppliesTo(change.target, server))
           this.#balancer.readmit(server.pool, formatAddress(server))

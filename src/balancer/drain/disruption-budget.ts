@@ -9,7 +9,10 @@ export interface PoolNeighbor {
  * time until the load balancer sees that the server is draining.
  */
 const GRANT_MS = 5_000
-/** How long a server that stopped is expected to return, even if its member has left the cluster. */
+/**
+ * After a server gets permission to stop, other servers that want to stop may have to wait this long
+ * for it to return, even if its member has left the cluster.
+ */
 const ABSENCE_MS = 60_000
 
 /**
@@ -35,8 +38,8 @@ export class DisruptionBudget {
     min: number,
     nowMs: number,
   ): string | undefined {
-    // A minimum of zero means that a deploy stopped the whole pool. Forget the earlier permissions,
-    // because the next release may run on different hosts.
+    // A minimum of zero means that a deploy stopped the whole pool. Don't wait for the servers that
+    // stopped earlier to return, because the next release may run on different hosts.
     if (min === 0) return void this.#grantedMs.delete(pool)
     const granted = new Map(
       [...(this.#grantedMs.get(pool) ?? [])].filter(([, atMs]) => nowMs - atMs < ABSENCE_MS),

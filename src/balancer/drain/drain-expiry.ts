@@ -49,9 +49,9 @@ export class DrainExpiry {
   }
 
   /**
-   * Returns true if no other load balancer has the server either. Removing a drain affects the whole
-   * cluster, so this load balancer must not decide alone: it may be in a network partition, or have
-   * different pools from the others.
+   * Returns true if the server is also gone from all other load balancers. Removing a drain affects the
+   * whole cluster, so this load balancer must not decide alone: it may be in a network partition, or
+   * have different pools from the others.
    */
   async #isGoneEverywhere({ server, pool }: DrainTarget): Promise<boolean> {
     const { serf, peers } = this.#deps

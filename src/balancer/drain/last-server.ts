@@ -7,8 +7,8 @@ import { backoffMs, type Clock, sleep } from '../../base/tools/index.ts'
 import { type LastServerUse, QUERY_MS } from './queries.ts'
 
 /**
- * The delay between two queries while the server is back in rotation. During this time, the requests
- * that the load balancer was holding reach the server.
+ * The delay between two queries while the drain is paused and the server is back in rotation. It gives
+ * the requests that the load balancer queued during the drain time to reach the server.
  */
 const PAUSE_MS = 1_000
 
@@ -53,17 +53,17 @@ export async function drainLastServer(
       use = await deps.ask()
     } while (use !== undefined && use.open > remainingLong && clock.nowMs() < endMs && !signal.aborted)
     if (clock.nowMs() >= lastDrainMs) break
-    // Treat every request that is still open as long, because it outlasted the drain. Its reported age
-    // may be too low, since HAProxy rounds ages down.
+    // Count every request that is still open as long-running, because it outlasted the drain. The
+    // reported `long` count may miss some of these requests, since HAProxy rounds their ages down.
     use &&= { ...use, long: use.open }
   }
   return use
 }
 
 /**
- * Waits until the server has no long requests, or until `untilMs`.
- * @returns The number of long requests that remain, taken as the lowest count in the recent responses.
- *   The drain may finish with that many requests still open.
+ * Waits until the server has no long requests, such as WebSockets or downloads, or until `untilMs`.
+ * @returns The number of long requests that remain. This is the lowest count that the load balancers
+ *   recently reported. The drain may finish with that many requests still open.
  */
 async function waitForLongRequests(
   first: LastServerUse,
@@ -71,9 +71,9 @@ async function waitForLongRequests(
   { clock, ask }: LastServerDeps,
   signal: AbortSignal,
 ): Promise<number> {
-  // Keep all the counts so that the lowest recent one can be used. A single count can be too high,
-  // because a short request looks long if its connection was idle before it. Unlike a long request, it
-  // won't appear in every response.
+  // Keep all the counts, so that the lowest recent one can be used. A single count can be too high,
+  // because a short request is mistaken for a long one if it arrives on a connection that has been idle
+  // for a while. Such a request soon finishes, so it isn't included in every count.
   const counts = [first.long]
   let long = first.long
   while (long > 0 && clock.nowMs() < untilMs && !signal.aborted) {

@@ -195,8 +195,8 @@ export class LeavingServices implements Drainer {
     const untilMs = clock.nowMs() + (isBroken(replaceCause) ? replaceCause.drainMs : spec.stop.drain)
     let leavingTraefik: Promise<void> | undefined
     try {
-      // A pool's last server is put back in rotation while long requests are open, but a broken server
-      // must not be.
+      // If this is its pool's last server, `#drainIfLastServer` puts it back in rotation while long
+      // requests are open. Skip that for a server that is broken or was already draining.
       const wasInRotation = !tags.isDraining(service) && !isBroken(replaceCause)
       tags.drain(name, instance.id)
       const last = wasInRotation
@@ -478,7 +478,7 @@ export class LeavingServices implements Drainer {
    * Waits until no load balancer uses the service, and logs the progress. The time limit is `waitMs`,
    * except that `stop.silent: wait` keeps waiting for a load balancer that doesn't respond.
    * @returns The number of requests that are still open. Undefined if that is unknown, because some
-   *   load balancers don't respond and the others report no use.
+   *   load balancers don't respond and none of the others is using the service.
    */
   async #waitUntilUnused(
     { name, spec, isUnasked, gracePeriod }: ServiceStatus,

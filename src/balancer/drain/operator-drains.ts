@@ -263,7 +263,7 @@ export class OperatorDrains {
     const node = this.#deps.serf.local().name
     const user = request.user?.replaceAll(/\p{C}/gu, '').slice(0, USER_CHARACTERS_MAX)
     if (user === undefined || user === '') return node
-    // The dashboard already includes the node's name.
+    // If the request came from the dashboard, `user` already includes the node's name.
     return user.includes(`@${node}`) ? user : `${user}@${node}`
   }
 

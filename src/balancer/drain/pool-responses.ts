@@ -32,12 +32,12 @@ export interface BalancerForDrains {
    */
   countFailed(pool: string): Promise<number>
   /**
-   * Puts a server that was ejected for failing too often back in rotation.
+   * Ends the ejection of a server that failed too often, so that the server returns to rotation.
    * @param endpoint The server's `ip:port`.
    */
   endEjection(pool: string, endpoint: string): void
   /**
-   * Lets a failed member's server back into rotation, even though it was down.
+   * Lets a failed member's server return to rotation once it passes its next probe.
    * @param endpoint The server's `ip:port`.
    */
   readmit(pool: string, endpoint: string): void
@@ -97,8 +97,8 @@ export class PoolResponses {
     const isDrained = server?.reason.code === 'drained' || server?.reason.code === 'disabled'
     const isLast =
       phase === 'last' && server !== undefined && !isDrained && !others.some(this.#isAvailable)
-    // Count failed requests only when necessary. Each count needs a request to HAProxy, and 100 new
-    // replicas may be repeating the `in` query until they are in rotation.
+    // Count failed requests only when necessary, because each count needs a request to HAProxy. For
+    // example, 100 new replicas may keep asking whether they are in rotation yet (phase `in`).
     const needsCount = phase === 'last' || (phase === 'in' && server?.state === 'ready')
     return {
       failed: needsCount ? await this.#balancer.countFailed(pool) : undefined,
@@ -126,9 +126,9 @@ export class PoolResponses {
     others: readonly NamedServerStatus[],
   ): string | undefined {
     const { pool } = server
-    // Don't make the asking server wait for a server whose host missed a deploy (`outdated`). Such a
-    // server is kept out of rotation while an up-to-date one is available, so it only gets traffic
-    // after the asking server has stopped.
+    // Don't make `server`, which wants to stop, wait for a server whose host missed a deploy
+    // (`outdated`). An outdated server is kept out of rotation while an up-to-date one is available, so
+    // it only gets traffic after `server` has stopped.
     const isExpected = ({ liveness, reason }: ServerStatus) =>
       liveness === 'alive' && reason.code !== 'outdated'
     const present = others.filter(other => isExpected(other) || this.#isAvailable(other))

@@ -25,8 +25,8 @@ export interface ServerCounts {
 }
 
 /**
- * The reason for refusing a drain: only `left` servers would remain in a pool on the load balancer
- * named in `balancer`.
+ * The reason for refusing a drain: too few servers would remain in a pool. `left` is the number that
+ * would remain, as counted by the load balancer `balancer`.
  */
 export type PoolBelowMinimum = Omit<ServerCounts, 'drained'> & {
   readonly code: 'below-minimum'

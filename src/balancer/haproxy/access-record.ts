@@ -35,8 +35,8 @@ export interface AccessRecord extends Omit<AccessLine, 'backend' | 'address' | '
 const WATCH_TERMINATION_STATES: Readonly<Record<number, string>> = { 502: 'SH', 504: 'sH' }
 
 /**
- * If a successful response's body took at least this long to arrive, the response is treated as a
- * stream, and not as one that the server sent before it had read the whole upload.
+ * Distinguishes a streamed response from an early response, which a server sends before it has read the
+ * whole upload. A successful response counts as a stream if its body took at least this long to arrive.
  */
 const STREAM_MS_MIN = 1_000
 

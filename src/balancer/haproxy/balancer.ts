@@ -427,9 +427,9 @@ export class Balancer implements AsyncDisposable {
   }
 
   /**
-   * Returns the `ip:port` endpoints that a member announces for one of HAProxy's servers, given as
-   * `backend/server`. The result is undefined unless the template changed or omitted the port, which
-   * makes HAProxy's address for the server differ from the announced one.
+   * Returns the `ip:port` endpoints that a member announces for an HAProxy server (`backend/server`),
+   * if they differ from HAProxy's address for that server. They differ when the template changes or
+   * omits the port. Otherwise returns undefined.
    */
   findAnnouncedEndpoints(server: string): readonly string[] | undefined {
     return this.#parts.reconciler.decisions.findAnnouncedEndpoints(server)

@@ -43,8 +43,9 @@ async function findUnusedSettingsCached(source: string, config: BalancerConfig, 
 }
 
 /**
- * Rejects a template that omits the protection lines of a protected pool. A warning wouldn't be enough,
- * because the pool would be open to everyone.
+ * Rejects a template that omits `protectionLines` for a pool with settings such as `basic_auth` or
+ * `ip_allow_list`. Those lines enforce the settings, so a warning wouldn't be enough: the pool would be
+ * open to everyone.
  * @throws TemplateError
  */
 function assertHasProtectionLines(render: Render, config: BalancerConfig, path: string): void {

@@ -72,8 +72,8 @@ function createUsageTest(render: Render, fullConfig: BalancerConfig): SettingUsa
 }
 
 /**
- * Renders the template with example data. Returns undefined if rendering fails, which is expected
- * because the trial values can be invalid.
+ * Renders the template with example data, or returns undefined if rendering fails. Failures are
+ * expected, because the caller tries out different values for a setting, and some may be invalid.
  */
 function tryRenderExample(config: BalancerConfig, render: Render): string | undefined {
   try {

@@ -43,16 +43,16 @@ const SAMPLE_BYTES_MAX = 96 * 1024
  */
 const RECENT_BYTES = 2 ** 20
 /**
- * The smallest and largest number of bytes that `findMarkedRequests` reads from the end of the log as it widens its
- * search. The maximum is about 20,000 requests.
+ * How many bytes `findMarkedRequests` reads from the end of the log. It starts with `min`, and widens
+ * its search up to `max`, which covers about 20,000 requests.
  */
 const FIND_BYTES = { min: 2 ** 14, max: 2 ** 22 }
 const QUERY = { logs: [ACCESS_LOG], isWanted: () => true }
 const COMPLETE = ' -- '
 const ERROR = /^\d+ \S+ \S+ 5\d\d \S+ -- /
 /**
- * Matches the log line of a request for which no server was available. If the request matched no route,
- * it appears in none of HAProxy's counters.
+ * Matches the log line of a request for which no server was available. The log may be the only trace of
+ * such a request, because HAProxy's counters don't include it if it matched no route.
  */
 const NO_SERVER = / SC \S+ <NOSRV> /
 const FAILED_CALL = new RegExp(` grpc=(?:${GRPC_FAULTS.join('|')})$`)
@@ -112,8 +112,8 @@ export class AccessLogReader {
   /**
    * Searches the end of the access log for specific requests.
    * @param marks The strings to look for. Each is either a request ID or the last segment of a path.
-   * @param sinceMs Requests before this wall clock time are ignored, because a cache may have replayed
-   *   an old ID.
+   * @param sinceMs Requests before this wall clock time are ignored. The caller takes request IDs from
+   *   responses, and a response from a cache has the ID of an older request.
    * @returns The marks that were `seen`. `isComplete` is false if there is no access log, or if it has
    *   too many lines since `sinceMs` to search them all.
    */

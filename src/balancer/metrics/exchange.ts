@@ -234,8 +234,8 @@ export class CountsExchange {
     for (const { name: pool, servers } of this.pools)
       for (const { id, address = '', isSlow } of servers) {
         const series = metrics.serverSeries(pool, address)
-        // A slow server gets too few requests for a recent response time, so use its longer-term mean.
-        // The operator wants to see how slow the server is.
+        // A slow server is sent too few requests to measure its recent response time. Use its
+        // longer-term mean instead, so that the operator can still see how slow the server is.
         rollup.pools.set(
           id,
           buildRateTally(series, clock.nowMs(), { meanMs: isSlow ? series?.meanMs : undefined }),
@@ -311,8 +311,8 @@ function buildRateTally(
 ): RequestTotals {
   const { requests, failed, waiting, responseMs } = series?.metrics ?? NO_TRAFFIC
   const ms = meanMs ?? responseMs
-  // Count at least one timed request, so that a slow server's mean response time is reported even while
-  // the server gets no requests.
+  // The mean response time is later computed as `timedMs / timed`. Keep `timed` above 0, so that a slow
+  // server's mean is reported even while the server gets no requests.
   const timed = ms === undefined ? 0 : requests || 1
   const timedMs = timed * (ms ?? 0)
   return {

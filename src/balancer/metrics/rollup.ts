@@ -56,8 +56,8 @@ export interface Rollup {
   /** True if some of the response times or failures were estimated from a sample of the access log. */
   isSampled: boolean
   /**
-   * The tally of each pool that had requests. The entry `ALL_POOLS` holds the sum of all pools, but its
-   * `failures` are only those that belong to no pool.
+   * The totals of each pool that had requests. The entry `ALL_POOLS` holds the sum of all pools, except
+   * that its `failures` field only lists the failures that belong to no pool.
    */
   readonly pools: Map<string, RequestTotals>
 }
@@ -72,9 +72,9 @@ const SLOW_PATHS_MAX = 32
  */
 const FAILURES_MAX = 64
 /**
- * Limits how many groups of failures a serialized rollup keeps for each pool. The pools that have
- * failures or slow paths share `together` groups equally, but each keeps at least `min` and at most
- * `max`. Each pool keeps half as many slow paths as groups.
+ * Limits how many groups of failures a serialized rollup keeps for each pool. The limit is `together`
+ * divided by the number of pools that have failures or slow paths, but at least `min` and at most
+ * `max`. The limit for a pool's slow paths is half of that.
  */
 const SERIALIZED_FAILURE_LIMITS = { min: 4, max: 24, together: 96 }
 
@@ -110,8 +110,8 @@ export const rollupSchema = (sizeMax: number) =>
 export const RollupJson = rollupSchema(POOLS_MAX)
 
 /**
- * Serializes a rollup as nested arrays. With field names, a week of rollups wouldn't fit into the
- * files.
+ * Serializes a rollup as nested arrays rather than objects, to save space. With field names, a week of
+ * rollups would exceed the size limit of the metrics files.
  */
 export function serializeRollup(
   { atMs, measuredMs, isSampled, pools }: Rollup,
@@ -156,7 +156,7 @@ export function sampleToRollup({
   return { atMs: wallMs, measuredMs: spanMs, isSampled, pools: tallies }
 }
 
-/** Converts a pool's sample to a tally. Returns undefined if the pool was idle. */
+/** Converts a pool's sample to `RequestTotals`. Returns undefined if the pool was idle. */
 function sampleToTally(
   sample: PoolSample,
   responses: readonly TimedResponse[],

@@ -240,7 +240,7 @@ export function computeRequestRate({ pools, spanMs }: Pick<Sample, 'pools' | 'sp
 
 /**
  * Converts a count to a rate per second, rounded to one decimal place. A span shorter than one second
- * counts as a full second, so that a single request isn't shown as 1.1.
+ * counts as a full second, so that a single request in 900 ms isn't shown as 1.1 requests per second.
  */
 export function perSecond(count: number, spanMs: number): number {
   return Math.round((count / Math.max(1, spanMs / 1_000)) * 10) / 10

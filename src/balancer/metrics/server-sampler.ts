@@ -45,8 +45,9 @@ const SERVERS_PER_SECOND = 200
 /** The minimum interval between two reads of the servers' statistics while no pool has traffic. */
 const IDLE_SECONDS = 5
 /**
- * Limits how often the servers' statistics are read while there is no traffic, in HAProxy server slots
- * per second. Fifty applications have about 1,700 slots.
+ * While there is no traffic, the servers' statistics are read at an average rate of at most this many
+ * HAProxy slots per second. For example, 50 applications have about 1,700 slots, so their statistics
+ * are read at most every 34 s.
  */
 const IDLE_SLOTS_PER_SECOND = 50
 /**
@@ -88,10 +89,11 @@ export class ServerSampler {
   }
 
   /**
-   * Returns the servers' traffic. Call it once a second, and it queries HAProxy only when a read is
-   * due. The first call counts no traffic.
+   * Returns the servers' traffic. Call this once a second. Not every call queries HAProxy, and the
+   * first call counts no traffic.
    * @param hasTraffic True if any pool had requests since the last call.
-   * @param earlyEnds The logged requests that ended early, or undefined if there is no access log.
+   * @param earlyEnds The logged requests that ended before their response was complete, or undefined if
+   *   there is no access log.
    */
   async read(
     nowMs: number,

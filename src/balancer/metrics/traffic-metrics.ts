@@ -14,8 +14,8 @@ const TEN_SECOND_STEPS_KEPT = 360
 
 export function computePoolMetrics(pool: PoolSample, spanMs: number): TrafficMetrics {
   const { requests, failed, waiting, queued, responses, meanMs } = pool
-  // Omit the response time while requests are hanging or waiting for the first server, because
-  // HAProxy's mean is then out of date.
+  // Omit the response time if there were no responses, or if requests are waiting because the pool has
+  // no server. In both cases, HAProxy's mean is out of date.
   const responseMs = waiting > 0 || responses === 0 ? undefined : meanMs
   return sumMetrics([{ requests, failed, responseMs }], spanMs, waiting + queued)
 }

@@ -41,8 +41,8 @@ const KEPT_RANGES = ['1h', '24h', '7d'] as const
 const FILE_BYTES_MAX = 8 * 2 ** 20
 const ROLLUPS_MAX = 400
 /**
- * The period that the recent counts cover. They start at a step boundary, so the actual period can be
- * up to 10 s shorter.
+ * The period that the recent traffic counts cover. The counts are summed in steps of 10 s, and begin at
+ * the start of a step, so the actual period can be up to 10 s shorter.
  */
 export const RECENT_MS = 5 * MINUTE_MS
 
@@ -108,8 +108,8 @@ export class TrafficStore implements AsyncDisposable {
   /** The finest steps of the last 5 minutes, keyed by their start time. */
   readonly #recentSteps = new Map<number, Rollup>()
   /**
-   * The sum of `#recentSteps`. New samples are added to it directly, and it is recomputed only when a
-   * new step begins, which saves 29 of every 30 additions.
+   * The cached sum of `#recentSteps`. New samples are added to it directly, so the steps only have to
+   * be added up again when a new step begins.
    */
   #recent = emptyRollup(0)
 
@@ -127,8 +127,8 @@ export class TrafficStore implements AsyncDisposable {
   }
 
   /**
-   * Rebuilds the recent counts and the unfinished coarser steps from the finest steps on disk. Call this before `add`. Never
-   * throws.
+   * Restores the in-memory state from the 10-second steps on disk: the counts of the last 5 minutes,
+   * and the unfinished 5-minute and 30-minute steps. Call this before `add`. Never throws.
    */
   async load(): Promise<void> {
     const [finest, ...longer] = this.#tiers as [Tier, ...Tier[]]
@@ -181,7 +181,8 @@ export class TrafficStore implements AsyncDisposable {
         name === pool ? withoutPaths(tally) : undefined,
       )
     }
-    // Serialize the open step now, because it may be written to disk while the files are being read.
+    // Serialize the rollup of the current time step (`tier.open`) first, because it may be written to
+    // disk while the files are being read.
     const open = tier.open && toStoredLine(tier.open)
     await this.#read(tier, addLine)
     if (open !== undefined) addLine(open)

@@ -72,7 +72,7 @@ export interface DetectionSettings {
 }
 
 interface Failures {
-  /** The times of the last `FAILURES_MAX` failures at most, in milliseconds, oldest first. */
+  /** The times of the latest failures (up to `FAILURES_MAX`), in milliseconds, oldest first. */
   times: number[]
   ejections: number
   ejectedUntilMs: number
@@ -254,8 +254,8 @@ export class OutlierDetection {
 
 /**
  * Returns true if outlier detection should evaluate the server. A server that fails its health checks
- * is skipped, because it is already out of rotation. An ejected server is still evaluated while it is
- * in maintenance, because HAProxy doesn't run health checks in that state.
+ * is skipped, because it is already out of rotation. An ejected server that is in maintenance never
+ * counts as failing them, because HAProxy doesn't run health checks in that state.
  */
 function shouldEvaluate(server: Readonly<Server>): boolean {
   const { targetState, reason } = server.decision

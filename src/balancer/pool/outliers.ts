@@ -206,8 +206,9 @@ export class Outliers {
   #probedPeers: readonly ServerHistory[] = []
 
   /**
-   * Returns the keys of the servers that should be probed now. A probe is a request that waits for its
-   * response without a timeout.
+   * Returns the keys of the servers that should be probed now. A probe is a request from the agent that
+   * tests whether the server responds at all. If it times out, it is sent again and no result is
+   * recorded.
    */
   listServersToProbe(): string[] {
     const isProbed = (history: ServerHistory) =>
@@ -413,8 +414,9 @@ function hasHadGoodResponse({ lastGoodMs }: ServerHistory): boolean {
 }
 
 /**
- * Returns true if the server has returned errors and never a good response. If clients can choose their
- * server, it must also fail a probe that a peer passes.
+ * Returns true if the server has returned errors and has never returned a good response. If clients can
+ * choose their server, such as with a cookie, a malicious client may have caused the errors. The server
+ * must then also fail a probe that another server in the pool passes.
  */
 function hasOnlyFailed(history: ServerHistory, { canClientsChoose }: Limits): boolean {
   if (hasHadGoodResponse(history) || history.errorsInARow < ERRORS_MIN) return false

@@ -47,8 +47,8 @@ export interface DecisionContext {
   /** True if this agent has ever seen the server's member in the cluster. */
   readonly wasMemberKnown: boolean
   /**
-   * The time by which members had announced half of the servers that this agent found in HAProxy at
-   * startup. Undefined until that happens.
+   * At startup, this agent may find servers already in HAProxy. This is the time at which members had
+   * announced half of those servers again. Undefined until then.
    */
   readonly halfClaimedAtMs: number | undefined
   /** When the server's ejection ends, if it was ejected for going down too often. */
@@ -67,8 +67,8 @@ const GRACE_PERIOD_MS = 60_000
  */
 export const FAILURE_DETECTION_MS = 30_000
 /**
- * How long a withdrawn server is kept while its member's new server gets ready, which usually takes 1
- * s.
+ * When a member changes its port, how long its old server is kept while the new server gets ready.
+ * Getting ready usually takes 1 s.
  */
 const PORT_CHANGE_MS = 5_000
 /**
@@ -111,12 +111,13 @@ export function decide(server: Readonly<Server>, context: DecisionContext): Deci
 }
 
 /**
- * Returns true if a pool has enough other servers to keep its uncertain servers out of rotation. A
- * server is uncertain if it was down while its server list couldn't be read, so that another program
- * may have taken over its address. Most such servers have merely restarted, so they are kept out only
- * if the remaining servers are:
- * - at least two, because requests would be lost if the only remaining server stopped
- * - at least half of the pool, because fewer servers might be overloaded
+ * Returns true if a pool has enough other servers to keep its uncertain servers out of rotation.
+ *
+ * A server is uncertain if it was down while its server list couldn't be read, because another program
+ * may have taken over its address in that time. Most such servers have merely restarted, so they are
+ * only kept out if:
+ * - at least two servers remain, because requests would be lost if the only remaining server stopped,
+ * - and at least half of the pool remains, because fewer servers might be overloaded.
  */
 export function canSpareUncertainServers(unbrokenServing = 0, poolSize = 0): boolean {
   return unbrokenServing >= Math.max(2, poolSize / 2)
@@ -248,8 +249,9 @@ function decideFailed(server: Readonly<Server>, context: DecisionContext): Decis
   const isUnproven = waitsForProbe(server, context)
   const isSilent =
     server.failedProbes >= FAILED_PROBES_MAX && !isUnproven && uncheckedAddress !== undefined
-  // If the member's agent responds to this load balancer's ping, the address still belongs to the
-  // member, so it doesn't matter that the server was down.
+  // The checks below keep the server out of rotation in case another host has taken over its address.
+  // Skip them if the member's agent responds to this load balancer's ping, because that shows that the
+  // address still belongs to the member.
   if (wanted.agent !== 'answers') {
     if (decision.isDead === true) return decision
     if (lastDownMs > server.livenessSinceMs - FAILURE_DETECTION_MS)
@@ -287,9 +289,9 @@ function decideUnclaimed(server: Readonly<Server>, context: DecisionContext): De
   if (unreadList !== undefined) return keep(state, { code: 'unclaimed-unread', list: unreadList })
   const { downSinceMs, lastDownMs = Number.NEGATIVE_INFINITY, livenessSinceMs } = server
   const wasDown = downSinceMs !== undefined || lastDownMs >= livenessSinceMs
-  // Remove a server that was down only once this agent has joined the cluster, or an announced server
-  // is in rotation. Until then, all servers may look down just because this host's own network is down,
-  // and removing them would empty the pool.
+  // If the server was down, remove it, but not before this agent has joined the cluster or has an
+  // announced server in rotation. Until then, all servers may look down just because this host's own
+  // network is down, and removing them would empty the pool.
   if (wasDown && (joinedAtMs !== undefined || context.announcedServing > 0))
     return drainAndRemove(server, context, 'unclaimed-leaves')
   if (joinedAtMs === undefined) return keep(state, { code: 'unclaimed-unjoined' })

@@ -69,8 +69,8 @@ export class ServerTable {
    */
   isAllowed: (server: WantedServer) => boolean = () => true
   /**
-   * The pools whose servers need a new decision, either because the pool has changed since all pools
-   * were last decided, or because one of its decisions has to be rechecked later.
+   * The pools whose servers need a new decision, because the pool has changed or because a decision has
+   * to be rechecked later. The set is cleared by each pass that covers all pools.
    */
   readonly changedPools = new Set<string>()
   readonly #probesPlain: (pool: string) => boolean
@@ -82,8 +82,9 @@ export class ServerTable {
   readonly #neverClaimedKeys = new Set<string>()
   #adoptedCount = 0
   /**
-   * When half of the servers that were in HAProxy at startup had been announced again, in milliseconds
-   * on the monotonic clock. Until then, this agent may be cut off from the rest of the cluster.
+   * The time, in milliseconds on the monotonic clock, by which providers had announced half of the
+   * servers that were already in HAProxy at startup. Until that happens, this agent may be cut off from
+   * the rest of the cluster.
    */
   #halfClaimedAtMs: number | undefined
 
@@ -383,9 +384,9 @@ export class ServerTable {
       const server = this.#servers.get(key)
       if (server?.liveness === 'unclaimed') continue
       this.#neverClaimedKeys.delete(key)
-      // `#adoptedCount` is used to detect a network partition, by how many of the servers found at
-      // startup are still unannounced. Only members' servers can show that, so remove other servers
-      // from the count.
+      // If more than half of the `#adoptedCount` servers found at startup are still unannounced, this
+      // agent may be cut off from the cluster. A server that doesn't belong to a member says nothing
+      // about the connection to the cluster, so remove it from the count.
       const belongsToMember =
         server !== undefined && server.liveness !== 'unlisted' && !isFromServerList(server.wanted)
       if (!belongsToMember) this.#adoptedCount--

@@ -139,8 +139,8 @@ export interface Server {
   liveness: Liveness | 'unclaimed'
   livenessSinceMs: number
   /**
-   * True once the server has passed a probe from this agent or, if it is a `plain` server, a health
-   * check from HAProxy.
+   * True once the server has passed a probe from this agent. For a `plain` server, whose member runs
+   * only Serf, passing a health check from HAProxy also counts.
    */
   isProven: boolean
   /**

@@ -37,8 +37,8 @@ export interface Probe {
 }
 
 /**
- * Asks every load balancer which of the marks appear in its access log. The entry is undefined for a
- * load balancer that doesn't respond.
+ * Asks every load balancer which of the `marks` (strings that identify probe requests) appear in its
+ * access log. The result has one entry per load balancer, which is undefined if it doesn't respond.
  */
 export type AskForLogs = (marks: readonly string[]) => Promise<readonly (ProbeLog | undefined)[]>
 
@@ -57,8 +57,8 @@ const LOG_PAUSES_MS = [0, 300, 1_200]
 
 /**
  * Verifies the results of `probeSite` against the load balancers' access logs, and corrects their
- * outcomes.
- * @returns The probes without their marks, and the IP addresses of the load balancers.
+ * outcomes. A probe is found in a log by searching for the strings in its `marks` field.
+ * @returns The probes without their `marks`, and the IP addresses of the load balancers.
  */
 export async function verifyProbesAgainstLogs(
   probes: readonly Probe[],

@@ -5,7 +5,10 @@ import type { InternalRoutes } from '../../cluster/api/server.ts'
 export const MARK = /^[\w.:;=+/@|-]{8,128}$/
 export const MARKS_MAX = 64
 
-/** A query for which of the `marks` appeared in the access log during the last `agoMs` milliseconds. */
+/**
+ * Asks which of the `marks` appeared in the access log during the last `agoMs` milliseconds. A mark is
+ * a request ID, or the random part of a probe's path.
+ */
 export const ProbeQuery = z.object({
   marks: z.array(z.string().regex(MARK)).max(MARKS_MAX).readonly(),
   agoMs: z.int().min(0),

@@ -16,7 +16,10 @@ export interface WatchedSite {
   readonly url: string
   readonly application: string
   readonly pool: string
-  /** True if the site's service can go to sleep, in which case probing the page would keep it awake. */
+  /**
+   * True if the site's service can scale down to zero replicas. Probes then don't request the page,
+   * because their requests would keep a replica running.
+   */
   readonly mayWake: boolean
 }
 
@@ -25,7 +28,8 @@ interface SiteWatchDeps {
   readonly sites: () => readonly WatchedSite[]
   readonly probe: (site: WatchedSite, all: readonly WatchedSite[]) => Promise<Probe[]>
   /**
-   * Asks the load balancers which of the marks appear in their access logs.
+   * Asks the load balancers whether a probe appears in their access logs.
+   * @param marks The strings by which the probe can be found in an access log.
    * @param agoMs The time since the probe started.
    */
   readonly ask: (marks: readonly string[], agoMs: number) => ReturnType<AskForLogs>

@@ -41,7 +41,10 @@ interface RegistrationsDeps extends Deps {
   readonly isDrained: (service: ServiceStatus) => boolean
 }
 
-/** The entries that one list of a registry should have. Several services can share a list. */
+/**
+ * The instances that this host should have registered in one of a registry's server lists, such as a
+ * Consul service. Several of this host's services can register in the same list.
+ */
 interface WantedList {
   readonly registry: RegistryName
   readonly registrar: Registrar
@@ -76,7 +79,10 @@ export class Registrations {
    * The factory of each registry's registrar. The value is undefined while its module is being imported.
    */
   readonly #creators = new Map<RegistryName, CreateRegistrar | undefined>()
-  /** The open lists, by `Registrar.list`. */
+  /**
+   * The registry lists in which this host keeps its instances, keyed by `Registrar.list`, such as
+   * `Consul's service web`.
+   */
   readonly #lists = new Map<string, OpenList>()
   readonly #updateTimer: TickTimer
   #isClosed = false

@@ -101,8 +101,8 @@ class RegistryProvider implements Provider {
   }
 
   /**
-   * Handles a server whose health checks are failing. If the registry no longer lists the server,
-   * `LostServers` stops keeping it, so the server leaves the pool.
+   * Handles a server whose health checks are failing. If the server was only kept because the registry
+   * might have dropped it by mistake (see `LostServers`), it now leaves the pool.
    */
   onChecksFailing(server: NamedServer): void {
     if (server.pool === this.#context.pool && this.#losses.forget(formatAddress(server)))

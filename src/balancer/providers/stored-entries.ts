@@ -8,8 +8,8 @@ import { parseHostPort, quoteLine } from '../../base/tools/index.ts'
 import type { Entries, Entry } from './registry.ts'
 
 /**
- * An entry, or the reason why it is refused. The reason never quotes the stored value, because a wrong
- * prefix could point to secrets.
+ * An entry, or the reason why it is refused. The reason never quotes the stored value, because if the
+ * operator configured the wrong key prefix, the value could be another program's secret.
  */
 export type ParsedEntry =
   | { readonly entry: Entry; readonly ignored: readonly string[] }

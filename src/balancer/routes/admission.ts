@@ -94,9 +94,9 @@ export function admitClaims<T extends BalancerSettings>(
   const names = new DomainPolicy(configured, facts)
   const { served, unserved, pools, admitted, refusals } = decideClaims(configured, facts, names)
   const hosts = [...new Set(served.map(({ host }) => host))]
-  // Refused routes respond with 503, and only `ROUTES_MAX` of them are kept. That limit doesn't apply
-  // if the domain also has accepted routes. Without the 503, those routes would serve the refused
-  // route's path, which may have been meant to be protected.
+  // A refused route responds with 503. At most `ROUTES_MAX` refused routes are kept, plus all those
+  // whose domain also has accepted routes. For example, if a refused route for `/admin` were dropped,
+  // an accepted route for `/` would serve `/admin`, although that path may need protection.
   const protectsPath = ({ host }: Route) => hosts.some(name => coversHost(name, host))
   const claimed = new Set([...hosts, ...unserved.map(({ host }) => host)])
   // Below, each domain gets a catch-all route that responds with 503 to the paths that no container
@@ -185,9 +185,9 @@ function decideClaims(configured: BalancerSettings, facts: AdmissionFacts, names
         }
       }
     }
-  // Refused routes respond with 503. However, drop a refused route for a single path if a later claim
-  // from another member was given the domain. Otherwise, the 503 would block part of that member's
-  // site.
+  // Refused routes respond with 503. The exception is a refused route for a path, such as
+  // `example.org/api`, if another member's later claim was given the domain. That route is dropped,
+  // because its 503 would block part of the other member's site.
   const unserved = refusedRoutes
     .filter(
       ({ route, replicas }) =>
@@ -223,9 +223,9 @@ function buildExceptionRoutes({ host, except = [] }: Route, all: readonly Route[
       other =>
         coversPath(other.path ?? '', path) && !other.except?.some(left => coversPath(left, path)),
     )?.pool ?? NO_SITE_POOL
-  // Once a domain such as `www.example.org` has a route for a path, that route takes precedence over
-  // the routes of a wildcard such as `*.example.org`. The wildcard's routes below each excepted path
-  // must therefore be repeated for the exact domain.
+  // Routes for an exact domain take precedence over routes for a wildcard. A new route for
+  // `www.example.org/api` would therefore hide an existing route for `*.example.org/api/v2`. To prevent
+  // that, also add a route for `www.example.org/api/v2`.
   const wildcardPaths = others
     .filter(other => other.host !== host)
     .flatMap(other => [other.path ?? '', ...(other.except ?? [])])

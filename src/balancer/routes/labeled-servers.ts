@@ -77,8 +77,7 @@ export function listLabeledServerStatuses(
 
 /**
  * Returns the status rows for one port of a container.
- * @param unlisted the domain of each of the member's routes that was refused as `host-not-listed`, by
- *   route
+ * @param unlisted maps each of the member's routes that was refused as `host-not-listed` to its domain
  */
 function buildPortStatuses(
   container: ReportContainer,

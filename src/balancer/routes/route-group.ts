@@ -41,8 +41,8 @@ export const RouteGroup = z.object({
   /** The name of the pool's oldest container. */
   container: word,
   /**
-   * The pool that gets the requests. If it is undefined, the routes are blocked, because the container
-   * cannot serve them and their requests must not go to another site.
+   * The pool that gets the requests, or undefined if the container cannot serve these routes. The
+   * routes are then blocked, so that their requests don't go to another site.
    */
   pool: word.optional(),
   routes: z.array(Route),

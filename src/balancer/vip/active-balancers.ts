@@ -87,8 +87,8 @@ export class ActiveBalancers {
 
   recordConflict(active: readonly string[], atMs: number): void {
     // Limit the number and length of the names, because they end up in this load balancer's report, and
-    // the other load balancers reject a report that exceeds the limits. A malicious member could
-    // otherwise cause that by gossiping false claims.
+    // the other load balancers reject a report that exceeds the limits. Otherwise a malicious member
+    // could get the report rejected by gossiping that many fake load balancers are active.
     const names = active.slice(0, OTHERS_MAX + 1).map(name => name.slice(0, NAME_CHARS_MAX))
     this.#conflict = { active: names.sort(), atMs }
   }
@@ -125,9 +125,10 @@ export class ActiveBalancers {
   }
 
   /**
-   * Returns the claims that are considered valid. Normally that is only the newest claim, because it
-   * supersedes the older ones. If several load balancers are still repeating their claims after
-   * `CONFIRM_MS`, the conflict is real, and all of their claims are returned.
+   * Decides which claims to believe, where a claim is a load balancer's announcement that it is active.
+   * Normally that is only the newest claim, because it supersedes the older ones. If several load
+   * balancers are still repeating their claims after `CONFIRM_MS`, the conflict is real, and all of
+   * their claims are returned.
    */
   #selectValidClaims(claims: readonly ActiveClaim[], nowMs: number): ActiveClaim[] {
     const key = JSON.stringify(claims.map(({ node }) => node).sort())

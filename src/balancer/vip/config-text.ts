@@ -54,13 +54,13 @@ export function priorityText(priority: number): string {
  *   reload.
  * - `router_id` is set although VRRP doesn't use it. Otherwise keepalived looks up the hostname, and
  *   hangs if the DNS server doesn't respond.
- * - The check script detects a dead HAProxy while no agent is running. It only fails twice in a row if
- *   nothing restarts HAProxy.
+ * - The check script detects a dead HAProxy while no agent is running. The script must fail twice in a
+ *   row (`fall 2`), which only happens if nothing restarts HAProxy.
  * - Real-time scheduling is off. On reload, keepalived 2.2.7 lowers its real-time limit and cannot
  *   raise it again without CAP_SYS_RESOURCE, so the kernel kills it.
- * - `vrrp_lower_prio_no_advert` is on, because each rejected packet would otherwise delay the master's
- *   next advertisement. A new load balancer would then silence the master until it was added to the
- *   master's peers.
+ * - `vrrp_lower_prio_no_advert` is on. Otherwise, each packet that the VRRP master rejects would delay
+ *   its next advertisement. The master rejects packets from a new load balancer until that one is in
+ *   its list of peers, so the master would send no advertisements during that time.
  */
 export function keepalivedText(settings: KeepalivedSettings): string {
   return `# Written by Muster from balancer.address. Changes made here are lost.
@@ -104,9 +104,10 @@ vrrp_script haproxy {
  * Returns the `vrrp_instance` block for one virtual IP.
  * - The VRRP packets of all load balancers must carry the same address. Muster uses a placeholder
  *   address on `lo` for this, so that an instance can listen without holding the real virtual IP.
- * - keepalived uses multicast if it has no peers. To prevent that, a single load balancer uses the
- *   virtual IP as its peer, and so sends to itself.
- * - `unicast_ttl` is set because IPv6 packets would otherwise have a hop limit of only 64.
+ * - keepalived uses multicast if it has no peers. To prevent that, a load balancer without peers lists
+ *   the virtual IP as its peer, and so sends the packets to itself.
+ * - `unicast_ttl` is set because IPv6 packets would otherwise have a hop limit of only 64, whereas VRRP
+ *   requires 255.
  * - `garp_master_refresh` repairs ARP caches that point to a frozen or former master.
  */
 function instanceText(
@@ -115,8 +116,8 @@ function instanceText(
 ): string {
   const { ip, routerId, peers } = instance
   const name = toInstanceName(ip)
-  // Require a TTL of 255, because a VRRP packet that has passed through a router must be forged (RFC
-  // 5798, 5.1.1.3).
+  // Require a TTL of 255. A lower TTL means that the packet passed through a router, which genuine VRRP
+  // packets never do (RFC 5798, 5.1.1.3).
   const limit = ' min_ttl 255'
   const placeholder = isIpv6(ip) ? `fe80::112:${routerId}` : `127.112.0.${routerId}`
   const address = `

@@ -121,8 +121,8 @@ const SUCCESSOR_PRIORITY_MS = 1_000
  */
 const DRAIN_MS_MIN = 1_000
 /**
- * The maximum duration of a drain. Without this limit, a single WebSocket could block the next move
- * forever.
+ * The longest time that a load balancer drains its connections after losing the virtual IP. The next
+ * switchover waits for this drain, so without a limit a single WebSocket could block it forever.
  */
 const DRAIN_MS_MAX = 3_600_000
 /**
@@ -156,8 +156,9 @@ export class Election {
   readonly #peers = new VrrpPeers()
   #activeSinceMs: number
   /**
-   * The time at which this load balancer became ready to claim a virtual IP that nobody holds. Its
-   * wait, which is a multiple of `TURN_MS`, doesn't start before this time.
+   * The time at which this load balancer became ready to claim a virtual IP that nobody holds. Before
+   * it claims one, it waits for its turn (see `TURN_MS`), and that wait starts no earlier than this
+   * time.
    */
   #waitsSinceMs: number
   /**
@@ -344,9 +345,9 @@ export class Election {
         sinceMs: this.#activeSinceMs,
         transfer: this.transfer,
       }
-      // A malicious member could forge a claim in gossip, so make each gossiped claim look older than
-      // this load balancer's own claim. A gossiped claim can then reveal that two load balancers are
-      // active, but can never replace this load balancer's claim as the newest one.
+      // A malicious member could use gossip to falsely claim that another load balancer is active, so
+      // make each gossiped claim look older than this load balancer's own. Gossip can then reveal that
+      // two load balancers are active, but can't make the other one look more recently activated.
       const gossiped = gossipClaims.map(claim => ({ ...own, ...claim, sinceMs: own.sinceMs - 1 }))
       return [...fresh, { ...own, node: self.node, heardAtMs: nowMs }, ...gossiped]
     }
@@ -418,8 +419,8 @@ export class Election {
   }
 
   /**
-   * Returns the number of open connections, or undefined if they weren't counted at least `afterMs`
-   * after this load balancer lost the virtual IP.
+   * Returns the number of open connections. Returns undefined if the latest count is too old: it must
+   * have been taken `afterMs` or more after this load balancer lost the virtual IP.
    */
   #countConnectionsAfterLoss(view: ElectionView | undefined, afterMs: number): number | undefined {
     const fromMs = (this.#loss?.atMs ?? Infinity) + afterMs

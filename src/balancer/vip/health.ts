@@ -30,8 +30,8 @@ export interface HealthFacts {
   /** The number of pools with a live server. */
   readonly livePools: number
   /**
-   * True if this node is cut off from the cluster: it is still joining, or it has at least two other
-   * members and all of them have failed.
+   * True if this node is cut off from the cluster. That is the case while it is still joining, or if
+   * there are at least two other members and all of them have failed.
    */
   readonly isAlone: boolean
   readonly isUnreachable?: boolean
@@ -51,12 +51,14 @@ export interface MeasuredHealth {
 }
 
 /**
- * How long a fault must last before the health is downgraded. The delay is needed because load
- * balancers notice a dead server at slightly different times.
+ * How long a fault must last before the health is downgraded. Load balancers notice a dead server at
+ * slightly different times, so without this delay, the first one to notice would briefly seem less
+ * healthy than the others.
  */
 const HOLD_DOWN_MS = 1_000
 /**
- * How long empty pools must last before the health is downgraded. These delays replace `HOLD_DOWN_MS`.
+ * How long pools must stay empty before this load balancer's health is downgraded. These delays apply
+ * instead of `HOLD_DOWN_MS`.
  * - `usual` keeps a single flapping server from moving the virtual IP that all pools share.
  * - `lagging` applies if another load balancer has gained servers that this one may simply not have
  *   noticed yet, and a move would break connections. A busy load balancer has been seen to take 13 s
@@ -86,8 +88,9 @@ export class HealthMeter {
   /** For each health state, the time since which the observed health has been that bad or worse. */
   readonly #sinceMs = new Map<Health, number>()
   /**
-   * The number of pools with a live server that this load balancer had when no other load balancer last
-   * had more. It shows whether this load balancer has since lost a pool, or another one has gained one.
+   * How many pools had a live server on this load balancer, the last time that it had at least as many
+   * as every other load balancer. If it falls behind, this number shows whether it has lost a pool or
+   * another load balancer has gained one.
    */
   #livePoolsBefore = 0
 

@@ -57,8 +57,8 @@ export class HookFailover {
    */
   #withheld: readonly string[] = []
   /**
-   * Set if an operator moved the address to this load balancer. It is cleared when the network
-   * partition changes, or when another load balancer reports that it is active.
+   * Set if an operator moved the address to this load balancer. It is cleared when the set of
+   * unresponsive load balancers changes, or when another load balancer reports that it is active.
    */
   #operatorMove: { readonly isForced: boolean } | undefined
   #answeredAtMs: number | undefined
@@ -91,9 +91,10 @@ export class HookFailover {
       source,
       hasSource: true,
       isUnanswered: true, // ARP responses on a provider's network aren't reliable
-      // If the hook changes DNS records, existing connections keep going to the old IP address and
-      // survive, so forwarding counts as working. With a floating IP, it doesn't work, because the
-      // hosting provider would drop forwarded packets.
+      // Forwarding packets to the other load balancer keeps existing connections alive. If the hook
+      // changes DNS records, those connections keep going to the old IP address anyway, so report that
+      // forwarding works. With a floating IP it doesn't work, because the hosting provider would drop
+      // the forwarded packets.
       forwarding: forwardTo && { to: forwardTo.node, works: isDns },
       counted: haveClientsMoved ? { open: 0, atMs: nowMs } : undefined,
       oldestSinceMs: undefined,
@@ -235,8 +236,9 @@ export class HookFailover {
 
   /**
    * Returns true if the traffic should stay with `former`, a load balancer that stopped sending reports
-   * but whose HAProxy still responds. Possibly only its agent or the tunnel between the hosts is down.
-   * It therefore keeps the traffic, unless this load balancer can serve domains that `former` cannot.
+   * but whose HAProxy still responds. The only thing that is down may be its agent, or the tunnel
+   * between the hosts. `former` therefore keeps the traffic, unless this load balancer can serve
+   * domains that `former` cannot.
    */
   #mustLeaveTrafficWith(former: OtherBalancer | undefined): boolean {
     const found = this.#partition?.found
@@ -260,10 +262,11 @@ export class HookFailover {
   }
 
   /**
-   * During a network partition, returns the address and the domains for which this load balancer keeps
-   * repeating its hook call, so that it overrides the call from the other side. Only the side that
-   * serves more domains repeats its calls, or the side with most of the hosts if there is a tie. That
-   * holds even for DNS records, because a hook may move all domains at once.
+   * During a network partition, both sides may call the hook. Returns the address and the domains for
+   * which this load balancer keeps repeating its call, in order to override the other side's call. Only
+   * one side repeats its calls: the side that serves more domains or, in a tie, the side with most of
+   * the hosts. The other side doesn't even repeat the calls for individual domains, because a hook may
+   * move all domains at once.
    */
   #listNamesToRepeat({ lead, hasMajority, exclusive }: PartitionFindings): readonly string[] {
     if (hasMajority && lead >= 0) return this.#allNames

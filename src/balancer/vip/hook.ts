@@ -25,8 +25,8 @@ export interface HookInput {
 }
 
 /**
- * This load balancer's role in the election, as far as it affects the hook. The lists contain the
- * address, plus the domains if failover uses DNS.
+ * This load balancer's role in the election, as far as it affects the hook. The entries of `claimed`
+ * and `repeated` are the virtual IP or, if failover uses DNS, the placeholder `DNS` and the domains.
  */
 export interface HookRole {
   readonly isActive: boolean
@@ -250,8 +250,8 @@ export class FailoverHook {
   }
 
   #getOrCreateTask(input: HookInput, isActive: boolean): Task {
-    // On the active load balancer, leave the domains out of the key, so that adding a domain doesn't
-    // repeat the calls for the existing ones.
+    // A different key starts a new task. On the active load balancer, leave the domains out of the key,
+    // so that adding a domain doesn't call the hook again for the existing domains.
     const key = JSON.stringify(isActive ? { ...input, domains: undefined } : input)
     const before = this.#task
     if (before?.key === key) return Object.assign(before, { input })
@@ -307,8 +307,9 @@ export class FailoverHook {
     const { clock, log } = this.#deps
     const { input, isActive } = task
     if (task.failures === 0) log.error({ ip: input.ip, action, detail }, 'failover.hook failed')
-    // The call may have failed because this host is offline. Another load balancer may then take over
-    // the traffic and later die, so all calls that already succeeded must be repeated.
+    // The call may have failed because this host is offline. While it is, another load balancer may
+    // move the traffic to itself and then die. To get the traffic back, this host must repeat even the
+    // calls that already succeeded.
     if (action !== 'check' || !this.#isCheckBroken) this.forgetCalls()
     task.failed = action
     const maxMs = Math.max(

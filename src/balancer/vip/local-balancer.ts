@@ -203,8 +203,9 @@ export class LocalBalancer {
   }
 
   /**
-   * Returns a problem for each load balancer on which a planned move would break connections. The
-   * obstacle `hook` isn't reported, because the operator chose to use a hook.
+   * Returns a problem for each load balancer on which a planned move would break connections. Moving
+   * the virtual IP with `failover.hook` also breaks connections, but that isn't reported because the
+   * operator chose it.
    */
   listMoveObstacles(nowMs: number): AddressProblem[] {
     return [this.#self, ...this.others.freshReports(nowMs)].flatMap(({ node: balancer, obstacle }) =>

@@ -20,8 +20,8 @@ const FRESH_MS = 1_000
  */
 const ADOPTED_MS = 10_000
 /**
- * How long a gossiped claim stays valid. This spans several repetitions of the claim, because they can
- * be lost or delayed.
+ * How long to believe another load balancer's gossiped announcement that it is active. The announcement
+ * is repeated several times within this period, because gossip can be lost or delayed.
  */
 const GOSSIP_CLAIM_MS = 4_000
 
@@ -44,7 +44,10 @@ export class OtherBalancers {
     return this.#members
   }
 
-  /** Stores the cluster's current list of load balancers, and drops expired reports and claims. */
+  /**
+   * Stores the cluster's current list of load balancers. Also drops their expired reports, and their
+   * expired gossip messages that say they are active.
+   */
   updateMembers(members: BalancerMembers, nowMs: number): void {
     this.#members = members
     for (const [node, { heardAtMs }] of this.#known)

@@ -43,8 +43,8 @@ export interface PartitionDetectorDeps {
 
 export interface Partition {
   /**
-   * The load balancers from which no reports arrive. The list is empty if connections fail in only one
-   * direction, and just after a network partition has healed.
+   * The load balancers from which no reports arrive. During a partition, the list can still be empty
+   * if connections fail in only one direction. It is also empty just after the partition has healed.
    */
   readonly silent: readonly string[]
   /** The results of the probes. Undefined until the first round of probes has finished. */
@@ -54,7 +54,7 @@ export interface Partition {
 export interface PartitionFindings extends PartitionComparison {
   /** The time at which the probes began. */
   readonly atMs: number
-  /** The silent load balancers whose HAProxy still responds. */
+  /** The load balancers whose reports no longer arrive, but whose HAProxy still responds. */
   readonly answering: readonly string[]
   /**
    * True if the cluster has marked all load balancers in `Partition.silent` as failed, and this load
@@ -193,11 +193,11 @@ export class PartitionDetector {
     this.#missedAtMs = new Map(
       asked.map(({ ip }) => [ip, here.includes(ip) ? (this.#missedAtMs.get(ip) ?? -Infinity) : atMs]),
     )
-    // When a network partition heals, the servers on the other side can become reachable before the
-    // load balancer that has the traffic does. This load balancer would then briefly take the traffic
-    // over. To prevent that, a host that was unreachable only counts as reachable again after
-    // `REJOIN_MS`. If the other load balancer's HAProxy isn't responding, two successful probes in a
-    // row are enough.
+    // When a network partition heals, this load balancer may reach the servers on the other side before
+    // it reaches the load balancer that has the traffic, and would then briefly take the traffic over.
+    // To prevent that, a host that was unreachable only counts as reachable again after `REJOIN_MS`.
+    // That wait only applies while the other load balancer's HAProxy responds. Otherwise, a host counts
+    // as reachable after two successful probes in a row.
     const sinceMs = answering.length > 0 ? atMs - REJOIN_MS : (state.last?.atMs ?? atMs)
     const cut = [...this.#missedAtMs].flatMap(([ip, missedAtMs]) => (missedAtMs >= sinceMs ? ip : []))
     state.last = { atMs, cut: new Set(cut), answering }

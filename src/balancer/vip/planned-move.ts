@@ -10,8 +10,8 @@ import type { ElectionView } from './view.ts'
 /** The time within which a successor must accept a transfer, not including VRRP's own takeover time. */
 const TRANSFER_MS = 5_000
 /**
- * How long a stopping load balancer waits for a successor that has all servers. After that, it accepts
- * any successor.
+ * How long a stopping load balancer waits for a healthy successor that has live servers in at least as
+ * many pools as it does. After that, it accepts any successor.
  */
 const GOOD_SUCCESSOR_MS = 8_000
 /**

@@ -24,8 +24,8 @@ interface Check {
   key: string
   dueMs: number
   /**
-   * The result of the last probe. It only counts once a later report confirms that the other load
-   * balancer was still running.
+   * The result of the last probe. It is only used once a later report from the other load balancer
+   * shows that it is still running, so that a stopped load balancer isn't mistaken for a closed port.
    */
   result?: { readonly open: ReadonlyMap<number, boolean>; seenAtMs?: number } | undefined
 }
@@ -112,7 +112,8 @@ export class PortChecks {
 /**
  * Lists the ports of load balancer `node` that at least one report lists as closed, and that no report
  * lists as open.
- * @param withLost if true, lost ports count as closed too
+ * @param withLost if true, also counts the ports in a report's `lost` list. These used to be open and
+ *   now fail their probes, but aren't confirmed as closed
  */
 export function findClosedPorts(
   node: string,

@@ -47,9 +47,9 @@ const ACTIVE_BONUS = 10
  * @param position the number of standbys that should take over before this one
  */
 export function computeStandbyPriority({ health, livePools }: BalancerState, position: number): number {
-  // Cap the priority of a standby that has no live servers. Its health doesn't always show this
-  // problem, because health is only downgraded by comparison with the other load balancers, which the
-  // standby may be unable to reach.
+  // Cap the priority of a standby that has no live servers. `health` doesn't always show this problem:
+  // empty pools only lower it if another load balancer reports live servers in more pools, and the
+  // standby may be unable to reach the other load balancers.
   const limit = livePools > 0 ? ACTIVE : STANDBY_PRIORITIES['all-pools-empty']
   return Math.max(LISTENING + 1, Math.min(STANDBY_PRIORITIES[health], limit) - STEP * position)
 }

@@ -12,9 +12,9 @@ import { MOVE_CAUSES, OBSTACLES, ROLES } from './status.ts'
 export const OTHERS_MAX = 15
 
 /**
- * How long a load balancer that sends no reports is remembered. The time is long because its keepalived
- * may still be running without an agent, and would take over the virtual IP if it stopped receiving
- * VRRP packets.
+ * How long a load balancer that sends no reports is remembered. The time is long because that load
+ * balancer's keepalived may still be running without an agent. Forgetting it would stop the VRRP
+ * packets that are sent to it, so it would take over the virtual IP.
  */
 export const FORGET_AFTER_MS = 24 * 3_600_000
 
@@ -63,8 +63,8 @@ const addressReport = z.object({
   connections: number.optional(),
   oldestMs: number.optional(),
   /**
-   * Set while the load balancer is active: for how long, why, and how long ago its hook directed the
-   * traffic to it.
+   * Set while the load balancer is active. `forMs` is how long it has been active, and `cause` is why.
+   * `routedForMs` is the time since `failover.hook` directed the traffic to it.
    */
   active: z.object({ forMs: number, cause, routedForMs: number.optional() }).optional(),
   // The transfer in progress; the field keeps its old name so that older agents can read it.

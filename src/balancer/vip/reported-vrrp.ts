@@ -35,8 +35,8 @@ export class ReportedVrrp {
   /**
    * Advances the simulated VRRP state, based on this load balancer's priority and the other load
    * balancers' reports.
-   * @param mustWait true if the active load balancer sends no reports, but this load balancer must not
-   *   take over its traffic
+   * @param mustWait true if this load balancer must not take over the traffic, even though the active
+   *   load balancer has stopped sending reports. For example, its HAProxy may still be responding.
    * @returns true if `facts` changed
    */
   advanceState(

@@ -2,8 +2,8 @@ import * as z from 'zod'
 import { type InternalRoutes, KIB, params } from '../../cluster/api/server.ts'
 
 /**
- * Validates only two fields of a report, and leaves the rest to `report-poller.ts`. A response that
- * failed validation here would pause polling for minutes.
+ * Validates only two fields of a report, and leaves the rest to `report-poller.ts`. If a response fails
+ * this schema, `RequestBackoff` pauses the polling of that load balancer for up to 5 minutes.
  */
 const AnyReport = z.looseObject({ node: z.string(), version: z.int() })
 

@@ -76,8 +76,8 @@ export const failover = section({
 }).describe('How traffic moves from one load balancer to another.')
 
 /**
- * Lists the addresses for which the load balancers elect an active one. These are the configured
- * virtual IPs, or just `DNS` if there is a hook but no virtual IP.
+ * Lists the addresses that each need an election to choose their active load balancer. These are the
+ * configured virtual IPs, or the placeholder `DNS` if there is a failover hook but no virtual IP.
  */
 export function listElectedAddresses(settings: AddressSettings): readonly string[] {
   return settings.address.length === 0 && settings.failover.hook !== null ? [DNS] : settings.address

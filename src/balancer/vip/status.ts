@@ -91,8 +91,8 @@ export interface Move {
 }
 
 /**
- * Describes traffic that has moved to this load balancer from another one. If a hook moved the traffic,
- * the provider has confirmed the change.
+ * Describes traffic that has moved to this load balancer from another one. If `failover.hook` moved the
+ * traffic, the hosting or DNS provider has already confirmed the change.
  */
 export interface TrafficTakeover extends Omit<Move, 'cause'> {
   readonly cause: MoveCause | undefined
@@ -190,8 +190,8 @@ export type AddressProblem =
       readonly file: string
     }
   /**
-   * A planned move to or from `balancer` would break connections. The obstacle `hook` isn't reported,
-   * because the operator chose to use a hook.
+   * A switchover to or from `balancer` would break connections, and `obstacle` says why. This problem
+   * isn't reported if the obstacle is `hook`, because the operator chose to use a hook.
    */
   | { readonly code: 'vip-move-breaks'; readonly balancer: string; readonly obstacle: HandoverBlocker }
   /**
@@ -224,8 +224,8 @@ export interface MoveTarget {
   /** The previously active load balancer, if the move must wait for its connections to close. */
   readonly waitsFor?: string | undefined
   /**
-   * The domains that the move leaves where they are. Only set if this load balancer is the target and
-   * uses a hook.
+   * The domains that won't be moved, because this load balancer can't serve them. Only set if this load
+   * balancer is the target of the move and uses a hook.
    */
   readonly left?: readonly string[]
 }

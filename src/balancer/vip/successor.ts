@@ -74,9 +74,9 @@ export function chooseSuccessor(
 }
 
 /**
- * Builds the target of a move. If the previously active load balancer is still draining, `waitsFor`
- * names it, because packets can be forwarded to only one load balancer. A move back to that load
- * balancer doesn't have to wait.
+ * Builds the target of a move. While the previously active load balancer (`former`) still has open
+ * connections, the move has to wait for them to close, because packets can be forwarded to only one
+ * load balancer at a time. A move back to `former` doesn't have to wait.
  */
 function toMoveTarget({ node }: OtherBalancer, { former }: Balancers): MoveTarget {
   return { to: node, waitsFor: node === former ? undefined : former }
@@ -87,8 +87,8 @@ function rankCandidates({ others }: Balancers): OtherBalancer[] {
 }
 
 /**
- * Returns the candidates that can serve clients as well as this load balancer can. Candidates sort
- * first if moving to them breaks no connections and requires no wait.
+ * Returns the candidates that are responsive and can serve at least as many pools as this load
+ * balancer. A candidate sorts first if moving to it breaks no connections and requires no wait.
  */
 function listSuitableCandidates(
   candidates: readonly OtherBalancer[],

@@ -35,9 +35,9 @@ export interface AddressFacts {
   /** The time at which `failover.hook` directed the traffic to this load balancer. */
   readonly routedSinceMs?: number | undefined
   /**
-   * True if, during a network partition, this load balancer's hook call overrides any call from the
-   * other side. That is the case if this load balancer keeps repeating its call, or if an operator
-   * moved the address here.
+   * During a network partition, the load balancers on both sides may call `failover.hook`, and the last
+   * call decides where the traffic goes. True if this load balancer wins, either because it keeps
+   * repeating its call or because an operator moved the address here.
    */
   readonly hasLastWord?: boolean
 }
@@ -81,8 +81,8 @@ export interface WantedVip {
   /** The IP addresses of the load balancers that keepalived should use as its unicast peers. */
   readonly peers: readonly string[]
   /**
-   * The load balancer to which this host should forward the packets of unknown connections. That load
-   * balancer either held the virtual IP before, or is transferring it now.
+   * Where to forward packets that belong to none of this host's connections. This is the load balancer
+   * that held the virtual IP before, or that is now transferring the virtual IP to this host.
    */
   readonly forwardTo: OtherBalancer | undefined
   readonly needsCount: boolean

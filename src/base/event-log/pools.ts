@@ -23,7 +23,10 @@ export class Pools {
    */
   readonly #removed = new Set<string>()
   #lastAgentEvent: LastAgentEvent | undefined
-  /** The servers collected so far from a snapshot whose last part hasn't been read yet. */
+  /**
+   * A snapshot of the pools can span several records. This holds the servers from the records read so
+   * far, until the last record arrives.
+   */
   #snapshotServers: Map<string, PoolServer> | undefined
   #partsRead = 0
   #isComplete: boolean

@@ -27,7 +27,7 @@ export class BoundedAsyncQueue<T> implements AsyncIterable<T> {
     this.#wake?.()
   }
 
-  /** Ends the feed and calls `onClose`. Also called when the reader leaves its loop. */
+  /** Ends the queue and calls `onClose`. Also called when the reader leaves its loop. */
   close(): void {
     this.end()
     this.#onClose?.()

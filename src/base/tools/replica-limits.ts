@@ -11,7 +11,8 @@ export const REPLICAS_MAX = 1_000
 export const HOST_REPLICAS_MAX = 200
 
 /**
- * The default for `down_after`, 10 minutes. In a simulation of bursty traffic, a value of 5 minutes
- * caused 35 times as many late requests.
+ * The default for `down_after`, which is how long Muster waits before it stops a replica that is no
+ * longer needed. In a simulation of bursty traffic, waiting 5 minutes instead of 10 caused 35 times as
+ * many late requests.
  */
 export const DOWN_AFTER_MS = 600_000

@@ -21,7 +21,7 @@ export class TimeShare {
     this.#clock = clock
   }
 
-  /** The time until the source may work again. */
+  /** How long this source of work must pause before it may use more of the agent's time. */
   get pauseMs(): number {
     return Math.max(0, this.#paidAtMs - BURST_MS / SHARE - this.#clock.nowMs())
   }

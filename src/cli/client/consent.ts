@@ -36,7 +36,8 @@ export function canPromptAbout(refusals: readonly Refusal[]): boolean {
 /**
  * Prints each refusal with `show`, and asks the operator how to proceed. Some answers modify
  * `muster.yaml`.
- * @returns the accepted tokens, or undefined if the operator chooses to stop
+ * @returns the `--accept` tokens of the actions that the operator agreed to, or undefined if the
+ *   operator chooses to stop
  */
 export async function askForConsent(
   refusals: readonly Refusal[],

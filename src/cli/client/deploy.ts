@@ -230,8 +230,9 @@ async function findUnprotectedData(
 }
 
 /**
- * Prints the refusals and, in a terminal, asks the operator about them.
- * @returns the tokens to accept in another attempt, or undefined if the command should stop
+ * Prints the reasons why the deploy was refused. In a terminal, also asks the operator whether to
+ * continue anyway.
+ * @returns the `--accept` tokens with which to try again, or undefined if the command should stop
  */
 async function handleRefusals(
   refusals: readonly Refusal[],
@@ -361,8 +362,8 @@ function printFirstDeployAdvice(terminal: Terminal): void {
 }
 
 /**
- * Describes the state in which the application is left when the command stops after starting these
- * steps.
+ * Describes the state that the application is left in when the command ends early.
+ * @param steps the steps that the command had already started
  */
 function describeStateAfterStop(
   steps: readonly Step[],

@@ -205,9 +205,9 @@ async function buildSettingChanges(
     suggestDataSettings(services, [service.name], replica, paths)
   const keep = advise(kept)?.keep ?? []
   const added = keep.filter(path => !Array.isArray(service.data) || !service.data.includes(path))
-  // Each kept directory is reported with one example file. Also offer the subdirectory that contains
-  // this file, because a directory often holds both uploads, which can be public, and a database, which
-  // must not be.
+  // A kept directory often holds both uploads, which may be served publicly, and a database, which must
+  // stay private. So also offer to serve only the subdirectory that holds the reported example file,
+  // such as `data/uploads` for the file `data/uploads/a.jpg` in the kept directory `data`.
   const inside = kept.flatMap(({ path, example }) =>
     listParentDirectories(example).filter(
       each => posix.dirname(each) === path && PLAIN_PATH.test(each),
@@ -227,9 +227,10 @@ async function buildSettingChanges(
 }
 
 /**
- * Asks which of the kept directories users may download from, because Apache serves no data by default.
+ * Asks which of the directories that are kept as data should be publicly downloadable. By default,
+ * Apache refuses to serve files from data directories.
  * @param root the directory that a `php` service serves. Nothing is asked for other services
- * @param examples one file from each kept path
+ * @param examples one file from each path that is kept as data
  */
 async function askForPublicData(
   root: string | undefined,

@@ -33,8 +33,8 @@ const POLL_MS = 500
 const BLOCKED_MS = 3_000
 
 /**
- * Prints the progress until the desired number of replicas is serving. The hosts start and stop the
- * replicas themselves, so the local agent can restart in the meantime.
+ * Prints the progress until the desired number of replicas is serving. The wait continues if the local
+ * agent restarts, because each host starts and stops its own replicas.
  * @returns `end`, the reason why the wait ended, and `state`, the last state that the agent reported
  */
 export async function waitForReplicaCount(

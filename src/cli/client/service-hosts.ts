@@ -20,9 +20,8 @@ interface ExcludedMember {
   readonly node: string
   readonly problem: string
   /**
-   * True if a restart should have included this member, because the member is known to run the service
-   * and its own pool's `allow_servers` includes its address. `muster restart` reports such a member as
-   * not restarted.
+   * True if `muster restart` should report this member as not restarted. That is the case if the member
+   * is known to run the service, and is allowed to by its pool's `allow_servers`.
    */
   readonly isMissed: boolean
 }
@@ -57,8 +56,9 @@ export async function findServiceHosts(socket: string, service: string): Promise
       leftOut.push({
         node,
         problem: `balancer.pools.${refusing}.allow_servers does not include its address`,
-        // Only this host's own pools count here. The pool that refuses it may have been reported by a
-        // malicious member, and the user must then be told that this host was skipped.
+        // Only check the pools that `node` itself reports for the service. If just some other pool
+        // excludes `node`, a malicious member may have named that pool, so the user must be told that
+        // `node` was skipped.
         isMissed: own.length > 0 && !own.some(pool => refuses(pool, node)),
       })
   }

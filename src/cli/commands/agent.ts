@@ -138,7 +138,8 @@ async function runAgent(
     handleUncaughtErrors(() => agent, log, syslog)
     log.info(buildStartupLogFields(config, agent.node), 'the agent is up')
     signals.attach(agent, () => void reloadConfig(agent, log))
-    // This reload fails, which makes `muster status` show the error.
+    // If the configuration file has an error, the agent started with the last good configuration.
+    // Attempt a reload anyway, because its failure makes `muster status` show the error.
     if (fileError !== undefined) await reloadConfig(agent, log)
     await notifyReady()
     await agent.ended

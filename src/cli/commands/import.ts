@@ -220,7 +220,8 @@ export async function prepareHaproxyTakeover(
   const path = join(state_dir, 'haproxy.cfg')
   const master = join(run_dir, 'haproxy-master.sock')
   await makeDirectory(join(state_dir, 'services'), 0o700) // with the same mode that the agent uses
-  // Not `path` itself, because a running agent would revert the change.
+  // Don't write to `path` itself, because a running agent would revert the change. The commands below
+  // rename the file once that agent has stopped.
   await writeFileAtomic(`${path}.new`, initialConfig)
   return [
     // If Muster is already running an HAProxy of its own, simply stop it. It listens on different ports

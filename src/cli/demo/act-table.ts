@@ -32,7 +32,8 @@ export function formatActTable(acts: readonly ActResult[], stats: LoadStats): st
 
 /**
  * Returns the results of all acts as an object for JSON output. An act's `followedMs` is null if the
- * traffic never adjusted to the change. The field is absent for a period in which no act was performed.
+ * traffic never adjusted to the change. The list also has entries for periods without an act, such as
+ * `after`, and those entries have no `followedMs`.
  */
 export function buildActsJson(
   acts: readonly ActResult[],

@@ -99,8 +99,9 @@ async function runCheck(
 }
 
 /**
- * Raises this process's scheduling priority, because the check's clients run in it. Real clients run on
- * other machines, so a busy machine shouldn't slow the simulated ones down.
+ * Raises this process's scheduling priority, because it runs the simulated clients of
+ * `muster demo --check`. Real clients run on other machines, so load on this machine shouldn't slow the
+ * simulated ones down.
  */
 function raisePriority(): void {
   try {

@@ -37,8 +37,8 @@ export function findOverrideFile({ file }: FileOptions): string | undefined {
 export function resolveApplicationFiles(options: FileOptions): string[] {
   const file = findOverrideFile(options)
   if (file === undefined || resolve(file) === resolve(APPLICATION_FILE)) return [APPLICATION_FILE]
-  // The override file must be a YAML file in the current directory, because `listOverrideFilesWithHosts` only
-  // looks for those.
+  // The override file must be a YAML file in the current directory, because
+  // `listOverrideFilesWithHosts` only looks for those.
   if (dirname(resolve(file)) !== resolve('.') || !isYaml(file))
     throw new UsageError(
       `${options.file === undefined ? 'MUSTER_FILE' : 'the option --file'} must name a .yaml file in the same directory as ${APPLICATION_FILE}, not "${file}"`,

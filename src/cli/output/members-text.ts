@@ -27,8 +27,8 @@ function memberCells(member: SerfMember, isDetailed: boolean): string[] {
 }
 
 /**
- * Formats tags as `a=1,b=2`, sorted. HashiCorp's Serf prints them in random order, so scripts written
- * for Serf work with any order.
+ * Formats tags as `a=1,b=2`, sorted. Sorting can't break scripts that were written for HashiCorp's
+ * Serf, because Serf prints the tags in random order.
  */
 function tagsText(tags: Readonly<Record<string, string>>): string {
   return Object.entries(tags)

@@ -5,8 +5,8 @@ import { toApiError, InvalidResponseError } from './errors.ts'
 import type { ApiRoute } from './route.ts'
 
 /**
- * Matches a string such as `web-2` or `GET /up`, which is too short for a malicious agent to give the
- * operator misleading advice with it.
+ * Matches one or two words, such as `web-2` or `GET /up`. Such a string from another agent isn't marked
+ * as a quotation, because it is too short for the operator to mistake it for this agent's advice.
  */
 const SHORT_TEXT = /^[\w.:@%/*[\]-]*( [\w.:/]+)?$/
 /**
@@ -15,8 +15,9 @@ const SHORT_TEXT = /^[\w.:@%/*[\]-]*( [\w.:/]+)?$/
  */
 const PLAIN_SUMMARY = /^([\w*][\w.:*'-]*(?<![.:])(,? |$)){1,20}$/
 /**
- * The fields whose text isn't marked as a quotation from the agent that sent it. They are either never
- * shown, or already shown as the quoted output of a service.
+ * Text from another agent is normally marked as a quotation, so that the operator can't mistake it for
+ * this agent's advice. These fields are exempt, because they are either never shown, or already shown
+ * as the quoted output of a service.
  */
 const RAW_FIELDS = ['id', 'cause', 'lastLine', 'errorLine', 'body']
 
@@ -56,9 +57,9 @@ export async function parsePeerResponse(
 }
 
 /**
- * Marks the strings in `value` as quotations from `node`, except those that can't be read as advice. A
- * malicious agent could otherwise suggest a harmful command that the operator would mistake for this
- * agent's advice.
+ * Marks the strings in `value` as quotations from the agent `node`. Otherwise, a malicious agent could
+ * send text such as "run this command", and the operator would take it for the local agent's advice.
+ * Harmless strings, such as `web-2`, aren't marked.
  */
 function quoteUntrustedStrings(value: unknown, node: string, field = ''): unknown {
   if (typeof value === 'string') {

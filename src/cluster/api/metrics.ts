@@ -327,8 +327,8 @@ function formatMetric(shortName: string, help: string, samples: readonly Sample[
 
 function formatLabels(labels: Sample[0]): string {
   const pairs = Object.entries(labels).map(([key, value]) => {
-    // Replace control characters, because the Prometheus format has no escape sequences for them,
-    // except for newlines.
+    // Replace all control characters with `?`, because most of them can't be escaped in the Prometheus
+    // format.
     const escaped = value.replace(/["\\]/g, '\\$&').replace(/\p{C}/gu, '?')
     return `${key}="${escaped}"`
   })

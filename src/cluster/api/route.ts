@@ -65,9 +65,11 @@ interface Route {
   readonly query?: z.ZodObject
   /**
    * The schema of the request's JSON body, which can be up to 64 KiB. Without a schema, the body isn't
-   * read. Put the sender's name in the `user` query parameter rather than in the body. The API servers
-   * replace that parameter with the API key's user or add the sending agent's IP address to it, whereas
-   * a name in the body could be faked.
+   * read.
+   *
+   * Don't put the sender's name in the body, where it could be faked. Use the `user` query parameter
+   * instead, because the API servers either overwrite it with the API key's user, or add the sending
+   * agent's IP address to it.
    */
   readonly body?: z.ZodType
   /**
@@ -82,8 +84,8 @@ interface Route {
    */
   readonly responseBytesMax?: number
   /**
-   * True if strings from another agent's response end up in this agent's messages. Such strings are
-   * marked as quotations from the other agent.
+   * True if the response contains text that Muster shows to the operator. If the response comes from
+   * another agent, that text is marked as a quotation, so that it can't pass for this agent's advice.
    */
   readonly hasSentences?: true
   /**

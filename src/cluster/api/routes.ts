@@ -50,8 +50,8 @@ export const ROUTES = {
   'GET /v1/status': {
     summary: 'Returns the state of this node, its services and its pools.',
     rights: ['socket', 'viewer', 'operator', 'cluster'],
-    // Restricts which agents may call this route, because the reasons and alerts in the response quote
-    // log lines.
+    // The reasons and alerts in the response quote log lines, so other agents may only call this route
+    // if `cluster.allow_commands_from` allows them.
     isCommand: true,
     response: 'AgentStatus',
     responseBytesMax: 2 * MIB, // the status of 1000 servers takes 0.2 MB

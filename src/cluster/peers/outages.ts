@@ -43,7 +43,7 @@ export class PeerOutages {
     this.#outages.set(key, { alert, warnsAtMs, lastMs })
   }
 
-  /** Returns at most one alert for each purpose. */
+  /** Returns at most one alert for each feature whose requests are failing (see `RequestPurpose`). */
   alerts(): ClusterAlert[] {
     this.#forgetOld()
     const due = [...this.#outages.values()].filter(({ warnsAtMs, lastMs }) => lastMs >= warnsAtMs)

@@ -112,9 +112,9 @@ export async function startPeers(
       : undefined
   const acceptStream = (path: string) => {
     const query = new URLSearchParams(path.slice('/?'.length))
-    // Check that the stream is meant for this node. Even without the balancer key, a malicious member
-    // could forward the encrypted connection to a different load balancer than the one that the sender
-    // wanted to reach.
+    // Check that the stream is meant for this node. A malicious member could forward the encrypted
+    // connection to a load balancer that the sender didn't intend to reach. It wouldn't need the
+    // balancer key for that.
     const isForThisNode = query.get('to') === serf.local().name
     return isForThisNode ? balancerStreams?.accept?.(query.get('from') ?? '') : undefined
   }

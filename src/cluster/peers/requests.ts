@@ -217,7 +217,10 @@ function chooseKeyKind({ rights }: ApiRoute): 'cluster' | 'balancer' {
  */
 class RequestBackoff {
   readonly #clock: Clock
-  /** The pauses, oldest first. `count` is the number of consecutive invalid responses. */
+  /**
+   * The pauses in requests, keyed by endpoint and node, with the oldest first. `count` is the number of
+   * consecutive invalid responses.
+   */
   readonly #pauses = new Map<string, { count: number; untilMs: number; error: Error }>()
 
   constructor(clock: Clock) {

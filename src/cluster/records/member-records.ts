@@ -169,8 +169,8 @@ export class MemberRecords {
     const names = new Set(members.map(({ name }) => name))
     const nowMs = clock.nowMs()
     let nextMs = Number.POSITIVE_INFINITY
-    // Fetch from the members with the fewest attempts first, so that fake members, which never respond,
-    // don't delay real ones.
+    // Fetch from the members with the fewest attempts first. Only a few fetches run at once, so fake
+    // members that never respond could otherwise delay the real ones.
     for (const known of [...this.#tracked.values()].sort((a, b) => a.attempts - b.attempts)) {
       const { name } = known.member
       if (!names.has(name)) this.#tracked.delete(name)
@@ -245,9 +245,9 @@ export class MemberRecords {
   }
 
   /**
-   * Returns true if a fetched record with this many entries fits within `TOTAL_MAX`. Its entries are
-   * counted twice, so that a few large records can't use up the whole limit and leave no room for small
-   * ones.
+   * Returns true if a fetched record with this many entries fits within `TOTAL_MAX`. There must be room
+   * for twice that many entries, so that a few large records can't use up the whole limit and leave no
+   * room for small ones.
    */
   #hasRoomFor(target: TrackedMember, entries: number): boolean {
     const others = [...this.#tracked.values()].filter(known => known !== target)

@@ -1,5 +1,5 @@
 /**
- * A last-writer-wins map with size limits. It is pure, so the current time is passed as an argument.
+ * A last-writer-wins map with size limits. It does no I/O, and gets the current time as an argument.
  *
  * The map keeps the newest entries that fit within its limits. That choice depends only on the entries,
  * never on the current time or the order in which they arrived. As a result, two maps that exchange
@@ -58,9 +58,9 @@ export class ReplicatedMap {
   }
 
   /**
-   * Writes a key, replacing its current entry regardless of that entry's stamp. If the map is full, the
-   * new entry gets the highest stamp and the oldest entry is dropped, so that a malicious member can't
-   * block all writes by filling the map.
+   * Writes a key, replacing its current entry even if that entry has a later timestamp (`stamp`). If
+   * the map is full, the new entry is stamped as the newest and the oldest entry is dropped, so that a
+   * malicious member can't block all writes by filling the map.
    * @param value The value as JSON, or undefined to write a tombstone.
    * @throws RefusedError if the entry is too long. The map is left unchanged.
    */

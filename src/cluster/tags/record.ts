@@ -3,7 +3,7 @@
  * needs (docs/decisions/0061). A record can be far larger than Serf's 512-byte limit for tags, so the
  * `muster.record` tag carries only the record's digest and as many of its newest entries as fit. Other
  * members apply those entries to their own copy of the record. If the copy then doesn't match the
- * digest, they fetch the whole record (see `cluster/records`). This file is pure.
+ * digest, they fetch the whole record (see `cluster/records`). This file does no I/O.
  */
 import { hash } from 'node:crypto'
 import { deflateRawSync, inflateRawSync } from 'node:zlib'
@@ -12,11 +12,14 @@ import { HOST_REPLICAS_MAX, memoize, REPLICAS_MAX } from '../../base/tools/index
 import { emptyLocalReplicas, type LocalReplicas, UNSCHEDULABLE_REASONS } from './local-replicas.ts'
 import { isPoolName, listPoolTags, RECORD_TAG, type Tags } from './tags.ts'
 
-/** A service with `scale` takes about 250 bytes, so a record has room for 1,000 of them. */
+/**
+ * The size limits of a record. The entry for a service with `scale` takes about 250 bytes, so a record
+ * has room for 1,000 such services.
+ */
 export const RECORD_LIMITS = { entries: 4_096, bytes: 256 * 1024 } as const
 /**
- * The limits on what the tag carries: the number of entries, the number of recent changes, and their
- * size before compression. More than 16 changes rarely fit in the tag.
+ * Limits how much of the record goes into the `muster.record` tag: the number of entries, the number of
+ * recent changes, and their size before compression. More than 16 changes rarely fit in the tag.
  */
 const TAG_LIMITS = { entries: 32, changes: 16, bytes: 4_096 }
 
@@ -209,8 +212,8 @@ export class RecordCopy {
   /**
    * Updates this copy of a member's record with the entries in the member's tags, and returns the
    * result. If the result doesn't match the digest in the tags, it is marked as stale.
-   * @param fetched A complete copy of the record, which may have come from any member. It is used
-   *   instead of this copy, but only if it matches the digest once the entries in the tags are applied.
+   * @param fetched A complete copy of the record, which may have come from any member. If the updated
+   *   copy doesn't match the digest, the same update is tried on `fetched`, and is used if it matches.
    */
   applyTags(tags: Tags, fetched?: RecordCopy): RecordCopy {
     const tag = tags[RECORD_TAG]
@@ -235,8 +238,8 @@ export class RecordCopy {
 }
 
 /**
- * This host's record. It tracks which entries changed most recently, because those are the entries that
- * the tag carries.
+ * This host's record. It tracks which entries changed most recently, because the `muster.record` gossip
+ * tag is small, and carries only the newest entries if the whole record doesn't fit.
  */
 export class OwnRecord {
   #copy = RecordCopy.EMPTY

@@ -22,8 +22,8 @@ export const CONTAINER_TAG = 'muster.container'
 export const TRAEFIK_TAG = 'muster.traefik'
 
 /**
- * The tag that carries the digest of the member's shared state. Only a few members announce each
- * digest.
+ * The tag that carries the digest of the member's shared state. Of the members that have the same
+ * digest, only a few set this tag, so that a write doesn't change the tags of every member.
  */
 export const STATE_TAG = 'muster.state'
 

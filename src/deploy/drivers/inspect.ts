@@ -147,8 +147,8 @@ async function surveyHost(connection: Connection | Error | undefined, name: stri
 
 /**
  * Collects the status from the load balancers. It first asks the hosts that should be load balancers
- * according to `muster.yaml`. It then also asks any other load balancers that the newest deploy on
- * those hosts lists.
+ * according to `muster.yaml`. If the newest deploy that those hosts report names other load balancers,
+ * it asks them too.
  */
 async function inspectBalancers(session: Session, application: ApplicationSpec, withChecks: boolean) {
   const connections = new Map<string, Connection>()

@@ -81,8 +81,8 @@ export async function joinCluster(
   work: CommandContext,
 ): Promise<void> {
   const tunnel = findTunnel(host, hosts)
-  // Check the tunnel first, because an earlier deploy may have configured it and then failed on a
-  // closed port.
+  // Check that the tunnel works before joining through it. An earlier deploy may have configured the
+  // tunnel and then failed because WireGuard's UDP port was blocked.
   if (tunnel !== undefined && tunnel.self.ip === input.bind)
     await awaitTunnelPeers(host, tunnel, hosts, work)
   const { wasSetUp } = await callHost(work, host, 'init', input)
@@ -91,8 +91,9 @@ export async function joinCluster(
 }
 
 /**
- * Updates an agent's join list, or promotes it to or demotes it from a load balancer. A failed demotion
- * only prints a warning, because the new release is already running by then.
+ * Updates an agent's join list, makes the agent a load balancer (`promote`), or removes that role
+ * (`demote`). A failed demotion only prints a warning, because the new release is already running by
+ * then.
  */
 export async function reconfigureAgent(
   step: StepOf<'renew-join' | 'promote' | 'demote'>,

@@ -17,8 +17,9 @@ import { probeAndVerify, probeBalancerPorts } from './outside-probes.ts'
 import { callHost, type CommandContext } from './work.ts'
 
 /**
- * How long to wait for the failover hook to move a domain. A lone load balancer calls the hook after 30
- * seconds, and then the old DNS records have to expire.
+ * How long to wait for the failover hook to move a domain. A newly started load balancer that finds no
+ * other load balancer waits 30 seconds before it calls the hook, and then the old DNS records have to
+ * expire.
  */
 const FAILOVER_WAIT_MS = 90_000
 
@@ -29,8 +30,8 @@ const FAILOVER_WAIT_MS = 90_000
  *
  * The URLs are also requested if the command ran without one of the hosts (`lacksHost`), because DNS
  * may still resolve to that host. If that is the only reason for the request, a failure is printed but
- * `works` stays true. A restore that appeared to fail might be repeated by the operator, which would
- * lose the data written since the first restore.
+ * `works` stays true. Otherwise a successful restore would appear to have failed, and the operator
+ * might repeat it and lose the data written since the first restore.
  */
 export async function checkSiteFromOutside(
   access: SiteAccess,
@@ -54,8 +55,9 @@ export async function checkSiteFromOutside(
   for (const address of mustWork || isMissingHost ? addresses : []) {
     const failed = await probeUrl(address, addresses, access, untilMs, work)
     if (failed === undefined) continue
-    // If a different server may have answered, print a note instead of failing. That is expected when a
-    // live site moves to Muster, because the operator deploys first and changes DNS afterwards.
+    // If a server outside this cluster may have answered, print a note instead of failing. Such an
+    // answer is expected when a live site moves to Muster, because the operator deploys first and
+    // changes DNS afterwards.
     const note = describeUnverifiedUrl(address, failed, host)
     if (note !== undefined) {
       work.output.say(`note: ${note}`)

@@ -39,8 +39,9 @@ interface SourceFiles {
   /** The application's code, without the files that settings refer to as secrets. */
   readonly code: LocalTree
   /**
-   * The file trees that are sent separately from the code, keyed by part name. They are the secret
-   * files that hosts need, such as certificates, and the trees from `listCodeParts`.
+   * The sets of files that are sent separately from the code, by name. They hold the secret files that
+   * hosts need, such as certificates. The map also includes the databases' configuration files and the
+   * static sites that `listCodeParts` returns.
    */
   readonly secrets: ReadonlyMap<string, LocalTree>
   readonly source: Source
@@ -176,9 +177,9 @@ export function openProject(root: string): Project {
 }
 
 /**
- * Copies the secret files and the load balancer's files to separate trees, and removes the secret files
- * from the code. Each `env_file` is removed too, but isn't copied.
- * @returns The trees that the hosts need, keyed by part name.
+ * Copies the secret files and the load balancer's files to separate directories, and removes the secret
+ * files from the code. Each `env_file` is removed too, but isn't copied.
+ * @returns The new directories, keyed by the part of the release that each one holds.
  */
 function extractSecretFiles(application: ApplicationSpec, directory: string): SourceFiles['secrets'] {
   const secrets = listRepositoryPaths(application)

@@ -27,7 +27,7 @@ export class StoredData implements Disposable {
   }
 
   /**
-   * Connects to the hosts, and skips those that are unreachable with a warning.
+   * Connects to the hosts. If a host is unreachable, prints a warning and skips that host.
    * @param application The application's name on the hosts. After a rename, it differs from the name in
    *   `muster.yaml`.
    * @throws ConnectionError if no host responds.

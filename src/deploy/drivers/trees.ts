@@ -122,8 +122,9 @@ export class Trees {
   }
 
   /**
-   * Copies a tree to `host` from the user's machine, or else from one of the `others`. They are tried
-   * in turn, because any of them may be unreachable or have a damaged file.
+   * Copies a directory tree, such as the code or a build, to `host`. The source is the user's machine
+   * if it has the files. Otherwise the hosts in `others` are tried in turn, because any of them may be
+   * unreachable or have a damaged file.
    * @returns The number of bytes sent.
    */
   async #copy(tree: string, host: string, others: readonly string[]): Promise<number> {

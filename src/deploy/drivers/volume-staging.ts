@@ -13,10 +13,10 @@ import { ConnectionError } from './ssh.ts'
 import { callHost, type HostCallContext, runOnEachHost, type CommandContext } from './work.ts'
 
 /**
- * Does the part of the staging that can happen while the application is still running. `fences` lists
- * the skipped hosts on which nothing may write to the volumes anymore, so their services are stopped
- * first.
- * @throws Error if staging fails, after trying to restart those services.
+ * Does the part of staging the volumes that can happen while the application is still running. The
+ * application is first stopped on the hosts in `fences`. These are hosts that the deploy skips, and
+ * that must no longer write to the volumes.
+ * @throws Error if staging fails, after trying to restart the application on those hosts.
  */
 export async function stageBeforeStop(
   { transfers, fences, input }: StepOf<'stage'>,

@@ -20,8 +20,9 @@ export function* checkAddresses(
     .filter(({ status }) => status === 'alive')
   for (const member of site.members) {
     const { ip, node } = member.agent
-    // If no address is recorded for a host, either the host is new, or `muster.yaml` now lists it under
-    // another name.
+    // A host that is new, or that `muster.yaml` now lists under another name, has no recorded address.
+    // If the host itself is the only source for its address, a load balancer must also see the host at
+    // that address, unless no load balancer is running.
     const isSeen = balancers.length === 0 || seen.some(other => other.ip === ip && other.name === node)
     if (!isSeen && hasOnlySelfReportedIp(site, member))
       yield { code: 'address-changed', host: member.label, ip }
@@ -73,11 +74,11 @@ export function hasOnlySelfReportedIp(
 }
 
 /**
- * Returns the tunnel's peers, as recorded on the load balancers. If no load balancer is running, the
- * other hosts' records are used instead. Those are less trustworthy, so a peer inside the tunnel is
- * ignored unless its address is in a range that Muster would choose for a tunnel.
- * @param about the label of the host being checked. Its own records are ignored, unless it is or will
- *   be a load balancer.
+ * Returns the peers from the load balancers' tunnel settings. If no load balancer is running, the other
+ * hosts' tunnel settings are used instead. Those hosts are less trustworthy, so a peer inside the
+ * tunnel is then ignored unless its address is in a range that Muster would choose for a tunnel.
+ * @param about the label of the host being checked. That host's own tunnel settings are ignored, unless
+ *   it is or will be a load balancer.
  */
 export function listRecordedPeers(
   site: Pick<Site, 'hosts' | 'members' | 'named'>,

@@ -50,8 +50,8 @@ export function* planBackups(
         interval,
         exclude,
         include,
-        // If the data is moving off this host, the host keeps its offsite credentials until the deploy
-        // has succeeded.
+        // A host that should no longer upload backups, for example because its data is moving to
+        // another host, keeps its old offsite credentials until the deploy has succeeded.
         offsite: mayUpload ? getOffsiteLocation(application) : before?.offsite,
         copyHost,
         sources: Object.fromEntries(pulled),

@@ -61,8 +61,9 @@ export function* checkBalancerClaims(
 }
 
 /**
- * Returns true if a host confirms that `claimant` is a load balancer. It does so if both have the same
- * balancer key, or if it has a release that lists `claimant` as a load balancer.
+ * Returns true if the given host confirms that `claimant` is a load balancer. A host confirms this if
+ * it has the same balancer key as `claimant`, or has a release that lists `claimant` as a load
+ * balancer. A host always confirms its own claim.
  */
 export function confirmsBalancerRole(
   { label, agent }: Pick<Member, 'label' | 'agent'>,

@@ -41,8 +41,8 @@ export function* planBuilds(site: Site, intent: DeployIntent): RuleResults<Targe
   const { source, isClean } = intent
   const previousSalt =
     history.releases[0]?.origin.salt ?? site.members.find(({ agent }) => agent.salt)?.agent.salt
-  // The salt is hashed into the name of every file tree. A clean deploy uses a new salt, so that no
-  // existing tree matches and everything is rebuilt.
+  // The salt is hashed into the name of every build result. A clean deploy uses a new salt, so that no
+  // earlier result has a matching name and everything is rebuilt.
   const salt = (isClean ? undefined : previousSalt) ?? facts.fresh.salt
   const others = site.members
     .flatMap(({ agent }) => agent.applications)
@@ -70,8 +70,8 @@ export function* planBuilds(site: Site, intent: DeployIntent): RuleResults<Targe
     ports,
     fileSalt,
   }
-  // A build may read from a database, so snapshots are loaded before building. This needs a temporary
-  // release that contains only the databases.
+  // A build may read from a database, so restore the snapshots before building. Restoring them needs a
+  // temporary release that contains only the databases.
   const isLoading =
     site.transfers.length > 0 && site.transfers.every(({ source: from }) => from.kind === 'snapshot')
   if (isLoading && steps.some(({ kind }) => kind === 'build')) {
@@ -197,7 +197,7 @@ function computeRunningPorts(
   return ports
 }
 
-/** A placeholder for the digest of a tree that hasn't been built yet. */
+/** A placeholder for the digest of a build's output, for use before the build has run. */
 const UNBUILT = '0'.repeat(32)
 
 type AddressedSite = Site & { readonly unaddressed: ApplicationSpec }
@@ -268,8 +268,8 @@ function planTreeFromCommands(
     only ?? describeHostKind(application, 'app', builder),
   ]
   const prefix = computeTreePrefix(only ? 'site' : 'app', salt, recipe)
-  // The commit is not part of the tree's name, so that another commit with the same code doesn't cause
-  // a rebuild.
+  // Add the Git commit only after the build's name (`prefix`) has been computed, so that another commit
+  // with the same code doesn't cause a rebuild.
   const commandsWithCommit = commands.map(each => ({
     ...each,
     env: { SOURCE_COMMIT: source.commit, ...each.env },
@@ -300,9 +300,10 @@ function reuseOrBuildTree(
   prefix: string,
   step: Step,
 ): PlannedTree {
-  // Normally only the trees that load balancers report are trusted. Also accept the trees that `hosts`
-  // report, because the load balancers may have missed the deploy that built them. This is safe because
-  // those hosts would otherwise build the tree, so they control its contents anyway.
+  // Look for an existing tree (a directory of built files) to reuse. Normally a tree is only trusted if
+  // a load balancer reports it, but the load balancers may have missed the deploy that built it. So
+  // also accept a tree that all of `hosts` report. This is safe because those hosts would otherwise
+  // build the tree, so they control its contents anyway.
   const vouched = site.history.listTrustedTrees(hosts).filter(name => hasTree(site, name))
   const tree = [...vouched, ...site.facts.built].find(name => name.startsWith(prefix))
   return tree === undefined ? { tree: `${prefix}.${UNBUILT}`, step } : { tree }

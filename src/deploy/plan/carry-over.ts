@@ -7,7 +7,7 @@ import type { VolumeUse } from '../../replicas/applications/index.ts'
 
 /** The arguments for the commands that carry data over to the new volumes. */
 export interface CarryOverArguments {
-  /** The former name of the application, if it is still running under it. */
+  /** The application's former name, if the old volumes are stored under that name. */
   readonly formerName: string | undefined
   readonly mustRemove: boolean
   /** Pairs of a volume and the directory to export it to. */

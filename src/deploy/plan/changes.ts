@@ -110,8 +110,9 @@ function listServiceArtifacts({ trees = [], settings }: Release, name: string): 
 }
 
 /**
- * Returns a release's settings without tree names and the tags of built images. A change to those is
- * reported once, as a rebuild, rather than in every setting that mentions them.
+ * Returns a release's settings without the names that a build generates: the names of its directories
+ * (`trees`) and the tags of its images. A change to those names is reported once, as a rebuild, rather
+ * than in every setting that mentions them.
  */
 function stripBuildNames({ trees = [], settings }: Release): Release['settings'] {
   const strip = (value: unknown): unknown => {

@@ -22,9 +22,9 @@ export function* checkServedFiles({ services }: ApplicationSpec): RuleResults {
 }
 
 /**
- * Warns if a service has access restrictions or a rate limit, while another service serves the same
- * code without them. Only the application knows all the URLs of a page, so the page may be reachable
- * through the other service.
+ * Warns if a service has access restrictions or a rate limit, while another service runs the same code
+ * without them. Clients may be able to reach a restricted page through that other service. Muster can't
+ * rule this out, because only the application knows which URLs lead to the page.
  */
 export function* checkAccessRuleBypass({ services, sections }: ApplicationSpec): RuleResults {
   const servers = services.flatMap(service => {

@@ -79,8 +79,8 @@ export interface Source {
   readonly subject: string
   readonly digest: string
   /**
-   * The digests of the secret files, and of other parts that consist of only some of the repository's
-   * files, keyed by part.
+   * The digest of each subset of the files that is sent separately, keyed by the subset's name, such as
+   * `secrets`. Besides the secret files, this covers databases' configuration files and static sites.
    */
   readonly secretDigests: Readonly<Record<string, string>>
   /** The paths of all files that are sent. */

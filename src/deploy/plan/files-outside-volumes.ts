@@ -31,8 +31,8 @@ import type { RuleResults, TransferSource } from './steps.ts'
 import type { Target } from './targets.ts'
 
 /**
- * Finds the written files that have to be moved into a volume, because the operator has just added
- * their path to `data` or `volumes`.
+ * Finds the files that the application wrote outside its volumes and that must now be moved into a
+ * volume, because the operator has just added their path to `data` or `volumes`.
  */
 export function* findWrittenFilesToMove(
   site: Pick<Site, 'intent' | 'application' | 'members' | 'history' | 'volumes'>,
@@ -173,8 +173,8 @@ export function coversWrittenPath(target: string, { path, kind }: WrittenPath): 
 }
 
 /**
- * Returns the paths that were newly added to a volume and already contain written files. Only these are
- * moved, because Muster moves nothing that the operator didn't ask for.
+ * Returns the paths whose existing files must be moved into a volume, because the new settings add the
+ * paths to the volume. Other files are left alone, because the operator didn't ask to keep them.
  */
 function listPathsToMove(
   site: Pick<Site, 'application' | 'volumes'>,
@@ -209,8 +209,8 @@ function listPathsToMove(
 }
 
 /**
- * Returns true if a path that the processes use is already symlinked into `DATA_DIR`. Written files at
- * such a path mean that the application replaced the symlink.
+ * Returns true if a path that the processes use is already supposed to be a symlink into `DATA_DIR`. If
+ * files outside the volume are found at such a path, the application must have replaced the symlink.
  */
 function isLinkedIntoDataDir({ volumes }: Pick<Site, 'volumes'>, path: string): boolean {
   const users = volumes.flatMap(({ name, isCurrent, users: own }) =>

@@ -243,8 +243,9 @@ function* findSourceForImageChange(
 }
 
 /**
- * Finds the existing volume that holds the data for a volume of the next release. Returns undefined if
- * that is ambiguous, or if the existing volume stays in use on its own host.
+ * Finds the existing volume that holds the data for `use`, a volume of the next release. This is the
+ * volume with the same name on the same host. If there is none, it is the volume with that name on a
+ * host where the next release no longer uses it. Returns undefined if there is no unambiguous match.
  */
 function findFormerVolume(
   use: VolumeUse,

@@ -46,8 +46,8 @@ export class History {
   readonly #members: readonly Member[]
   readonly #application: ApplicationSpec
   /**
-   * Every host's record of every release. Trusted records come first, and each group is sorted newest
-   * first.
+   * The past releases, with one entry for each host that lists the release. The load balancers' entries
+   * come first, because they are trusted. Within both groups, the newest release comes first.
    */
   readonly #all: readonly PastRelease[]
   /** The name of the running release, or undefined if there is none. */
@@ -102,8 +102,8 @@ export class History {
   }
 
   /**
-   * Returns the trees of completed releases that are reported either by a trusted host or by every one
-   * of `hosts`.
+   * Returns the names of the trees that belong to completed releases. A
+   * tree is only included if a trusted host reports it, or if all of `hosts` do.
    */
   listTrustedTrees(hosts: readonly Member[] = []): string[] {
     const treesOf = (all: readonly PastRelease[]) =>
@@ -207,8 +207,8 @@ export class History {
   }
 
   /**
-   * Returns a database service as it last ran, with the trees, port and secrets that it needs. Returns
-   * undefined if no host has its settings.
+   * Returns a database service as it last ran, with the file trees, port and secrets that it needs.
+   * Returns undefined if no host has its settings.
    */
   findDatabase(name: string) {
     const rankedMembers = this.#members.toSorted(
@@ -262,8 +262,8 @@ export class History {
   }
 
   /**
-   * Searches all hosts for a service's settings. They can come from an untrusted host, because the
-   * digest proves that they are genuine.
+   * Searches all hosts for the service settings that hash to `digest`. It is safe to take the settings
+   * from an untrusted host, because the matching digest proves that they are genuine.
    */
   #findVerifiedSettings(salt: string, digest: string) {
     return this.#members
@@ -295,9 +295,12 @@ export class History {
 
   /**
    * Collects a past release's secrets from all hosts, because each host only knows the secrets that it
-   * uses. An untrusted host may only contribute secrets that appear in its verified settings. Secrets
-   * are masked in output, so a compromised host could otherwise submit guesses as secrets, and learn
-   * which are right by seeing what another host masks.
+   * uses.
+   *
+   * Only load balancers are trusted. A secret from any other host must appear in service settings that
+   * match the release's digests. Otherwise, a compromised host could report guessed values as secrets.
+   * Because secrets are masked in output, it could then see which guesses another host masks, and learn
+   * that they are correct.
    */
   collectSecrets(past: PastRelease): string[] {
     const digests = past.origin.services.map(({ digest }) => digest)

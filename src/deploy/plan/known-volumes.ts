@@ -19,7 +19,10 @@ export interface KnownVolume extends Volume {
    * volume up in order to get the secrets of the services that use it.
    */
   readonly isTrusted: boolean
-  /** True for each of the diverged copies that the operator has just chosen between. */
+  /**
+   * True if the volume's copies on several hosts have diverged, and the operator has just chosen which
+   * one to keep using. It is set on all of those copies, including the chosen one.
+   */
   readonly hasDiverged?: boolean
 }
 

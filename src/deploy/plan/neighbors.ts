@@ -32,8 +32,8 @@ export function* planOtherApplications(
 }
 
 /**
- * Returns the names of the other applications that have to be copied to some host. The list is empty
- * until every host is set up in its role.
+ * Returns the names of the cluster's other applications that have to be copied to at least one host.
+ * The list is empty until every host runs an agent with its planned role (load balancer or not).
  */
 export function listApplicationsToCopy(
   site: Pick<Site, 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
@@ -168,8 +168,8 @@ function buildReleaseCopy(
   const { label, agent } = host
   const services = past.origin.services.map(service => ({
     ...service,
-    // A service without `hosts` runs on all the hosts of that release. A load balancer that was added
-    // later to replace a lost one isn't among them, so it runs no services.
+    // A service without `hosts` runs on all the hosts that the release `past` had. A load balancer that
+    // was added later to replace a lost one isn't among those hosts, so it runs no services.
     hosts: service.hosts ?? Object.keys(past.ips),
     written: history.findServiceSettings(past, service) ?? service.written,
   }))
@@ -225,8 +225,8 @@ function findLabelInApplication(
   { hosts }: ApplicationSummary,
   { label, agent }: Member,
 ): string | undefined {
-  // Two applications can use the same label for different machines, so only match by label if the
-  // recorded address is no longer alive.
+  // Two applications can use the same label for different machines, so prefer to match by IP address.
+  // Match by label only if no live member has the address that the application recorded for that label.
   const isReplaced =
     Object.hasOwn(hosts, label) && !listIpsWithStatus(site, 'alive').includes(hosts[label] ?? '')
   return Object.keys(hosts).find(name => hosts[name] === agent.ip) ?? (isReplaced ? label : undefined)

@@ -100,9 +100,9 @@ function* chooseNetworks(
 }
 
 /**
- * Predicts the address of a reinstalled host, which can't be tested with a connection until it has
- * Muster again. The result is the recorded address if the host still has it, and otherwise the host's
- * first private address.
+ * Predicts the address of a reinstalled host, because Muster can't test a connection to the host until
+ * Muster is installed on it again. Returns the recorded address if the host still has that address, and
+ * otherwise the host's first private address.
  */
 function predictIp(
   site: Pick<Site, 'application' | 'trustedMembers'>,
@@ -184,10 +184,9 @@ function* planTunnel(
 }
 
 /**
- * Removes obsolete peers from the hosts' WireGuard configuration when the tunnel is no longer needed,
- * because the load balancers list no host inside it. Such peers remain if an interrupted deploy updated
- * only the load balancers. Without this rule, a removed host would keep its tunnel to the remaining
- * hosts.
+ * Removes obsolete peers from the hosts' WireGuard configuration. This rule applies when no host uses
+ * an address inside the tunnel anymore. Obsolete peers remain if an interrupted deploy updated only the
+ * load balancers. Without this rule, a removed host would keep its tunnel to the remaining hosts.
  */
 function* planObsoletePeerRemoval(
   site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
@@ -238,8 +237,8 @@ function findConflictingPeer(
   const isRecorded = recorded.some(
     ({ ip, publicKey }) => ip === self.ip && publicKey === self.publicKey,
   )
-  // The records confirm that the address and key belong to this host. Any other host that claims them
-  // is at fault, and is refused when this function or `checkAddress` checks it.
+  // A recorded peer already has both this address and this key, so they belong to this host. Any other
+  // host that claims them is at fault, and is refused when this function or `checkAddress` checks it.
   if (isRecorded) return undefined
   return reached.find(clashes) ?? recorded.find(peer => !isEarlierEntryForHost(site, host, peer))
 }

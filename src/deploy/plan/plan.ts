@@ -107,8 +107,9 @@ function* applyRules(observedSite: Site): RuleResults<Goal | undefined> {
   yield* checkHosts(observedSite)
   if (facts.failures.length > 0 || (yield* planProtocolUpgrades(observedSite))) return undefined
   yield* checkAddresses(observedSite)
-  // A removal doesn't need a choice between diverged copies. Stopping the application is always safe,
-  // and it is how the operator stops the writes to both copies.
+  // If two hosts have diverged copies of a volume, the operator must choose one, except when removing
+  // the application. Stopping the application is always safe, and it is how the operator stops the
+  // writes to both copies.
   const volumes =
     intent.kind === 'remove'
       ? observedSite.volumes

@@ -41,9 +41,9 @@ export function* planRelease(site: Site, target: Target): RuleResults<Goal> {
     )
     for (const { name, how } of changes) if (how === 'removed') removed.add(name)
     if (host.agent.stored.includes(target.id)) continue
-    // A rollback sends no salt (the value that is hashed into the names of builds). A clean deploy
-    // replaces the salt so that earlier builds aren't reused, and rolling back must not bring the old
-    // salt back.
+    // A rollback sends no salt (the value that is hashed into the names of builds). A deploy with
+    // `--clean` replaces the salt so that earlier builds aren't reused, and rolling back must not bring
+    // the old salt back.
     const salt = keepsDatabases ? undefined : target.origin?.salt
     yield {
       kind: 'store',

@@ -62,8 +62,8 @@ export function* planRollback(site: Site, wanted: string | undefined): RuleResul
 }
 
 /**
- * Returns the trees that the current hosts need to run an earlier release, and yields a finding for
- * each tree that no host has.
+ * Returns the trees that the current hosts need to run an earlier
+ * release. Yields a finding for each tree that no host has.
  */
 export function* findRollbackTrees(
   site: Pick<Site, 'application' | 'members' | 'trustedMembers' | 'named'>,

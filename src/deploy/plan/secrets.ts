@@ -32,8 +32,8 @@ export type Request = { [Name in Operation]: [Name, RequestFor<Name>] }[Operatio
  * Returns true if a host may receive a secret. A rollback, restore or removal sends no new secrets from
  * the user's machine. It only passes on the services' secrets that are already stored on the hosts.
  * @param hasBalancerKey true if `checkBalancerClaims` accepted the host as a load balancer. Such a host
- *   always receives the load balancers' secrets, because it already has the TLS keys, and without this
- *   application's routes it would respond to its requests with errors.
+ *   always receives the load balancers' secrets. It already has the TLS keys, and it would answer this
+ *   application's requests with errors if it didn't get the application's routes.
  */
 export function mayReceiveSecret(
   { kind, application, skipped }: Pick<Intent, 'kind' | 'application' | 'skipped'>,
@@ -121,9 +121,9 @@ export function listOffsiteHosts(application: ApplicationSpec): string[] {
 }
 
 /**
- * Returns the application with each service's `hosts` extended to every host that receives the
- * service's settings, secrets and files. If a service runs on only one host, and that host has data,
- * its backup host is added, so that the backup host can take over the service in a restore.
+ * Returns a copy of the application in which each service's `hosts` lists every host that receives the
+ * service's settings, secrets and files. For a service that runs on a single host with data, this adds
+ * that host's backup host, so that the backup host can take over the service in a restore.
  */
 export function withStandbys(application: ApplicationSpec): ApplicationSpec {
   const dataHosts = listDataHosts(application)

@@ -24,8 +24,8 @@ export interface MessageContext {
   /** The directory that contains the manual on the user's machine. */
   readonly manual: string
   /**
-   * True if the refusal is confirmed by a prompt or by `--yes`, so that the message doesn't need to
-   * show a token.
+   * True if the operator responds to the refusal at a prompt or with `--yes`. The message then leaves
+   * out the advice on how to continue, such as `add --accept TOKEN`.
    */
   readonly isAnswered?: boolean
 }

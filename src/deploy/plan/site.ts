@@ -73,8 +73,8 @@ export function listNewHosts({ hosts }: Pick<Site, 'hosts'>): HostFacts[] {
 }
 
 /**
- * Returns the IP addresses that the active release records for a host. If there are none, it returns
- * those that the other applications record.
+ * Returns a host's IP addresses, as recorded in the application's active release. If that release has
+ * none for the host, returns the addresses that other applications have recorded for it.
  */
 export function findReleaseIps(
   { trustedMembers, application }: Pick<Site, 'application' | 'trustedMembers'>,

@@ -74,8 +74,8 @@ export function* checkNamedSnapshots(
 }
 
 /**
- * Returns the token with which the operator agrees to replace a volume's contents.
- * @param source the ID of a snapshot, or the kind of any other source
+ * Returns the token that the operator passes to `--accept` to allow replacing a volume's contents.
+ * @param source the snapshot's ID if the new contents come from a snapshot, otherwise the source's kind
  */
 export function computeReplacementToken(
   site: Pick<Site, 'intent' | 'history'>,
@@ -110,10 +110,10 @@ export function* offerSnapshots(
   }))
   const chosen = choices.find(({ token }) => isAccepted(site, token))
   if (chosen !== undefined || all.length === 0) return chosen?.snapshot
-  // Choose the token with which the operator can continue without a snapshot. If a host has a record of
-  // the volume, reuse the token of the `volume-left` refusal. If not, all hosts are new and this looks
-  // like the application's very first deploy, so the latest snapshot's ID is included to make the token
-  // unique.
+  // Choose the `--accept` token with which the operator can continue without a snapshot. If a host has
+  // a record of the volume, reuse the token of the `volume-left` refusal. Otherwise all hosts are new,
+  // and the token would be the same as in the application's very first deploy. Including the latest
+  // snapshot's ID makes it different.
   const { token } = former
     ? buildVolumeConsent(site, 'volume-left', former)
     : buildVolumeConsent(site, 'volume-has-backup', { ...use, generation: 0 }, all[0]?.id)
@@ -162,8 +162,9 @@ export function chooseSnapshot(
 }
 
 /**
- * Returns the IDs of the snapshots to pin: the latest snapshot of each volume whose current contents
- * were lost, or are about to be abandoned or replaced by a restore or an import.
+ * Returns the IDs of the snapshots to pin. The latest snapshot of a volume is pinned if the volume's
+ * contents were lost, if the next release no longer uses the volume, or if a restore or an import is
+ * about to replace its contents.
  */
 export function listSnapshotsToPin(
   site: Pick<Site, 'facts' | 'members' | 'volumes' | 'transfers'>,
@@ -247,8 +248,9 @@ function listAllSnapshots(
 }
 
 /**
- * Removes snapshots that may have been planted in the bucket. A volume's host always keeps its own
- * latest snapshot, so a newer snapshot that exists only in the bucket can't have come from that host.
+ * Leaves out snapshots that an attacker may have added to the offsite repository. A volume's host
+ * always keeps its own latest snapshot, so a newer snapshot that only exists offsite can't have come
+ * from that host.
  */
 function withoutSuspectSnapshots(
   all: readonly ListedSnapshot[],
@@ -265,9 +267,9 @@ function withoutSuspectSnapshots(
 }
 
 /**
- * Returns the latest snapshot taken at or before `timeMs`. A snapshot could be backdated, so its date
- * is checked against the older snapshots of the same generation. If one of those is dated after
- * `timeMs`, the snapshot is skipped.
+ * Returns the latest snapshot taken at or before `timeMs`. A snapshot's date could be wrong, so it is
+ * checked against the order in which the snapshots were taken: a snapshot is skipped if an earlier
+ * snapshot of the same generation is dated after `timeMs`.
  */
 function findLatestBefore(
   site: Pick<Site, 'members'>,

@@ -82,8 +82,8 @@ export function* checkRunningCode(
 ): RuleResults {
   const { commit, user } = findActiveDeploy(members) ?? {}
   if (user === undefined) return
-  // A generated name comes from the directory, and names such as `app` are common, so the running
-  // application may be a different one.
+  // This command has just generated `muster.yaml` and named the application after its directory. Names
+  // such as `app` are common, so the running application with this name may be an unrelated one.
   if (intent.isFirst) return yield { code: 'name-in-use' }
   if (!intent.isForced) yield* history.checkRolledBackCode(intent.source.digest, intent.source.commit)
   const { runningCommit } = facts

@@ -103,7 +103,8 @@ export type Step =
   | { kind: 'backups'; host: string; checks: boolean; input: Omit<RequestFor<'setBackups'>, 'checks'> }
   /**
    * Prepares the transfers while the application is still running, and stages those listed in `early`.
-   * `fences` lists the skipped hosts on which the application is stopped, so that it can't write there.
+   * `fences` lists the hosts that this deploy skips, but whose volumes it replaces with copies on
+   * another host. The step first stops the application there, so that nothing writes to the old copies.
    */
   | {
       kind: 'stage'
@@ -162,7 +163,10 @@ export interface BuildDatabases {
   readonly request: RequestFor<'startDatabases'>
 }
 
-/** The part of a release that is sent to one host. The host also receives any trees that it lacks. */
+/**
+ * The part of a release that is sent to one host. The host also receives any of the release's file
+ * trees that it doesn't have yet.
+ */
 export type ReleaseUpload = RequestFor<'store'> & RequestFor<'prepare'>
 
 export type Stop = Switch & { readonly deliveries: readonly (ReleaseUpload & { host: string })[] }

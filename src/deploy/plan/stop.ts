@@ -1,7 +1,8 @@
 /**
  * Plans the steps that require the application to be stopped. A volume can only be replaced while
- * nothing writes to it. A clean deploy also stops the application, so that an intruder in the old
- * release can't reach the new one. Progress through these steps is read from the hosts.
+ * nothing writes to it. `muster deploy --clean` also stops the application, so that an intruder in the
+ * old release can't reach the new one. The planner finds out which of these steps are already done from
+ * the current state of the hosts.
  */
 import { BALANCER_SECTIONS, saltedHash } from '../../application/index.ts'
 import { isSameVolume, listDeclaredPaths, withoutServices } from '../../replicas/applications/index.ts'
@@ -99,8 +100,8 @@ function isStaged(members: readonly Member[], transfers: readonly Transfer[], id
 }
 
 /**
- * Computes an ID for a set of staged transfers. A snapshot or archive is identified by its token,
- * because its other fields can change while the command runs.
+ * Computes an ID for a set of staged transfers. A transfer from a snapshot or an archive is identified
+ * by its consent token, because the other details of its source can change while the command runs.
  */
 function computeStagingId(transfers: readonly Transfer[], when: 'early' | number): string {
   const keys = transfers.map(each => [
@@ -161,8 +162,9 @@ function listCurrentVolumes({ volumes }: Pick<Site, 'volumes'>, next: Target): V
 }
 
 /**
- * Returns true if the old image may be unable to read a volume's new contents, or doesn't use the
- * volume. In that case, a rollback must keep the next release's databases.
+ * Returns true if the current release's image may be unable to read the volume's new contents, or
+ * doesn't use the volume. In that case, the databases must run with the next release's images, even
+ * after a rollback.
  */
 function needsNextImage(
   site: Pick<Site, 'application' | 'members' | 'transfers'>,
@@ -182,8 +184,8 @@ function needsNextImage(
       )
     case 'copy':
     case 'in-place':
-      // At this point, the new image has only run on the contents if it is a database server, which is
-      // started to verify them. Any other image can't have changed the files yet.
+      // Only a database server's new image can have changed the files so far, because the server is
+      // started on the new contents to verify them. No other new image has run on them yet.
       return hasServer
     case 'written':
       return users.some(({ isDatabase }) => isDatabase)
@@ -193,9 +195,10 @@ function needsNextImage(
 }
 
 /**
- * Builds the switch that stops the application. It switches to a release that has no services but keeps
- * the current routes.
- * @param volumes the volumes to record if this stop is part of a swap
+ * Builds the input of the step that stops the application. The step switches the hosts to a release
+ * that has no services but keeps the current routes.
+ * @param volumes the volumes to record in that release. Only given for the `swap` step, which replaces
+ *   the volumes' contents while the application is stopped
  */
 function buildStopSwitch(
   { members, facts, intent }: Pick<Site, 'intent' | 'facts' | 'members'>,
@@ -229,9 +232,9 @@ function buildStopSwitch(
 }
 
 /**
- * Computes the ID of the release without services that is deployed to stop the application. If
- * `volumes` is given, the ID is for the release that records the swapped volumes instead, and it begins
- * with the ID of the same command's stop.
+ * Computes the ID of a release without services, which is deployed to stop the application. After
+ * swapping volumes, the command deploys a second such release to record the new `volumes`. The second
+ * ID is the first ID followed by a hash of `volumes`.
  */
 function computeStopId(
   { fresh: { salt } }: Pick<Facts, 'fresh'>,

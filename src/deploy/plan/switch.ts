@@ -33,7 +33,7 @@ export function planSwitch<Host extends SwitchMember>(
     active?.release === offer.release &&
     !members.some(hasOtherDatabase) &&
     // An interrupted restore can leave a host fenced, which keeps the application stopped there until
-    // its next deploy. That also requires a new deploy.
+    // its next deploy. The release doesn't count as active in that case, so that it is deployed again.
     !members.some(
       ({ agent: { application } }) =>
         application.isFenced && application.complete[0]?.number === active.number,

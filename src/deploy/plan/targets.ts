@@ -56,8 +56,8 @@ export interface NeededPart {
 }
 
 /**
- * Maps `app` to `site` and vice versa, because an earlier release may have its assets in the other of
- * the two parts.
+ * A host gets either the `app` part of a release or, if its only processes are static sites, the `site`
+ * part. This maps each part to the other, because an earlier release may have its assets in either one.
  */
 const OTHER_PART: Readonly<Record<string, string>> = { app: 'site', site: 'app' }
 
@@ -94,9 +94,9 @@ export function buildTarget(
     ).settings
     const withStandbyHosts = withStandbys({ ...application, services })
     const standbyTrees = (buildHostRelease(withStandbyHosts, place, placed, treeOf).trees ?? []).filter(
-      // These are the trees that the host stores in case it has to take over another host's services.
-      // In a rollback or restore, only include those that the host already has, because the earlier
-      // release may have been built for other hosts.
+      // These are the file trees that the host stores in case it has to take over another host's
+      // services. In a rollback or restore (`keepsDatabases`), only include the trees that the host
+      // already has, because the earlier release may have been built for other hosts.
       tree =>
         !hostRelease.trees?.includes(tree) &&
         tree !== '' &&
@@ -124,8 +124,8 @@ export function buildTarget(
     }
     const assets = listAssetDirectories({ ...application, services }, host.destination).map(
       ({ part, ...folder }) => {
-        // Take earlier assets only from releases with the same salt. A clean deploy changes the salt,
-        // and must not reuse anything from before.
+        // Find an earlier release whose assets the new release should keep serving. It must have the
+        // same salt, because `muster deploy --clean` changes the salt and must not reuse any old files.
         const earlier = site.history.releases
           .filter(past => past.isTrusted && past.origin.salt === origin.salt)
           .flatMap(
@@ -209,9 +209,9 @@ export function listRequestableDomains(release: Release | null | undefined): str
 }
 
 /**
- * Returns the "kind" of a host for a part: hosts of the same kind can share one build of that part. A
- * build can depend on the CPU, the system's libraries and the path at which it ran. The result is empty
- * if the part works on any host.
+ * Returns a host's "kind" for one part of a release, such as `app`. Hosts of the same kind can share a
+ * build of that part. A build can depend on the CPU, the system's libraries and the path at which it
+ * ran. The result is empty if the part works on any host.
  */
 export function describeHostKind(
   application: ApplicationSpec,

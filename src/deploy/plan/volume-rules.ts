@@ -34,12 +34,12 @@ import { findActiveDeploy } from './switch.ts'
 import { coversWrittenPath } from './files-outside-volumes.ts'
 
 type Service = ApplicationSpec['services'][number]
-/** A refusal about a volume, which the operator can override by accepting its token. */
+/** A refusal about a volume. The operator can override it by passing its `token` to `--accept`. */
 type VolumeRefusal = Extract<Refusal, { token: string; volume: string; on: string }>
 
 /**
- * Snapshots with a generation this high are ignored, so that a planted snapshot can't exhaust the
- * generation numbers.
+ * Off-site snapshots with a generation this high are ignored. A new generation must be higher than that
+ * of any snapshot, so an attacker could otherwise exhaust the numbers with one forged snapshot.
  */
 const PLAUSIBLE_GENERATION_MAX = 2 ** 31
 
@@ -125,7 +125,10 @@ export function replacesContents(transfer: Transfer | undefined): boolean {
   return transfer !== undefined && !['copy', 'in-place', 'written'].includes(transfer.source.kind)
 }
 
-/** Returns true if a transfer loads a dump, so that the next image writes the volume's files itself. */
+/**
+ * Returns true if a transfer fills the volume from a SQL dump or an imported archive. With a dump, the
+ * next release's database server creates the data files itself.
+ */
 function isLoadedFromDump({ source }: Transfer): boolean {
   return (
     source.kind === 'dump' ||
@@ -220,8 +223,8 @@ function* checkExistingVolumes(
         nextUser => nextUser.pgData === pgData && paths.every(path => nextUser.paths.includes(path)),
       )
       const [nextUser] = nextUsers
-      // True if the volume was mounted at the wrong path, and this deploy moves the files from the
-      // correct path into it.
+      // True if this deploy fixes a wrong mount path: the volume is empty, and its new path covers
+      // files that the service wrote outside its volumes. The deploy moves those files into the volume.
       const isCorrected =
         hasFiles === false && coversWrittenFiles(nextUser?.paths ?? [], service, agent)
       if (isAbandoned && isLost)
@@ -232,8 +235,8 @@ function* checkExistingVolumes(
         }
       else if (isAbandoned || dropped.length > 0)
         yield {
-          // Dropping a path is less drastic than abandoning the whole volume, so it gets a different
-          // token.
+          // Dropping a path is less drastic than abandoning the whole volume, so the user confirms it
+          // with a different `--accept` token.
           ...buildVolumeConsent(site, 'volume-left', volume, ...(isAbandoned ? [] : dropped)),
           service,
           paths: [...new Set([...paths, ...dropped])],
@@ -253,8 +256,8 @@ function* checkExistingVolumes(
 }
 
 /**
- * Returns the paths in the data directory that the next release no longer links, although it still uses
- * the volume.
+ * Returns the paths in the data directory that the next release no longer links to. Returns no paths if
+ * the next release doesn't use the data directory at all.
  */
 function listDroppedPaths(volume: KnownVolume, use: VolumeUse): string[] {
   if (volume.name !== DATA_DIR || use.users.length === 0) return []
@@ -278,8 +281,8 @@ function coversWrittenFiles(
 
 /**
  * Checks that a volume of the next release holds the newest data.
- * @param left the refusals from `checkExistingVolumes`. A volume that they already mention as a replacement isn't
- *   reported again.
+ * @param left the refusals from `checkExistingVolumes`. If one of them already says that a service
+ *   would switch from its old volume to this one, this volume isn't reported again.
  */
 function* checkNextVolume(
   site: Pick<Site, 'intent' | 'members' | 'history' | 'volumes' | 'done'>,
@@ -332,8 +335,8 @@ function* checkNextVolume(
 }
 
 /**
- * Returns true if a volume was empty until this command started its database for a build. In that case,
- * its files aren't outdated data.
+ * Returns true if the volume was empty until this command started a database on it for a build. The
+ * files in such a volume are new, so they must not be mistaken for an old copy of the data.
  */
 function isFilledByBuild({ done }: Pick<Site, 'done'>, { name, host }: VolumeUse): boolean {
   return done
@@ -372,8 +375,9 @@ function* checkRenamedApplication(
           each.volumes.some(isAlike)),
     )
   if (other === undefined) return
-  // A token normally expires because this deploy increases the volume's generation. That doesn't happen
-  // to another application's volumes, so the token uses that application's last deploy number instead.
+  // The token for `--accept` normally includes the volume's generation, so that the token stops working
+  // once the volume's contents are replaced. This deploy doesn't change the generations of another
+  // application's volumes, so use that application's last deploy number instead.
   for (const volume of other.volumes)
     yield {
       ...buildVolumeConsent(site, 'volume-of-other-name', {
@@ -405,8 +409,8 @@ function* checkSharedBindMount(
 }
 
 /**
- * Attaches the export and import commands that preserve the data to the last refusal about an abandoned
- * volume.
+ * Finds the last of the refusals that are about a volume that the deploy would abandon. Adds the export
+ * and import commands to it, with which the operator can copy the data to the new volumes.
  */
 function withCarryOver(
   site: Pick<Site, 'application' | 'members' | 'volumes'>,

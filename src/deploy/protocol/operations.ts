@@ -228,9 +228,11 @@ export const OPERATIONS = {
     { outcomes: z.array<z.ZodType<RolloutOutcome>>(RolloutOutcome) },
   ),
   /**
-   * Waits until the application has stopped, and saves the files that it wrote outside its volumes in
-   * snapshots. If `isClean` is true, it only waits briefly. If `keepsFiles` is true, some of those
-   * files are about to be moved into a volume, so the rest are only saved once that move is final.
+   * Waits until the application has stopped, and then snapshots any files that it wrote outside its
+   * volumes.
+   * - `isClean`: kill the application's processes if they haven't stopped after a short wait.
+   * - `keepsFiles`: skip the snapshots for now, because some of those files are about to be moved into
+   *   a volume. The rest are saved once that move is final.
    */
   vacate: operation({ isClean: flag, named, keepsFiles: flag }, {}),
   /**
@@ -271,13 +273,13 @@ export const OPERATIONS = {
   deleteVolume: operation({ name: text, isDryRun: flag }, { bytes: z.number().optional() }),
   /** Takes a pinned snapshot of a volume now. It has no effect on a volume without backups. */
   backUp: operation({ volume }, {}),
-  /** Returns the time at which a file in a volume last changed. */
+  /** Returns the latest modification time among all the files in a volume. */
   lastWrite: operation({ volume }, { atMs: z.number().optional() }),
   /** Copies a volume that is not in use into a pinned snapshot. */
   keepCopy: operation({ volume, generation: z.int() }, {}),
   /**
-   * Pulls a release's images. This is the first of the operations that replace a volume's contents,
-   * none of which changes a volume until `commit`. See `host/drivers/volume-transfers.ts`.
+   * Pulls a release's images. Replacing a volume's contents takes several operations, and this is the
+   * first. The volume doesn't change until `commit`. See `host/drivers/volume-transfers.ts`.
    */
   pullImages: operation({ release: Id }, {}),
   stage: operation(
@@ -333,15 +335,15 @@ export const OPERATIONS = {
    */
   settleVolumes: operation({}, { replaced: z.array(z.object({ id: SnapshotId, volume: text })) }),
   /**
-   * Deletes old releases, after saving the files that they wrote outside their volumes in snapshots. If
-   * the application was removed, it also takes snapshots of the volumes.
+   * Deletes old releases. It first takes snapshots of the files that those releases wrote outside
+   * their volumes. If the application was removed, it also takes snapshots of the volumes.
    */
   prune: operation({}, {}),
   certificates: operation({ hosts: texts, awaitsDns: flag }, { areValid: flag }),
   volumes: { request: z.object({}), response: VolumeList as z.ZodType<VolumeList> },
   /**
    * Waits until the replaced instances have finished their uploads and downloads. `cutOff` is the
-   * number of those that didn't finish.
+   * number of uploads and downloads that were interrupted because an instance was stopped.
    */
   awaitTransfers: operation({}, { cutOff: z.int() }),
   singlePoints: operation({}, { lines: texts }),

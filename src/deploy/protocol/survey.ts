@@ -66,9 +66,9 @@ const FoundVolume = z.object({
   /** The reason why the volume's contents can't be replaced. Absent if they can. */
   obstacle: z.enum(['bind-mount-has-files', 'mount-point', 'other-driver', 'unsafe-parent']).optional(),
   /**
-   * Set if the next release would run an image on this volume that the host has pulled but never run on
-   * it. The value is `name` if the image has a different name, or `tag` if the same tag now refers to a
-   * different image.
+   * Set if the next release would use this volume with a new image, meaning one that the host has
+   * pulled but has never run with this volume. The value is `name` if the image has a different name,
+   * or `tag` if the same tag now refers to a different image.
    */
   newImage: z.enum(['name', 'tag']).optional(),
   /** If `newImage` is set, the additional disk space needed to copy the volume, in bytes. */
@@ -118,7 +118,10 @@ const ReleaseContent = z.object({
 })
 const CheckedRelease = Release.refine(release => ReleaseContent.safeParse(release).success)
 
-/** A summary of where an application runs, and of which parts of it one host has. */
+/**
+ * One host's summary of an application: where it runs, and which services and settings are missing from
+ * that host's copy of the release (`lacks`).
+ */
 const Summary = z.object({
   name: z.string().regex(APPLICATION_NAME),
   hosts: ipsByLabel,

@@ -204,8 +204,8 @@ class Joiner {
    * missing peer has been tried once.
    */
   #logNoPeerResponded(): void {
-    // Only wait for the first attempt on peers that are missing from the cluster. The other entries in
-    // the join list, such as this node itself, are never contacted, so that wait would never end.
+    // Ignore the entries in the join list that aren't missing from the cluster, such as this node
+    // itself. They are never contacted, so waiting for them to be tried would take forever.
     const awaitsFirstTry = ({ missingSinceMs, lastResponse, errors }: Peer) =>
       missingSinceMs !== undefined && lastResponse === undefined && errors === undefined
     if (this.#isAloneLogged || this.peers.some(awaitsFirstTry)) return

@@ -20,7 +20,7 @@ export interface ReceivedResponse {
 /** An action that the core wants its driver to perform. */
 export type SerfEffect =
   | { readonly kind: 'event'; readonly event: MemberEvent | UserEvent | ConflictLostEvent }
-  /** Deliver the query to the application. */
+  /** Deliver the query to the code that listens for Serf's events. */
   | { readonly kind: 'query'; readonly query: ReceivedQuery }
   /** Apply the key query to the keyring, write the keyring file, and then respond. */
   | { readonly kind: 'key-query'; readonly query: ReceivedQuery }

@@ -136,8 +136,9 @@ class Deadline implements Disposable {
   }
 
   /**
-   * Runs a write, and aborts the write's signal after a timeout. A write may ignore that signal, for
-   * example if the disk hangs. Even then, this call rejects once the grace period after `stop` is over.
+   * Runs `write`, and aborts its signal after a timeout. If the write ignores the signal, for example
+   * because the disk hangs, this call keeps waiting, but at most until the grace period that follows
+   * the `stop` signal is over. It then rejects.
    */
   async runWithTimeout<T>(write: (signal: AbortSignal) => Promise<T>): Promise<T> {
     this.over.throwIfAborted()

@@ -9,8 +9,8 @@ type Instance = ManagedService & { readonly status: Pick<ServiceStatus, 'differe
 
 const PAUSE = { minMs: 30_000, maxMs: 1_800_000 }
 /**
- * The pause between replacements of a replica returns to its minimum if this much time passes after the
- * last pause without another replacement.
+ * The pause between a replica's replacements grows with each replacement. It is reset to the minimum if
+ * the replica isn't replaced for this long after its last pause ended.
  */
 const FORGET_MS = 1_800_000
 

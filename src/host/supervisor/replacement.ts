@@ -51,8 +51,9 @@ export function isRunaway(
 }
 
 /**
- * Returns the instance's age (`ageMs`) if it reached its memory limit soon after its predecessor did,
- * which means within `REPEAT_WINDOW_MS`. Otherwise returns undefined.
+ * Checks whether an instance that reached its memory limit did so soon after the previous instance.
+ * Returns `ageMs` if the previous instance was also replaced for reaching the limit, and this instance
+ * is younger than `REPEAT_WINDOW_MS`. Otherwise returns undefined.
  * @param replaced why the previous instance was replaced
  */
 export function computeShortLifetimeMs(

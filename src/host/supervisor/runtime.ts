@@ -50,7 +50,10 @@ export interface FoundInstance extends RecordedState {
 }
 
 export interface ReleaseOptions {
-  /** If true, also deletes the service's files and those of its containers that hold no data. */
+  /**
+   * If true, also deletes the files in which the supervisor tracks the instance. Stopped containers are
+   * removed too, unless they hold data or `startsAgain` is set.
+   */
   readonly remove: boolean
   /**
    * If true, the containers are kept so that they can be reused by the next instance or after a reboot.

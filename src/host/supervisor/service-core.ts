@@ -63,13 +63,13 @@ const LASTING_ERROR_MS = 10_000
  */
 const DRAIN_EXTRA_MS = 6_000
 /**
- * A run that lasts this long resets the count of recent restarts. Kubernetes resets its backoff after
- * the same time.
+ * If an instance ran for this long before it exited, the service's count of recent restarts is reset.
+ * Kubernetes resets its backoff after the same time.
  */
 const LONG_RUN_MS = 10 * 60_000
 /**
- * After `restarts` recent restarts, a service counts as crash-looping and starts at most once a second,
- * regardless of its settings.
+ * A service that has recently restarted at least `restarts` times counts as crash-looping. It then
+ * starts at most once a second, regardless of its settings.
  */
 const CRASH_LOOP = { restarts: 30, periodMsMin: 1_000 }
 
@@ -199,8 +199,9 @@ export class ServiceCore {
     if (problem === undefined) return this.#enterState('ready', undefined)
     if (this.#failedProbe?.problem !== problem) this.#problemSinceMs = nowMs
     const lastingMs = advice?.code === 'ready-server-error' ? LASTING_ERROR_MS : LASTING_MS
-    // Keep waiting for a process that listens only on other ports, rather than marking the problem as
-    // lasting. Some programs open a metrics or debugger port long before their main port.
+    // `isLasting` tells commands to stop waiting for the service. Don't set it if the process listens
+    // only on other ports, because some programs open a metrics or debugger port long before their main
+    // port.
     const isLasting =
       advice?.code !== 'ready-other-port' &&
       this.#spec.ready.timeout === undefined &&
@@ -213,7 +214,7 @@ export class ServiceCore {
   }
 
   /**
-   * Handles another process having taken the service's port. The instance is restarted unless it
+   * Called when another process has taken the service's port. The instance is restarted unless it
    * becomes ready again in time.
    */
   lostPort(nowMs: number): ServiceEffect[] {
@@ -353,9 +354,9 @@ export class ServiceCore {
   }
 
   /**
-   * Returns true if a service that runs to completion (a job) exited with an unknown status. The job
-   * may have succeeded, so Muster leaves it to an operator to decide whether to run it again. A service
-   * with a port is a server, and never counts as a job.
+   * Returns true if a service that is meant to run to completion exited with an unknown status. It may
+   * have succeeded, so Muster leaves it to an operator to decide whether to run it again. This never
+   * applies to a service with a port, because such a service is a server.
    */
   #jobMayHaveSucceeded(reason: ServiceReason): boolean {
     const { restart, port, hasAutoPort, containerPort } = this.#spec

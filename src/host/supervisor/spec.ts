@@ -87,8 +87,8 @@ export type ServiceSpec = Omit<ServiceSettings, 'port' | 'scale'> & {
   /** The name of the service that this replica belongs to, such as `web` for the replica `web.2`. */
   readonly replicaOf?: string
   /**
-   * True for a run of a scheduled service. The run's result counts even if the settings changed after
-   * it started.
+   * True for a run of a scheduled service. If the run exits while no agent is running, the next agent
+   * uses its exit status even if the service's settings have changed since the run started.
    */
   readonly isRun?: true
   /**
@@ -147,7 +147,8 @@ export function buildServiceSpec(name: string, settings: ServiceSettings, ip: st
 
 /**
  * Returns a spec for each of a service's replicas on this host: `web`, `web.2`, `web.3` and so on. If
- * the replicas are spread across hosts with `scale`, only the template is returned.
+ * `scale` spreads the replicas across hosts, it returns a single spec, which serves as the template for
+ * the replicas that are started later.
  */
 export function buildReplicaSpecs(name: string, settings: ServiceSettings, ip: string): ServiceSpec[] {
   const first = buildServiceSpec(name, settings, ip)

@@ -25,7 +25,10 @@ export interface ServiceStatus {
   readonly restarts: number
   /** Number of restarts since the service last ran for ten minutes. */
   readonly recentRestarts: number
-  /** The number of consecutive runs that were shorter than `restart.stable`, but at least 1. */
+  /**
+   * The number of failures in a row, counted as consecutive runs shorter than `restart.stable`. It is
+   * at least 1, because a crash after a long run is a failure too.
+   */
   readonly failures?: number
   /** True if the replica is being stopped because the cluster no longer needs it. */
   readonly isSurplus?: boolean

@@ -65,7 +65,8 @@ export type Step =
 export type OutdatedReason = 'changed' | 'gone'
 
 /**
- * Compares the managed services with the desired ones, and returns the next steps to take.
+ * Compares the managed services with the desired ones, and returns the next steps to take. A service is
+ * "outdated" here if it has to be replaced or is no longer wanted.
  * - A service doesn't start while an outdated service uses the same port, because the readiness probe
  *   could otherwise reach the outdated service.
  * - A service doesn't start while an instance that it replaces is still using one of its volumes. That
@@ -73,10 +74,11 @@ export type OutdatedReason = 'changed' | 'gone'
  * - Outdated services that get no traffic are stopped immediately, as are surplus replicas.
  * - With `port: auto`, the new instance starts first, and the outdated instance stops once the new one
  *   is ready.
- * - An unhealthy instance only waits for its own successor.
  * - Changed services that get traffic are replaced one at a time, and then the services that are no
  *   longer wanted are stopped. All new services must be ready before each of these steps, so that a
  *   broken configuration stops at most one service.
+ * - An unhealthy instance is replaced without waiting for its turn. It only waits for its own
+ *   successor to be ready.
  * @param canStopSafely if false, outdated services that get traffic keep running
  * @param keepsRemoved if true, services that are no longer wanted keep running, unless another service
  *   needs their port
@@ -114,13 +116,12 @@ export function planNextSteps(
     .filter(({ state }) => state !== 'ready')
     .map(({ spec }) => spec.name)
 
-  // The supervisor replaces a service by removing it and adding it again, so a missing service means
-  // that a replacement is in progress.
+  // The supervisor replaces a service by removing it and adding it again. If a wanted service isn't in
+  // `managed`, its replacement is therefore still in progress.
   const isOneMissing = wanted.some(({ name }) => !managed.some(({ spec }) => spec.name === name))
-  // Check whether an outdated service is on its way out. That is true of every outdated service without
-  // traffic, because it is either stopping already or about to be stopped or removed below. Don't count
-  // an unhealthy instance whose successor runs alongside it, because its long drain would delay other
-  // services.
+  // Check whether any outdated service is stopping, or is about to be stopped or removed below. This
+  // applies to all outdated services that get no traffic. Ignore an unhealthy instance if its
+  // replacement can run alongside it, because waiting for its long drain would delay other services.
   const isOneStopping = outdated
     .filter(({ replaceCause, spec }) => replaceCause === undefined || !canStartBeforeOldStops(spec))
     .some(service => !withTraffic.includes(service) && service.isSurplus !== true)

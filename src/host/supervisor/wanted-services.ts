@@ -37,14 +37,17 @@ export class WantedServices {
   }
 
   /**
-   * Returns an owner's services as they were configured, including the templates of services with
-   * `scale`.
+   * Returns an owner's services as they were configured. A service with `scale` appears once, as the
+   * template from which its replicas are created.
    */
   configured(owner: ServiceOwner): readonly ServiceSpec[] {
     return this.#configured.get(owner) ?? []
   }
 
-  /** Returns the services that should run for an owner, with each template replaced by its replicas. */
+  /**
+   * Returns the services that `owner` wants to run. For a service with `scale`, the list contains its
+   * replicas instead of the service itself.
+   */
   listWanted(owner: ServiceOwner): readonly ServiceSpec[] {
     return this.#wanted.get(owner) ?? []
   }

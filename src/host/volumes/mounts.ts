@@ -81,10 +81,10 @@ export function isBindMount(volume: string): boolean {
 }
 
 /**
- * Returns the mounts of a container that can hold data, each with its detected database engine.
+ * Returns those of a container's mounts that can hold data, each with its detected database engine.
  *
- * The `engine` setting overrides the detection. It applies to the mounts that were detected as a
- * database's or, if there are none, to all writable mounts.
+ * The `engine` setting overrides the detection. It applies to the mounts in which a database server was
+ * detected or, if there are none, to all writable mounts.
  */
 export function detectDataMounts(settings: MountSettings): DataMount[] {
   const mounts = (settings.volumes ?? [])

@@ -18,7 +18,7 @@ export type Engine = z.output<typeof Engine>
 export const Identity = z.object({ born: z.string(), inode: z.string() })
 export type Identity = z.output<typeof Identity>
 
-/** A pulled image that a service has run on a volume's current contents. */
+/** A pulled Docker image that a service has run with the volume's current contents. */
 export const VolumeImage = z.object({
   service: z.string(),
   name: z.string(),
@@ -72,22 +72,29 @@ export const DirectorySnapshot = z.object({
 })
 export type DirectorySnapshot = z.output<typeof DirectorySnapshot>
 
-/** Files that a replica wrote outside its volumes, and that a commit moved into a volume. */
+/**
+ * Files that a replica wrote outside its volumes, and that were moved into a volume when the volume's
+ * contents were replaced.
+ */
 export const MovedFiles = z.object({ replica: z.string(), paths: z.array(z.string()).readonly() })
 export type MovedFiles = z.output<typeof MovedFiles>
 
-/** A commit that has started, but hasn't been finalized or undone yet. */
+/**
+ * A commit replaces the contents of one or more volumes with their staged contents. It is pending from
+ * when it starts until it is finalized or undone.
+ */
 export const PendingCommit = z.object({
   /**
    * The number of the deploy that stopped the application so that its volumes could be replaced. The
-   * commit is final once a deploy with a higher number has recorded the application's volumes.
+   * replacement becomes final once a deploy with a higher number has recorded the application's
+   * volumes.
    */
   stop: z.int(),
   /** The ID of the release that the new contents are for. */
   release: z.string(),
   /**
-   * The volumes in the commit. `path` is the directory that is replaced, and is absent if the volume
-   * keeps its directory. `next` is the volume's record after the commit.
+   * The volumes whose contents are being replaced. `path` is the directory that is replaced, and is
+   * absent if the volume keeps its directory. `next` is the volume's record after the replacement.
    */
   volumes: z.array(z.object({ path: z.string().optional(), next: VolumeRecord })),
   movedFiles: z.array(MovedFiles).readonly(),

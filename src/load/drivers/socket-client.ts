@@ -171,8 +171,8 @@ export class SocketClient {
     for (const message of this.#pending.splice(0, index))
       this.#fail(message, 'a later message was echoed first')
     const { sequence, sentAtMs } = this.#pending.shift() as PendingMessage
-    // The server has echoed a message that was sent after the attempt to kill it, so this connection
-    // survived.
+    // If this echoed message was sent after the attempt to kill the server, the connection survived
+    // that attempt.
     if (sentAtMs > this.#killEndedAtMs) this.#atKill = false
     this.#echoed.add(id)
     this.#deps.recorder.finish(sequence, { kind: 'good', server: this.#server })

@@ -18,7 +18,7 @@ export interface Checks {
  */
 export async function fetchChecks(socket: string): Promise<Checks> {
   const { alerts, needsKey } = await apiRequest(socket, 'GET /v1/why')
-  // This route is only available on the agent's local socket, so a failure is ignored.
+  // If this second request fails, still return the alerts.
   const { lines = [], publicMembers = [] } =
     (await apiRequest(socket, 'GET /internal/single-points', {}).catch(() => undefined)) ?? {}
   return { alerts, singlePoints: lines, publicMembers, needsKey }

@@ -159,7 +159,10 @@ export const SentAlert = Alert.pick({ id: true, severity: true, summary: true })
 })
 export type SentAlert = Infer<typeof SentAlert>
 
-/** The faults that are firing on one load balancer, and the last `notify` message that it knows of. */
+/**
+ * The warnings and critical alerts that are firing on one load balancer, and the last `notify` message
+ * that the load balancer knows of.
+ */
 export const BalancerView = z.object({
   alerts: z.array(SharedAlert).max(100),
   notifies: boolean, // true if this load balancer has the `notify` setting
@@ -167,7 +170,10 @@ export const BalancerView = z.object({
 })
 export type BalancerView = Infer<typeof BalancerView>
 
-/** The faults that are firing on any load balancer, and the request count for the headline. */
+/**
+ * The warnings and critical alerts that are firing on any load balancer, and the request count for the
+ * headline.
+ */
 export const ClusterView = z.object({
   alerts: z.array(SharedAlert).max(100),
   count: SummaryCount.optional(),

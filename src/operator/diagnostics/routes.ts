@@ -30,7 +30,10 @@ export const DIAGNOSTICS_ROUTES = {
     responseBytesMax: 512 * KIB,
     isForBalancers: true,
   },
-  /** Hosts that are not load balancers use this route to respond to `GET /v1/summary`. */
+  /**
+   * When a host that isn't a load balancer gets `GET /v1/summary`, it calls this route on the load
+   * balancers to build its response.
+   */
   'GET /internal/cluster-view': {
     rights: ['socket', 'cluster'],
     isCommand: false, // The handler itself omits log lines for callers that may not read them.

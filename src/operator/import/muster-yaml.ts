@@ -18,7 +18,7 @@ export interface YamlOptions {
   readonly balancerKey?: string | undefined
   /** The pool for services that have a port and no pool. */
   readonly pool?: string | undefined
-  /** The template's path, relative to the file. */
+  /** The path of the HAProxy template, relative to `muster.yaml`. */
   readonly template: string
   /** Whether to replace settings that the file already has. */
   readonly force: boolean

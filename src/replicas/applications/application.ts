@@ -52,7 +52,8 @@ export interface ApplicationDeps {
   /** Returns true while an instance that still runs with the previous settings is serving requests. */
   readonly hasOldServers: () => boolean
   /**
-   * Returns true if another host has taken over data that the last completed deploy keeps on this host.
+   * Returns true if this host must stop using its copy of the application's data, because the data is
+   * now in use on another host, for example after `muster restore` or a deploy that this host missed.
    */
   readonly isFenced: (saved: SavedApplication) => boolean
   readonly save: (saved: SavedApplication) => Promise<void>
@@ -283,9 +284,9 @@ export class Application {
       if (offer !== undefined) await this.#completeDeploy(offer)
       const [localDeploy] = this.#saved.complete
       // If the shared state shows an older deploy than this host has completed, correct the entry. That
-      // happens after a key change, or if a member deleted or lowered the entry. Ignore write errors,
-      // because a malicious member could fill up the shared state, and that must not stop this host
-      // from running the right release.
+      // happens if a member deleted or lowered the entry, or if the cluster key was replaced, which
+      // clears the shared state. Ignore write errors, because a malicious member could fill up the
+      // shared state, and that must not stop this host from running the right release.
       if (localDeploy !== undefined && localDeploy.number > (inCluster?.number ?? 0))
         await setCompleteInCluster({ number: localDeploy.number, release: localDeploy.release }).catch(
           () => undefined,
@@ -316,8 +317,8 @@ export class Application {
         `deploy ${deploy.number} has expired, because it was prepared on this host more than an hour ago`,
       )
     const stage = open !== undefined && hasReachedStage(open.stage, wanted) ? open.stage : wanted
-    // A job only ever adds to its list of services to test, so a shorter list comes from a delayed
-    // request.
+    // The deploy job only ever adds to `tries`, its list of services to test. A request with a shorter
+    // list must therefore be an older one that arrived late, so keep the longer list.
     const tries = open !== undefined && open.tries.length > asked.length ? open.tries : asked
     this.#lease = { deploy, stage, tries, node, untilMs: clock.nowMs() + LEASE_MS }
     this.#hasCheckedCluster = true // the job's request proves that this host is in contact with the cluster
@@ -434,12 +435,12 @@ export function changesDatabaseRelease(
 }
 
 /**
- * Returns the completed deploys that follow `deploy` in the history (newest first), without any earlier
- * deploy of the same release.
+ * Returns the deploys that were completed before `deploy`, newest first, except for any deploy of the
+ * same release.
  *
  * If `deploy` is a rollback, the deploys that it undoes are marked with `isLeft`, so that the next
- * rollback skips them and goes further back. If the target release itself has that mark, `deploy` is
- * undoing a rollback, so no deploys are marked.
+ * rollback skips them and goes further back. If `deploy` returns to a release that already has this
+ * mark, it is undoing a rollback, so no deploys are marked.
  */
 export function computeEarlierDeploys(deploy: Deploy, complete: readonly Deploy[]): Deploy[] {
   const isTarget = ({ release }: Deploy) => releaseNameOf(release) === releaseNameOf(deploy.release)

@@ -1,6 +1,6 @@
 /**
  * Determines which paths an application's settings declare as kept or ephemeral, and suggests settings
- * for data that was written elsewhere. This file is pure.
+ * for data that was written elsewhere. This file does no I/O.
  */
 import { posix } from 'node:path'
 import { isWithin, type NamedPaths, normalizePath, type WrittenPath } from '../../host/volumes/index.ts'
@@ -78,8 +78,8 @@ export function serviceOfReplica(replica: string): string {
 /**
  * Suggests the settings that would keep, or mark as ephemeral, the paths that a replica wrote to.
  * Returns undefined if the replica's service is no longer in `services`.
- * @param running the names of the services on the replica's host. Any of the processes may have written
- *   the files, so this helps to choose the most likely service.
+ * @param running the names of the services on the replica's host. Services that run as processes share
+ *   one layer, so any of them may have written the files. This list helps to guess which one did.
  */
 export function suggestDataSettings(
   services: readonly DeclaredService[],

@@ -1,4 +1,4 @@
-/** Computes the settings that an application adds to its host's configuration. This file is pure. */
+/** Computes the settings that an application adds to its host's configuration, without any I/O. */
 import { isDeepStrictEqual } from 'node:util'
 import { splitDomain } from '../../base/tools/index.ts'
 import { STAGES, type Stage } from '../../cluster/api/index.ts'
@@ -12,8 +12,8 @@ export interface ReleaseSet {
   /** The ID of the release of the last completed deploy. Undefined during the first deploy. */
   readonly complete?: string | undefined
   /**
-   * The release that is being tested under a lease. Only some services run from it: those that the
-   * deploy has switched over up to and including `stage`, and those listed in `tries`.
+   * The release that is being tested under a lease. A service only runs from this release once `stage`
+   * has reached the stage at which that service switches over, or if the service is listed in `tries`.
    */
   readonly tried?:
     | {
@@ -119,8 +119,8 @@ export function resolveReleases(
 
 /**
  * Returns `release` combined with the database services of `newer`. If one of those databases has taken
- * over a volume from a service of `release`, that service is removed. A database is left out if
- * `release` has a later generation of its data on another host.
+ * over a volume from a service of `release`, that service is removed. A database isn't taken from
+ * `newer` if `release` has the database's volume on a different host and with a higher generation.
  */
 export function withDatabases(release: Release, newer: Release): Release {
   const services = { ...release.settings.services }
@@ -199,10 +199,11 @@ export function hasReachedStage(stage: Stage | undefined, wanted: Stage): boolea
 }
 
 /**
- * Returns the deploy stage in which a service switches to the new release. Databases and new services
- * with a pulled image, such as a cache, switch first because the migration may need them. Workers
- * switch last, because they get no requests by which the canary check could judge them. Before that,
- * each worker is tested on a single host.
+ * Returns the deploy stage in which a service switches to the new release.
+ * - Databases switch first, because the migration may need them. So does a new service that runs a
+ *   pulled image, such as a cache.
+ * - Workers switch last, because they get no requests by which the canary check could judge them. Each
+ *   worker is tested on a single host before it switches on the others.
  */
 function chooseSwitchStage(name: string, next: Release, old: Release): Stage {
   const service = next.settings.services[name] ?? {}
@@ -255,8 +256,9 @@ function hasDataMoved(
 }
 
 /**
- * Returns true if the deploy renames a server that writes to a volume. The old server must exit before
- * the renamed one starts, so its domains have to move right away rather than in the last stage.
+ * Returns true if the deploy renames a service that has domains and writes to a volume. The old service
+ * must exit before the renamed one starts, so the domains have to switch to the renamed service right
+ * away, rather than in the deploy's last stage.
  */
 function renamesVolumeWriter(next: Release, old: Release): boolean {
   const writers = (old.volumes ?? []).flatMap(({ users }) => users.map(({ service }) => service))
@@ -392,8 +394,8 @@ function listPoolDomains({ settings }: Release) {
 }
 
 /**
- * Returns `pool` with the `allow_servers` entries of both pools, because a release can add and remove
- * hosts.
+ * Returns `pool` with the `allow_servers` entries of `other` added. During a deploy, the hosts of both
+ * the old and the new release must be allowed, because the new release can add and remove hosts.
  */
 function mergeAllowedServers(pool: WrittenPool, other: WrittenPool): WrittenPool {
   const key = 'allow_servers'

@@ -53,9 +53,7 @@ export type Domain = Infer<typeof Domain>
 
 export const LeaseReport = z.object({
   isWorking: boolean, // true while the host is still working toward the requested stage
-  /**
-   * The services that the release being tested has on this host. Only filled in for the `open` stage.
-   */
+  /** The new release's services on this host. Empty unless the request was for the `open` stage. */
   services: z
     .array(
       z.object({

@@ -29,8 +29,8 @@ export function isProcessTree(name: string): boolean {
 }
 
 /**
- * Returns the prefix of a release ID that is shown to users. It stays the same when hosts are added or
- * removed.
+ * Returns a release's name, which is the prefix of its ID that users see. Adding or removing hosts only
+ * changes the rest of the ID, so the name stays the same.
  */
 export function releaseNameOf(id: string): string {
   return id.slice(0, 12)
@@ -179,15 +179,16 @@ const asWritten = <T>() => z.custom<T>(value => typeof value === 'object' && val
 export const Origin = z.object({
   salt: z.string(),
   /**
-   * The salt for the names of the files in `secrets`. Unlike `salt`, it is always carried over from
-   * earlier releases, because new file names would change a database's settings.
+   * The salt for the hashes that are used as the names of the files in `secrets`. Unlike `salt`, it is
+   * always carried over from earlier releases. A new salt would rename the files, so the container of a
+   * database that mounts one of them would have to be recreated.
    */
   fileSalt: z.string().optional(),
   /** The digest of the source code as it is in the repository. */
   code: z.string(),
   /**
-   * The first commit that had this code. Keeping it means that a later commit with the same code
-   * doesn't restart anything.
+   * The first commit that had this code. Services get it as `SOURCE_COMMIT`. It is kept when a later
+   * commit has the same code, so that deploying the later commit doesn't restart anything.
    */
   commit: z
     .string()
@@ -195,11 +196,11 @@ export const Origin = z.object({
     .optional(),
   /** The apt packages and language runtimes that the release needs. */
   packages: z.array(z.string().regex(/^[a-z0-9][a-z0-9+.-]+$/)),
-  /** The languages that mise installed for the build, each with the version that was requested. */
+  /** The requested version of each language runtime that the tool `mise` installed for the build. */
   downloads: z.partialRecord(z.enum(['python', 'ruby', 'go', 'java']), z.string()).optional(),
   /**
-   * The names of the trees on all hosts, keyed by the part of the release and the kind of host that the
-   * tree is for.
+   * The names of the release's file trees, for all hosts. Each key combines the part of the release
+   * that the tree holds, such as `app`, with the kind of host that the tree is for.
    */
   trees: z.record(z.string(), TreeName),
   /** The sections of `muster.yaml` that apply to this host, exactly as they were written. */
@@ -222,7 +223,7 @@ export const Origin = z.object({
       variables: z.array(z.string()).optional(),
       /**
        * The service as it is declared in `muster.yaml`. If this host doesn't run the service, its
-       * `settings` contain only `pool`.
+       * `settings` contain only `pool`, `port`, `ports` and `scale`.
        */
       written: asWritten<DeclaredService>(),
     }),
@@ -354,7 +355,7 @@ export function isPartialRelease(release: Release | null | undefined, isBalancer
 
 /**
  * Returns true if this copy of the release was made for a load balancer. Only such a copy contains the
- * passwords and protections of the pools.
+ * pools' passwords and access restrictions, such as `basic_auth` and `ip_allow_list`.
  */
 export function hasRoutes(release: Release | null | undefined): boolean {
   return release?.settings.balancer !== undefined
@@ -382,12 +383,15 @@ export function applicationPaths(stateDir: string, application: string) {
      */
     current: `${directory}/current`,
     releases: `${directory}/releases`,
-    /** The directory with the `secretFiles` of the releases, which only root can access. */
+    /** The directory that holds the releases' `secretFiles`. Only root can access it. */
     secrets: `${directory}/secrets`,
     trees: `${directory}/trees`,
     layers: `${directory}/layers`,
     release: (id: string) => `${directory}/releases/${id}.json`,
-    /** A tree's directory. It contains `files/`, and `list.json` with the hashes of those files. */
+    /**
+     * The directory of a tree, which is an immutable set of release files. It contains `files/`, and
+     * `list.json` with the hashes of those files.
+     */
     tree: (name: string) => `${directory}/trees/${name}`,
     layer: (id: string) => `${directory}/layers/${id}`,
   }

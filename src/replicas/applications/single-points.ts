@@ -1,6 +1,6 @@
 /**
  * Describes what would be lost if a single host failed. This isn't reported as a fault, because running
- * on one host is a legitimate choice. This file is pure.
+ * on one host is a legitimate choice. This file does no I/O.
  */
 import { formatCount, groupBy, hostOf, joinNames } from '../../base/tools/index.ts'
 import type { VolumeReport } from '../../cluster/api/index.ts'

@@ -1,4 +1,4 @@
-/** Determines which hosts an application's requests depend on. This file is pure. */
+/** Determines which hosts an application's requests depend on. This file does no I/O. */
 import { groupBy } from '../../base/tools/index.ts'
 import { toFullName } from '../../cluster/tags/tags.ts'
 import type { Release } from './schema.ts'
@@ -8,8 +8,8 @@ export interface Topology {
   readonly hosts: readonly string[]
   readonly balancers: readonly string[]
   /**
-   * The hosts of each pool. `backing` lists the hosts of backing services, which other services reach
-   * by name, such as a database.
+   * For each pool, `hosts` lists the hosts that run its services. `backing` lists the hosts of the
+   * services that the pool is assumed to depend on, such as a database.
    */
   readonly pools: ReadonlyMap<
     string,
@@ -19,8 +19,8 @@ export interface Topology {
 
 /**
  * Computes the hosts that each of a release's pools depends on. Services don't declare their
- * dependencies, so every pool is assumed to need all backing services, unless it only serves static
- * files.
+ * dependencies, so a pool is assumed to need every service that can be reached by name, such as a
+ * database. A pool that only serves static files needs no other service.
  */
 export function computeTopology(
   application: string,

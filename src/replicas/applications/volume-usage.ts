@@ -1,6 +1,6 @@
 /**
  * Determines which volumes an application uses, and maintains each host's table of them
- * (docs/decisions/0073). This file is pure.
+ * (docs/decisions/0073). This file does no I/O.
  */
 import { posix } from 'node:path'
 import { groupBy, splitDomain } from '../../base/tools/index.ts'

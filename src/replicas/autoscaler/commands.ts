@@ -105,9 +105,9 @@ function assertReplicaCountAllowed(
     throw new RefusedError(
       say`with 0 replicas, pool ${pool} cannot answer requests, and will not scale back up automatically; nothing was changed. To do it anyway: ${shell`muster scale ${name} 0 --force`}`,
     )
-  // A pool with its own `scale` setting (so no member runs its replicas) may start machines that cost
-  // money. Any member can set a replica count, so enforce the `max` from the load balancer's own
-  // configuration.
+  // If no member runs the replicas, the pool has its own `scale` setting on the load balancers. Scaling
+  // such a pool may start machines that cost money, and any member can set a replica count. So the
+  // count must not exceed the `max` in that setting.
   if (number !== undefined && number > max && hosts.length + lostHosts.length === 0)
     throw new RefusedError(
       say`${number} is above balancer.pools.${name}.scale.max, which is ${max}; nothing was changed. Raise that setting on the load balancers first`,

@@ -19,7 +19,7 @@ interface Replica {
   readonly times: CpuTimes
 }
 
-/** A snapshot of the CPU times of a service's serving replicas. */
+/** The CPU times of a service's serving replicas, measured at one point in time. */
 interface Sample {
   readonly atMs: number
   readonly searchedAtMs: number

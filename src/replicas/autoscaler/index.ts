@@ -1,7 +1,7 @@
 /**
  * Determines the desired number of replicas, either from the traffic or from a count that an operator
  * has set. The number rises immediately and falls slowly, and it stops rising when more replicas don't
- * help. The scaling rule is pure, so the simulator runs it too.
+ * help. The scaling rule does no I/O, so the simulator can run it too.
  */
 export type { Demand, DemandReason, DemandAlert } from './responses.ts'
 export { HostUsage } from './host-usage.ts'

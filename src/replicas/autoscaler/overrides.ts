@@ -28,8 +28,8 @@ export class Overrides {
   readonly #table: Table<number>
   #ownNames: readonly string[]
   /**
-   * The services and pools whose `scale` was removed on this node, each with the time at which its
-   * `REMOVAL_MS` period ends.
+   * The services and pools whose `scale` setting was recently removed on this node. Each maps to the
+   * time until which this node watches for the other members to remove it too (see `REMOVAL_MS`).
    */
   readonly #removedUntilMs = new Map<string, number>()
 
@@ -87,9 +87,9 @@ export class Overrides {
     const { serf } = this.#deps
     const others = serf.members().filter(member => member.name !== serf.local().name)
     return others.map(toPeer).some(({ locals, balancer }) => {
-      // A load balancer announces a desired count for a pool that has its own `scale`. It also does so
-      // for a service's pool, but only while some host scales that service. Either way, the name is
-      // still scaled.
+      // A desired count from a load balancer also shows that `name` is still scaled. A load balancer
+      // only announces such a count if the pool has its own `scale` setting, or while some host scales
+      // the pool's service.
       return locals.has(name) || balancer?.wanted.has(name) === true
     })
   }

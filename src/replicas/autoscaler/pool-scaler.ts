@@ -11,9 +11,9 @@ import type { ScalingAlert } from './sentences.ts'
 /** The maximum age, in seconds, of a host's usage report. */
 const USAGE_SECONDS_MAX = 5
 /**
- * The interval between usage requests to the hosts, in seconds. Without traffic, the requests are only
- * needed for the hosts' settings, so they are rarer. They are rarest for a quiet pool that is at its
- * `min`, because it doesn't need the settings until traffic returns.
+ * How often the load balancer asks the hosts for their replicas' usage, in seconds. The responses also
+ * contain the service's settings, so it keeps asking while there is no traffic (`quiet`). It asks least
+ * often if the pool is also at its `min`, because the settings aren't needed until traffic returns.
  */
 const POLL_INTERVAL_SECONDS = { busy: 2, quiet: 30, quietAtMin: 600 }
 /** A pool is quiet after this many seconds without traffic. */
@@ -30,7 +30,7 @@ const BUSY_WAIT_SHARE = 0.25
 
 /**
  * Scales one pool on one load balancer, by collecting the reports of the other agents and feeding them
- * to the scaling rule. This class is pure.
+ * to the scaling rule. This class does no I/O.
  */
 export class PoolScaler {
   pool: ScaledPool
@@ -150,8 +150,8 @@ export class PoolScaler {
   }
 
   /**
-   * Tries to skip the scaling rule for a second without traffic or a deploy. That is possible if the
-   * pool has been idle at its `min` for a long time.
+   * Call this instead of `step` for a second in which there was no traffic and no deploy. It skips the
+   * scaling rule if the pool is at its `min` and has been idle for a long time.
    * @returns false if the second can't be skipped, in which case the caller must call `step`
    */
   skipIdleSecond(ready: number): boolean {

@@ -78,8 +78,9 @@ const COST_SECONDS = 60
  */
 const HEADROOM_FACTOR = 1.1
 /**
- * The margin for scaling down. A replica is only removed once the traffic needs 5 % less than the next
- * lower count. Otherwise, a need of about 3.0 would flap between 3 and 4 replicas.
+ * The margin for scaling down. For example, a pool only shrinks from 4 replicas to 3 once the traffic
+ * needs about 5 % less than 3 replicas. Otherwise, traffic that needs about 3.0 replicas would make the
+ * pool flap between 3 and 4.
  */
 const FALL_MARGIN = 1.05
 /** The tolerance for rounding errors: `n / FALL_MARGIN * FALL_MARGIN` can be a little more than `n`. */
@@ -99,8 +100,8 @@ const TRIAL = { growthMax: 2, gainMin: 1.5 }
 const RECOVERY_SECONDS = 15
 const WAIT_SECONDS = 10
 /**
- * Limits a single increase to 4 times the number of serving replicas, or to 8 replicas if that is more.
- * Without this limit, a two-second burst could start `max` machines.
+ * In a single step, the replica count can rise to at most 4 times the number of serving replicas, or to
+ * 8 if that is more. Without this limit, a two-second burst could start `max` machines.
  */
 const RISE = { timesMax: 4, always: 8 }
 
@@ -263,8 +264,9 @@ export class ScalingRule {
     const cpu = totalCpuLoad(second)
     if (this.#cost.open / good <= RATE_SECONDS || cpu >= FULL_SHARE * Math.max(1, second.ready))
       return need
-    // The requests are long-lived streams. Few of them finish, so the cost per finished request looks
-    // unlimited. Cap the need at the current load, which already includes all of the open streams.
+    // At this point, the requests are long-lived streams. Few of them finish, so the cost per finished
+    // request is far too high. Limit the needed replicas to what the current load requires, because
+    // that load already includes all open streams.
     return Math.min(
       need,
       HEADROOM_FACTOR * Math.max(cpu, second.inFlight / (concurrency ?? Number.POSITIVE_INFINITY)),
@@ -291,8 +293,9 @@ export class ScalingRule {
     const trialMax = TRIAL.growthMax * this.#trial.ready
     const isUsed = mean.arrived > 0 || areLasting
     const byTrial = isFull && isUsed && this.#trial.seconds > RATE_SECONDS ? byResponses : 0
-    // Cap the need if the hosts are busy. Each new replica there makes the others wait longer for a
-    // CPU, which would raise the measured cost indefinitely.
+    // Cap the number of needed replicas if the hosts are short of CPU. Each new replica makes the
+    // others wait longer for a CPU, which raises the measured cost of a request and so calls for even
+    // more replicas.
     const needMax = second.areHostsBusy === true ? Math.max(trialMax, this.#wanted / FALL_MARGIN) : need
     return Math.max(Math.min(need, needMax), Math.min(byTrial, trialMax))
   }

@@ -58,8 +58,8 @@ const USAGE_REQUEST_OPTIONS = { timeoutMs: 2_000, purpose: 'scale' } as const
 
 /**
  * Runs the scaling rule on a load balancer, and announces the desired replica counts in the load
- * balancer's tags. It also tells the load balancer which pools are waiting for a replica to start. The
- * counts don't change while HAProxy isn't responding.
+ * balancer's record. It also tells the load balancer which pools are waiting for a replica to start.
+ * The counts don't change while HAProxy isn't responding.
  */
 export class Scaling {
   readonly #deps: ScalingDeps
@@ -113,8 +113,8 @@ export class Scaling {
   }
 
   /**
-   * Keeps at least this many replicas of a pool for `down_after`. Use it for replicas that are already
-   * running.
+   * Keeps at least this many replicas of a pool for the `down_after` period, as if the traffic had just
+   * needed them. Use it so that replicas that are already running aren't stopped right away.
    */
   raiseTo(pool: string, replicas: number): void {
     this.#scalers.get(pool)?.raiseTo(replicas)

@@ -64,8 +64,9 @@ export function findExpiredSnapshots(policy: Policy, snapshots: readonly Snapsho
       lastOfEach(period).slice(0, policy[period]),
     )
     // A compromised host could send junk snapshots until the space budget is used up and its good
-    // snapshots are deleted. For snapshots that were pulled from another host, therefore, always keep
-    // the last one from each of two earlier days as well.
+    // snapshots are deleted. So if the snapshots were pulled from another host, always keep the last
+    // snapshot of each of the three most recent days. If the snapshots cover fewer than three days,
+    // keep the oldest snapshot too.
     const days = lastOfEach('daily')
     if (all.some(({ original }) => original))
       kept.push(...days.slice(0, 3), days.length < 3 ? all.at(-1) : undefined)

@@ -65,9 +65,9 @@ export function isDue(last: Run | undefined, intervalMs: number, nowMs: number):
 }
 
 /**
- * Returns true if the last backup is older than two intervals plus a grace period. The interval is
- * stretched for a slow task.
- * @param sinceMs The time of the last copy or, if there is none, the earliest time at which one could
+ * Returns true if the last backup is older than two intervals plus a grace period. A slow backup runs
+ * less often (see `TIME_SHARE`), so a longer interval is used for it.
+ * @param sinceMs The time of the last backup or, if there is none, the earliest time at which one could
  *   have been made.
  */
 export function isLate(

@@ -20,8 +20,8 @@ export type BackupAlert = { readonly application: string } & (
       readonly code: 'data-outside-volume'
       readonly service: string
       /**
-       * Examples of the files. Undefined if the alert is about files in `DATA_DIR` on a host where no
-       * service has the `data` setting.
+       * Examples of the files that aren't backed up. Undefined if the files are in `DATA_DIR`, which
+       * is only backed up on hosts that run a service with the `data` setting.
        */
       readonly paths: readonly string[] | undefined
     }

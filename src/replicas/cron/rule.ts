@@ -12,8 +12,9 @@ import type { EntryOf } from '../../cluster/tags/index.ts'
  */
 export const TURN_MS = 5_000
 /**
- * A host waits at most this many times `TURN_MS` before it starts a due run. This limits how long a
- * malicious member can delay a run by announcing fake hosts.
+ * A host waits at most this many times `TURN_MS` before it starts a due run. Hosts take turns, so
+ * without this limit a malicious member could keep delaying a run by announcing fake hosts whose turns
+ * come first.
  */
 const TURNS_MAX = 6
 /**
@@ -47,10 +48,10 @@ export interface FailedOrMissedRun {
 export interface ScheduleState {
   /** All scheduled times up to and including this time have been run or skipped. */
   readonly settledMs: number
-  /** `running` is this host's current run, and `ended` is its most recently finished run. */
+  /** `running` is the run in progress on this host, and `ended` is the last run that finished here. */
   readonly running?: RunReport | undefined
   readonly ended?: RunReport | undefined
-  /** The newest fault since the last success. */
+  /** The most recent failed or missed run since the last successful run. */
   readonly fault?: FailedOrMissedRun | undefined
 }
 
@@ -149,8 +150,8 @@ export function findRunToPublish(
     return entry.state === run.state ? undefined : run
   if (entry.host === self && entry.state === 'running')
     return running ?? { ...entry, state: 'failed', result: UNKNOWN_RESULT }
-  // Don't publish a run that is dated in the future. It would hide all real runs, and other hosts would
-  // then repeat them.
+  // Don't publish a run that is dated in the future. Only a later run can replace the published one, so
+  // real runs could no longer be published, and other hosts would repeat them.
   return run && entry.startMs < run.startMs && run.startMs <= wallMs + SKEW_MS ? run : undefined
 }
 
@@ -178,8 +179,8 @@ export function findFaultToRaise(
   const others = hosts.filter(({ name, isAlive }) => isAlive && name !== self)
   if (memory === undefined && others.length > 0) return undefined
   const fault = memory ? memory.fault : chooseNewerFault(undefined, findLastRun(view))
-  // Leave the alert to the host where the run failed if it is alive, because only that host has the
-  // output.
+  // If the host where the run failed is alive, let that host raise the alert, because only that host
+  // has the run's output.
   if (fault !== undefined) return others.some(({ name }) => name === fault.host) ? undefined : fault
   const dueMs = findNextRunMs(view)
   return dueMs !== undefined && dueMs + LATE.alertMs < wallMs

@@ -72,8 +72,9 @@ export class PeerLiveness {
     }
     for (const [service, peers] of groupBy(due, peer => this.#findSharedService(peer))) {
       const names = peers.map(peer => peer.name)
-      // If the peer is a load balancer that shares no service with this host, ask about any service.
-      // The peer then responds with no local replicas.
+      // A probe is a request for the peer's local replicas of one service. If the peer is a load
+      // balancer that shares no service with this host, any service will do, because the peer still
+      // responds, just without replicas.
       pass.askForLocalReplicas(service ?? this.#world?.services[0]?.name ?? '', names)
     }
   }

@@ -50,8 +50,8 @@ export class Placement {
     this.#bootedAtMs = nowMs
     this.#saved = new Map(saved?.services.map(service => [service.name, service]))
     for (const [name, service] of this.#saved) this.#services.set(name, new ServicePlacement(service))
-    // A restart of the agent counts as a recovery when detecting a flapping host, but the very first
-    // start doesn't.
+    // A host counts as flapping if it often returns after being down. Count a restart of the agent as
+    // such a return (0 ms ago), but not the agent's very first start.
     const returnsMsAgo = saved === undefined ? [] : [...saved.returnsMsAgo, 0]
     for (const msAgo of returnsMsAgo) this.#returns.add(nowMs - msAgo)
   }
@@ -168,9 +168,9 @@ export class Placement {
 }
 
 /**
- * Returns true if, during a network partition, this host can still reach a load balancer or is one
- * itself. That load balancer is cut off from the same hosts as this host, so it needs this host's
- * replicas.
+ * Returns true if a load balancer is on this host's side of a network partition, and so needs this
+ * host's replicas. That is the case if this host can reach a load balancer, or if this host is itself a
+ * load balancer and considers one of the unreachable hosts to be down.
  */
 function isBalancerInSamePartition({ pool }: OwnService, { peers, balancer }: PlacementInput): boolean {
   if (pool === undefined) return false

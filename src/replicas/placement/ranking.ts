@@ -5,7 +5,7 @@
 import { sumOf } from '../../base/tools/index.ts'
 import type { Peer, LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 
-/** An alive host that has the service. */
+/** A host that is alive and is configured to run replicas of the service being placed. */
 export interface PlacementHost {
   readonly name: string
   readonly local: LocalReplicas
@@ -47,9 +47,10 @@ export function countReplicas(
 }
 
 /**
- * Distributes `count` replica starts over the hosts, and returns how many each host gets. Stable hosts
- * come first. Ties go to the host with the fewest replicas of the service, then to the one with the
- * fewest other replicas, and are finally broken by rendezvous hash.
+ * Distributes `count` replica starts over the hosts, and returns how many each host gets. A host comes
+ * last if it is unstable, which means that it keeps failing or that replicas failed to start on it.
+ * Ties go to the host with the fewest replicas of the service, then to the one with the fewest other
+ * replicas, and are finally broken by rendezvous hash.
  *
  * Capacity is not checked here. A host that runs out of capacity announces that, and the remaining
  * starts are distributed again.
@@ -120,9 +121,10 @@ export function findHostWithAllReplicas(
 }
 
 /**
- * Chooses the host that should start an extra replica to even out the distribution. Another host with
- * at least two more replicas then drains one. Returns undefined unless exactly `desired` replicas are
- * serving. An unstable host is only chosen if a single host runs all replicas.
+ * Chooses the host that should start an extra replica to even out the distribution. Afterward, a host
+ * that had at least two more replicas than the chosen host drains one of them. Returns undefined unless
+ * exactly `desired` replicas are serving. A host with `isUnstable` is only chosen if all replicas
+ * currently run on one host.
  */
 export function chooseRebalanceTarget(
   service: string,

@@ -152,9 +152,9 @@ export class ServicePlacement {
       this.#isMoving = true
       start(1, { code: 'rebalance' })
     }
-    // If a replica is about to move to a flapping host, veto the move from here. The flapping host
-    // can't be relied on to refuse, because it doesn't know that it is flapping if it has lost its
-    // saved state.
+    // Veto a move of a replica to a host that is flapping (repeatedly failing and recovering). That
+    // host may not refuse the move itself: if it has lost its saved state, it doesn't know that it is
+    // flapping.
     const vetoesMove =
       local.vetoesMove ||
       (receiver !== undefined &&
@@ -304,8 +304,9 @@ export class ServicePlacement {
 }
 
 /**
- * Returns how many more replicas the cluster needs. This host's starting and failed replicas don't
- * count as available.
+ * Returns how many more replicas the cluster needs, from this host's point of view. Serving replicas
+ * count as available unless their host has a higher eviction rank than this host. Starting replicas
+ * only count if their host has a lower rank, so this host's own starting replicas never count.
  */
 function countMissingReplicas({ hosts, self, desired }: PlacementView): number {
   const rank = computeEvictionRank(self.local)

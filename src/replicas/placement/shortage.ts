@@ -9,8 +9,8 @@ import type { PlacementView } from './view.ts'
  */
 const START_DELAY_MS = 300
 /**
- * If a host should start a replica but does not, it is probed after `ASK_AFTER_MS`. It is skipped after
- * `PASS_OVER_AFTER_MS`.
+ * If another host should start a replica but doesn't, this host checks after `ASK_AFTER_MS` whether
+ * that host is still alive. After `PASS_OVER_AFTER_MS`, that host is skipped in favor of the others.
  */
 const ASK_AFTER_MS = 200
 const PASS_OVER_AFTER_MS = 10_000
@@ -43,8 +43,8 @@ export class Shortage {
       return 0
     }
     this.#sinceMs ??= pass.nowMs
-    // Skip the delay if there are no replicas at all, because clients are waiting. Also skip it for a
-    // lost host, because probing that host already took as long.
+    // Skip the delay if there are no replicas at all, because clients are waiting. Also skip it if a
+    // host has stopped responding, because probing that host has already caused a similar delay.
     const isUrgent = countServingOrStarting(hosts) === 0 || view.liveness.isLost(this.#lostHost ?? '')
     if (!isUrgent && !pass.hasReached(this.#sinceMs + START_DELAY_MS)) return 0
     return this.#distributeAndMonitor(view).get(view.self.name) ?? 0
@@ -109,8 +109,8 @@ function distributeMissingReplicas(
   const withCapacity = staying.filter(host => host.local.capacity > 0 && isEligible(host))
   if (withCapacity.length > 0) return distributeStarts(service, withCapacity, missing)
 
-  // Failed replicas that the supervisors are still retrying count toward the total here, so that a host
-  // in backoff doesn't start even more of them.
+  // Next, try the hosts whose starts failed recently. Subtract the failed replicas that are still being
+  // retried from the missing ones, so that these hosts don't keep adding replicas that fail.
   const barred = staying.filter(host => host.local.unschedulable === 'starts-fail' && isEligible(host))
   const untried = missing - countReplicas(staying, 'failed')
   if (barred.length > 0 && untried > 0) return distributeStarts(service, barred, untried)

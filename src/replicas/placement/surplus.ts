@@ -28,8 +28,8 @@ const ASK_AGAIN_LATE_MS = 2_000
 
 interface QueryRound {
   /**
-   * The ids of the latest queries. All of them were sent after this host marked the replicas that it
-   * wants to drain.
+   * The IDs of the latest queries for the other hosts' local replicas. All of these queries were sent
+   * after this host marked the replicas that it wants to drain.
    */
   ids: number[]
   asks: number
@@ -105,8 +105,9 @@ function countConfirmedSurplus(
 }
 
 /**
- * Repeats the query when it is due, but only to the hosts that block the drain. If each lost packet
- * caused a new query to all hosts, a round with 50 hosts would never complete.
+ * Repeats the query for other hosts' replicas when it is due, but only to the hosts that block the
+ * drain, for example because they haven't responded. If each lost packet caused a new query to all
+ * hosts, a round with 50 hosts would never complete.
  */
 function repeatQueryIfDue(
   { service, hosts, self, desired, pass }: PlacementView,

@@ -3,8 +3,8 @@ import { joinNames, messageOf } from '../../base/tools/index.ts'
 import { readEnvFiles, type ServiceSpec } from '../../host/supervisor/index.ts'
 
 /**
- * The maximum length of an environment variable's name in a message. The application can often write to
- * the file, so a name can be an arbitrary string.
+ * Messages truncate an environment variable's name to this length. The application can often write to
+ * its own `env_file`, so a name in that file can be an arbitrary string.
  */
 const NAME_LENGTH_MAX = 64
 

@@ -20,8 +20,9 @@ const BAD = { errors: 5, clients: 3, share: 0.05 }
  */
 const ERROR_RATE_FACTOR = 3
 /**
- * Once this many clients get errors, the errors count even on pages that the old servers never served.
- * This matters on a quiet site, where the old servers have served only a few pages.
+ * Normally, only errors on pages that worked on the old servers can prove that a release is bad. Once
+ * this many clients get errors, errors on other pages count too. This matters on a quiet site, where
+ * the old servers have served only a few pages.
  */
 const MANY_CLIENTS = 5
 const NAMED_PAGES_MAX = 3

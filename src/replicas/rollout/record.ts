@@ -28,7 +28,7 @@ export const SavedDeploys = z
  */
 const EVENT_CHARACTERS_MAX = 512 * 1024
 
-/** The state and the events of one deploy, for the commands that follow it. */
+/** The state and the events of one deploy, which commands read in order to show its progress. */
 export class DeployRecord {
   #state: DeployState
   readonly #events: { readonly event: DeployEvent; readonly characters: number }[] = []

@@ -161,8 +161,8 @@ export class ReleaseDeploy {
     this.#over.abort()
     await (isComplete ? this.#announceCompletion() : this.#rollBack())
     this.#ended.abort()
-    // Report the outcome before updating the record, so that the event log already has it when a
-    // command sees that the deploy finished.
+    // Report the outcome before updating `record`. A command that sees in `record` that the deploy has
+    // finished can then also find the outcome in the event log.
     await reporter.report(summarizeProgress({ ...record.state, end }))
     record.update({ end, stoppedBy: reporter.stoppedBy })
     await save()
@@ -515,7 +515,7 @@ export class ReleaseDeploy {
   }
 
   /**
-   * Tells the other hosts that the deploy is complete. A host that doesn't respond now finds out later
+   * Tells the other hosts that the deploy is complete. If a host doesn't respond, it finds out later
    * from the shared state.
    */
   async #announceCompletion(): Promise<void> {
@@ -537,7 +537,8 @@ export class ReleaseDeploy {
   async #rollBack(): Promise<void> {
     const { record, agentStop } = this.#deps
     if (this.#hosts.some(({ stage }) => stage !== 'open')) record.add({ code: 'going-back' })
-    // Move the domains back first, so that no request waits for a server that is stopping.
+    // If the deploy has moved domains to a renamed service, route them back to the old service first,
+    // so that no request waits for a server that is stopping.
     const moved = this.#hosts.filter(({ stage }) => stage === 'domains')
     await Promise.allSettled(moved.map(host => this.#endLease(host, 'closed')))
     const rollBackHost = async (host: Host) => {
@@ -635,8 +636,8 @@ function listChangedServices({ services }: Host, ...stages: readonly Stage[]): H
 }
 
 /**
- * Lists the pools of a host's renamed servers, which take over a volume from a service with a different
- * name.
+ * Lists the pools of a host's renamed services. A service counts as renamed if it takes over a volume
+ * from a service with a different name.
  */
 function listRenamedPools({ services }: Host): string[] {
   return services.flatMap(({ pool, replaces = [] }) => (replaces.length > 0 ? (pool ?? []) : []))

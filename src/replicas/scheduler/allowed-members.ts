@@ -32,10 +32,10 @@ export class AllowedMembers implements Cluster {
   }
 
   /**
-   * Returns all members, without the services that they aren't allowed to run. A malicious member could
-   * try to evade a pool's `allow_servers` by announcing its replicas under a different pool or no pool,
-   * so the service's real pool is checked as well. The real pool is taken from this host's record, or
-   * else from an allowed member's record.
+   * Returns all members. Each member's record omits the services that `allow_servers` doesn't let the
+   * member run. A malicious member could try to evade that setting by announcing its replicas under a
+   * different pool or no pool, so the service's real pool is checked as well. The real pool is taken
+   * from this host's record, or else from an allowed member's record.
    */
   members(): SerfMember[] {
     const members = this.#serf.members()

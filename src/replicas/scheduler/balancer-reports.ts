@@ -95,9 +95,9 @@ export function createHostQueryHandlers({
 }
 
 /**
- * Lists the hosts whose servers are all down, followed by individual replicas that are down, as
- * `host:port`. An individual replica is only listed while at least half of its pool works. Otherwise,
- * the cause is probably a database, and a new replica wouldn't help.
+ * Lists the hosts whose servers are all down, and then each replica that is down, as `host:port`. A
+ * replica is only listed while at least half of its pool works. If most of the pool is down, the cause
+ * is probably a database, and a new replica wouldn't help.
  * @param scaledPools For each host, the pools of its services that have `scale`.
  */
 export function listDownServers(

@@ -33,10 +33,10 @@ const ASK_PAUSE_MS = 2_000
 const DRAIN_MS_MAX = 3_600_000
 
 /**
- * Replaces this host's instances when a load balancer confirms that they are outliers. An entry in a
- * load balancer's record is only a hint, because the record can be older than the instance. The load
- * balancers are therefore queried before each replacement. Does nothing while no record lists an
- * instance on this host.
+ * Replaces this host's instances when a load balancer confirms that they are outliers. Load balancers
+ * list outliers in their records, but an entry may refer to an earlier instance on the same port. The
+ * load balancers are therefore asked directly before each replacement. Does nothing while no record
+ * lists an instance on this host.
  */
 export function replaceOutliers(deps: OutlierDeps, scope: Scope): void {
   const { clock, serf } = deps
@@ -105,9 +105,9 @@ async function replaceIfConfirmed(
   // the cause may be shared, such as a database, so keep the instance if it still passes its readiness
   // check.
   if (!isEjected && (await supervisor.respondsToReadyProbe(instance.id))) return
-  // A server that wasn't ejected hasn't responded for `timeouts.server`, so draining it would be
-  // pointless. An ejected server drains for at least `stop.drain`, so that a malicious member can't cut
-  // the drain short by reporting a low timeout.
+  // If the server wasn't ejected, it was reported because it hasn't responded for `timeouts.server`, so
+  // draining it would be pointless. An ejected server drains for at least `stop.drain`, because
+  // `timeoutMs` comes from another member, which could be malicious and report a very low value.
   supervisor.replace(instance.id, {
     code: cause,
     drainMs: isEjected ? Math.max(spec.stop.drain, Math.min(timeoutMs, DRAIN_MS_MAX)) : 0,

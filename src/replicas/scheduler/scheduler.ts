@@ -229,8 +229,8 @@ export class Scheduler {
   }
 
   /**
-   * Returns whether a deploy is testing the service on this host, as described for
-   * `ScaledService.getTrialState`.
+   * Returns `on` if a deploy is testing the service on this host, and undefined if not. Returns `off`
+   * if a deploy would test the service but the operator has scaled it to 0.
    */
   getTrialState(service: string): 'on' | 'off' | undefined {
     return this.#services.get(service)?.getTrialState(this.#deps.overrides.get(service))

@@ -6,10 +6,7 @@ import { identifyProcess, type ProcessIdentity } from '../../base/tools/index.ts
 /** A child process that the kernel kills when this process exits, even after a `kill -9`. */
 export class ChildProgram {
   readonly child: ChildProcess
-  /**
-   * Identifies the child process. If the command enters a namespace, this is the process that entered
-   * the namespace.
-   */
+  /** Identifies the child process itself, not any process that the command starts in turn. */
   readonly identity: ProcessIdentity
   /** Resolves with the exit code, or with null if a signal killed the process. */
   readonly exited: Promise<number | null>

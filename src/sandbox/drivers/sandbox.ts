@@ -89,9 +89,9 @@ const HOST_LAST = 250
 const SLOTS = 160
 
 /**
- * A cluster on this machine, with a load balancer on 127.0.0.1 and servers on the following addresses. It needs no
- * namespaces, so any user can run it. An environment variable marks all of its processes, so that they can be found
- * and killed even after they have lost their parent.
+ * A cluster on this machine, with a load balancer on 127.0.0.1 and servers on 127.0.0.2 and up. It
+ * needs no namespaces, so any user can run it. An environment variable marks all of its processes, so
+ * that they can be found and killed even after they have lost their parent.
  */
 export class Sandbox implements AsyncDisposable {
   readonly directory: string
@@ -263,7 +263,8 @@ export class Sandbox implements AsyncDisposable {
     const target = { server: server.name }
     const order = { ...target, user: 'prove' }
     await apiRequest(socket, 'DELETE /v1/drain', order).catch((failure: unknown) => {
-      // The drain was already undone, or the load balancer didn't respond.
+      // Ignore "not found", because the drain may already have been undone. The request below checks
+      // whether it really is gone.
       if (!(failure instanceof NotFoundError)) throw failure
     })
     const { drains, silent } = await apiRequest(socket, 'GET /v1/drains', target)

@@ -451,7 +451,7 @@ export class Certificates {
       for (const shared of other.hosts) {
         if (shared.pem !== undefined) {
           this.#copyCertificate(shared, `${name} at ${ip}`, ownRoots)
-          // Yield so that gossip keeps running, because 500 certificates take seconds.
+          // Yield so that gossip keeps running, because copying 500 certificates takes seconds.
           if (++copies % 20 === 0) await setImmediate()
         }
         this.#states.get(shared.host)?.mergeAttempt(shared, aheadMs)
@@ -619,10 +619,11 @@ export class Certificates {
   }
 
   /**
-   * Starts self-checks for the domains that have waited longest for one. The pass doesn't wait for the
-   * results, because checking a misconfigured domain is slow.
-   * @param isUrgent True if the next order is waiting for self-checks, because none of the domains that
-   *   are due has passed one.
+   * Starts self-checks for the domains that have waited longest for one. A self-check tests a domain's
+   * HTTP challenge the way the certificate authority will. The pass doesn't wait for the results,
+   * because checking a misconfigured domain is slow.
+   * @param isUrgent True if no order can be placed now, or if the next order is likely to fail. In that
+   *   case, more self-checks may start at once.
    */
   #startSelfChecks(
     queue: readonly HostState[],
@@ -735,8 +736,8 @@ export class Certificates {
   }
 
   #mayOrder(state: HostState): boolean {
-    // Only one load balancer orders at a time, because concurrent orders wouldn't be counted in each
-    // other's `Limits`.
+    // Only one load balancer orders at a time. They share the certificate authority's rate limits, and
+    // if two ordered at once, neither would count the other's order against those limits.
     const isOtherOrdering = [...this.#others.values()].some(({ ordering }) =>
       this.#states.has(ordering ?? ''),
     )

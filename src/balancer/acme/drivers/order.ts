@@ -54,7 +54,10 @@ const REQUESTS_MAX = 250
  * How long to pause after hitting a rate limit, if the certificate authority doesn't specify a time.
  */
 const RATE_LIMIT_PAUSE_MS = 3_600_000
-/** A renewal may be early by this fraction of the certificate's lifetime, because no clock is exact. */
+/**
+ * A renewal may start early by this fraction of the certificate's lifetime, according to the
+ * certificate authority's clock. If it starts even earlier, this host's clock is assumed to be wrong.
+ */
 const CLOCK_TOLERANCE_SHARE = 1 / 20
 /**
  * The maximum number of authorizations that `withdrawAuthorizations` deactivates. An account rarely has
@@ -89,7 +92,8 @@ export async function orderCertificate(
  * Deactivates the account's valid authorizations for `host` (RFC 8555, section 7.5.2). Otherwise the
  * account could get certificates for weeks without a new challenge. Each authorization is found by
  * creating an order, because there is no other way to see which one the certificate authority would
- * use. The account itself stays active, because an operator may return to the old balancer key.
+ * use. The account itself stays active, because it is derived from an old balancer key, and is needed
+ * again if the operator switches back to that key.
  */
 async function withdrawAuthorizations(client: acme.Client, host: string): Promise<void> {
   await client.createAccount({ onlyReturnExisting: true })
@@ -122,7 +126,8 @@ class Ordering {
   async run(): Promise<Certificate> {
     const { host, settings } = this.#request
     await this.#logIn().catch((failure: unknown) => {
-      // The domain wasn't sent yet, so the failure applies to all domains.
+      // Logging in to the certificate authority doesn't involve this order's domain, so the failure
+      // applies to all domains.
       if (failure instanceof OrderError) failure.scope = 'all'
       throw failure
     })
@@ -298,7 +303,8 @@ function configureHttpClient(ca: string | undefined, clock: Clock, signal: Abort
   let authorityMs = clock.wallMs()
   let requests = 0
   interceptors.request.use(config => {
-    // If a response lacks the account's URL, the library would keep requesting it forever.
+    // Limit the number of requests. If the certificate authority's response lacked the account's URL,
+    // for example, `acme-client` would otherwise keep asking for that URL forever.
     if (++requests > REQUESTS_MAX)
       throw new OrderError('acme-bad-response', 'the order is not making progress')
     // Use an abort signal as well, because the `timeout` option doesn't stop a response that trickles

@@ -73,8 +73,8 @@ function adoptServer(
   layout.adoptSlot(pool, server, undefined) // record the slot as free until a server is found in it
   const { ip, port } = observed ?? line ?? {}
   if (ip === undefined || port === undefined || port < 1) return
-  // A disabled line is a free slot, unless it names a member, in which case that member's server was
-  // down.
+  // A `disabled` server line is a free slot, unless it names a member. If it does, it was disabled
+  // because that member's server was down.
   const isFreeLine =
     (layout.usesSlots || !layout.hasUserTemplate) && line?.disabled === true && member === undefined
   const isFree = observed === undefined ? isFreeLine : observed.admin === 'maint'
@@ -87,8 +87,8 @@ function adoptServer(
 }
 
 /**
- * Adds a server that the previous agent saved, if the table doesn't have it or only knows it by its
- * slot's name.
+ * Adds a server that the previous agent saved to `table`, if the server is missing there or only has a
+ * placeholder name such as `slot3`.
  */
 function adoptSavedServer({ table, layout, nowMs }: AdoptionContext, saved: unknown): void {
   const { pool, name, ip, port, weight, targetState } = (saved ?? {}) as TemplateServer // validated below

@@ -12,7 +12,7 @@ export interface ServerTraffic extends Traffic {
   readonly address: string
   readonly retries: number
   readonly clientAborts: number
-  /** How many times failed health checks or connections took the server out of rotation. */
+  /** How many times failed health checks or failed connections took the server out of rotation. */
   readonly downs: number
   /**
    * The server's counters, with one entry for each HAProxy backend that contains the server. `open`
@@ -98,7 +98,10 @@ export class ConnectionLimits {
   concurrencies: ReadonlyMap<string, number> = new Map()
   /** The pools whose queue must serve the newest request first. */
   lifoPools: readonly string[] = []
-  /** The sessions that need no worker, by `backend/server`. */
+  /**
+   * The sessions that don't occupy one of the server's own workers, such as WebSockets, by
+   * `backend/server`.
+   */
   #workerless = new Map<string, WorkerlessSessions>()
   #overflows = new Map<string, Overflow>()
   /** The limits that were sent to the HAProxy worker process identified by `#workerPid`. */
@@ -124,16 +127,16 @@ export class ConnectionLimits {
       const queued = pools.get(pool)?.queued ?? 0
       for (const { backend, server, open, long, uploads, maxconn = HIGH_MAXCONN } of backends) {
         const key = `${backend}/${server}`
-        // If HAProxy already has a limit that this agent didn't send, record it as sent, because the
-        // previous agent may have left it in place.
+        // HAProxy may still have a limit that the previous agent set. Record such a limit as if this
+        // agent had sent it, so that this agent updates or lifts it.
         if (maxconn < HIGH_MAXCONN && !this.#sent.has(key)) this.#sent.set(key, maxconn)
         const overflow = updateOverflowLimit(overflows.get(key), traffic, queued, spanMs)
         if (overflow !== undefined) this.#overflows.set(key, overflow)
         if (this.#computeLimit(key, settings[pool]) === undefined) continue
         const count = Math.min(open, long + uploads)
         const growth = Math.max(0, count - (workerless.get(key)?.count ?? 0))
-        // If sessions that need no worker, such as WebSockets, use up the whole limit, assume that the
-        // queued requests will become such sessions too.
+        // Some sessions, such as WebSockets, don't occupy one of the application's workers. If they use
+        // up the whole connection limit, assume that the queued requests will become such sessions too.
         const isBlocked = count >= (this.#sent.get(key) ?? Number.POSITIVE_INFINITY)
         this.#workerless.set(key, { count, expected: growth + (isBlocked ? queued : 0) })
       }
@@ -237,9 +240,10 @@ export function serversToLimit(
  * Returns a server's temporary connection limit after a sample, or undefined if the server doesn't need
  * one.
  *
- * A busy server gets this limit if it still responds, but failed connections took it out of rotation,
- * which indicates a full listen backlog. The first limit is only an estimate, so it is raised while
- * requests are queued, as long as each increase produces more responses.
+ * A server gets this limit when its listen backlog seems to be full. The sign of a full backlog is that
+ * failed connections took a busy server out of rotation, although the server still sends responses. The
+ * first limit is only an estimate, so it is raised while requests are queued, as long as each increase
+ * produces more responses.
  */
 function updateOverflowLimit(
   before: Overflow | undefined,
@@ -258,8 +262,8 @@ function updateOverflowLimit(
   const calmMs = queued > 0 ? 0 : before.calmMs + spanMs
   if (calmMs >= OVERFLOW_CALM_MS || ageMs >= OVERFLOW_MS_MAX) return undefined
   const rate = (responses * 1_000) / spanMs
-  // Also raise the limit if there were no responses at all, because long-polling requests may be
-  // occupying all the slots.
+  // Also raise the limit if there were no responses at all, because long-polling requests may be using
+  // all the connections that the limit (`slots`) allows.
   const mayRise = queued > 0 && (rate === 0 || rate > 1.1 * before.bestRate)
   const next = mayRise && { slots: Math.ceil(1.25 * before.slots), bestRate: rate }
   return { ...before, ...next, ageMs, calmMs }

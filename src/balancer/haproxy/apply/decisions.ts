@@ -147,9 +147,9 @@ export class Decisions {
   }
 
   /**
-   * Marks a static server (one with a fixed line in the user's template) as removed once its member has
-   * left. Such a server stays drained while its member is stopping, and marking it as removed hands it
-   * back to HAProxy's health checks.
+   * Hands static servers (those with a fixed line in the user's template) back to HAProxy's health
+   * checks once their member has left. Such a server is drained while its member is stopping, and
+   * adding it to `#removed` ends that drain.
    */
   #freeStaticServers(servers: readonly WantedServer[]): void {
     const staticServers = this.#layout.staticServers()
@@ -262,8 +262,8 @@ export class Decisions {
   }
 
   /**
-   * Returns the `ip:port` endpoints that members announce for a server, if the template changed or
-   * omitted the port so that HAProxy's address differs from them. Otherwise returns undefined.
+   * Returns the `ip:port` endpoints that members announce for a server whose port the template changed
+   * or omitted. Returns undefined for other servers, whose address in HAProxy is the announced one.
    * @param server The server's name in HAProxy, such as `web/app-1`.
    */
   findAnnouncedEndpoints(server: string): readonly string[] | undefined {
@@ -540,8 +540,8 @@ class Prober {
         if (signal.aborted || !this.#owner.isNeeded(key)) return undefined
         const results = await Promise.all(server.probes.map(target => probe(target, options)))
         const failed = results.find(({ problem }) => problem !== undefined)
-        // Yield to the event loop, because a connection can fail immediately, and no other work would
-        // then run until the queue is empty.
+        // Yield to the event loop. A probe can fail without waiting for any I/O, so a long queue of
+        // failing probes would otherwise block all other work.
         if (failed !== undefined) await sleep(clock, 0)
         return failed ?? results[0]
       })

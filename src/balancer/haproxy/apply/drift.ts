@@ -84,7 +84,7 @@ export class Drift {
   /** The recent reports of drift, oldest first. */
   reports: readonly DriftReport[] = []
   readonly #log: Log
-  /** The recent restores of each server or file. */
+  /** For each server or file, how often and when Muster recently undid a change made outside Muster. */
   readonly #restores = new Map<string, Restores>()
   /**
    * The servers and files in which Muster keeps a change that was made outside Muster. Each value is
@@ -97,8 +97,8 @@ export class Drift {
   }
 
   /**
-   * Reports drift, and removes from the planned change the commands that would undo drift that is
-   * tolerated.
+   * Reports drift, and decides which drift to leave in place. The commands that would undo that drift
+   * are removed from the planned change.
    */
   review(
     planned: HaproxyChange,

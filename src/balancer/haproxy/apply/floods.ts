@@ -13,8 +13,8 @@ import type { ConnectionSample, ServerTraffic } from './connection-limits.ts'
 
 const PROBE_MS = 2_000
 /**
- * The delay after each check for floods. Many open long-polling requests look like a flood, so an
- * application that has them is probed at this interval.
+ * The delay after each check for floods. A check probes a server if one client has many open requests,
+ * so an application that uses long polling can be probed this often even without a flood.
  */
 const PAUSE_MS = 3_000
 

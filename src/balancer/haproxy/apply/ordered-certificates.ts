@@ -3,9 +3,10 @@ import type { HaproxyControl } from '../drivers/haproxy-control.ts'
 import { type AttachmentCommand, planAttachmentChanges } from '../file/attachments.ts'
 
 /**
- * The maximum number of certificates to handle in one step, because no server can be changed while a
- * step runs. Changing a certificate takes about 10 ms. Comparing one is quicker, and every certificate
- * has to be compared after each reload.
+ * The maximum number of certificates to change or compare in one batch. Batches are kept small because
+ * no server can be changed while a batch runs. Changing a certificate takes about 10 ms. More
+ * comparisons are allowed because they are quicker, and every certificate has to be compared after each
+ * reload.
  */
 const STEP_MAX = { changes: 10, comparisons: 50 }
 

@@ -155,7 +155,8 @@ export class ReceiptLog {
       change.removed,
     )
     const postponed = method === 'reload' ? this.#postponed : []
-    // If no server changed, the last decision didn't lead to this receipt, so its causes are left out.
+    // `causesOfDecision` holds the events that led to the last decision about the servers. If no server
+    // changed, those events didn't cause this receipt, so leave them out.
     const causesOfChanges = changes.length === 0 ? [] : this.causesOfDecision
     const receipt: Receipt = {
       id: `${Math.floor(this.#clock.wallMs()).toString(36)}-${(this.#receiptCount++).toString(36)}`,

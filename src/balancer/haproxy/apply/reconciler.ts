@@ -527,9 +527,9 @@ export class Reconciler {
     const last = this.#lastCompleted
     const isSame = last?.text === text && listServerChanges(last.servers, servers).length === 0
     const isNothingNew = isSame && removed.length === 0
-    // A new HAProxy worker doesn't know about earlier runtime commands, so a difference in its servers
-    // doesn't show that someone changed them. However, if undoing the difference needs a reload,
-    // someone else must have loaded a different configuration.
+    // A new HAProxy worker never received Muster's earlier runtime commands, so its servers can differ
+    // from the desired state without anyone having changed them. But if the difference can only be
+    // fixed with a reload, someone else must have loaded a different configuration.
     const isAltered = isNothingNew && (!hasNewWorker || plan.kind === 'reload')
     const what = isAltered ? 'changed outside Muster' : 'HAProxy was started or reloaded outside Muster'
     const causes = isNothingNew ? [{ what }] : this.#receipts.causesOfDecision

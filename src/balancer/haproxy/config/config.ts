@@ -90,8 +90,9 @@ export interface WorkerUser {
 const CONNECT_RETRIES = 30
 
 /**
- * Returns the value for HAProxy's `retries` option. The Lua action `muster_watch` enforces a lower
- * limit on the attempts that actually reach a server.
+ * Returns the value for HAProxy's `retries` option, which also counts failed connection attempts.
+ * Attempts that actually reach a server have a stricter limit, which the Lua action `muster_watch`
+ * enforces.
  */
 export function computeRetries({ retries, mode }: PoolSettings): number {
   return CONNECT_RETRIES + (mode === 'tcp' ? 0 : retries.attempts)
@@ -266,8 +267,8 @@ export const OWN_REQUESTS = 'muster-own-requests'
 /** The stick table that counts the connections from each client address. */
 export const CLIENTS_TABLE = 'muster-visitors'
 /**
- * The stick table that counts open requests for each client address that sends several requests over
- * one connection.
+ * The stick table that counts the open requests of each client address. It only counts requests that
+ * may share a connection with others, as with HTTP/2 or behind a trusted proxy.
  */
 export const STREAMS_TABLE = 'muster-streams'
 /**

@@ -64,7 +64,7 @@ export class ReloadFailedError extends MusterError {
   readonly code = 'BALANCER_RELOAD_FAILED'
 }
 
-/** HAProxy did not become ready, and was stopped. Its new file stays in place. */
+/** HAProxy did not become ready, and was stopped. Its new configuration file stays in place. */
 export class HaproxyStartError extends MusterError {
   readonly code = 'BALANCER_HAPROXY_START'
   constructor(reason: string, options?: { cause: unknown }) {

@@ -108,7 +108,7 @@ export function listProtections(pool: Protections): (keyof Protections)[] {
   return keys.filter(key => pool[key] !== null && pool[key] !== false)
 }
 
-/** Returns true if the pool has a protection that rejects some clients or requests. */
+/** Returns true if the pool has a setting that makes HAProxy reject some clients or requests. */
 export function hasAccessRestrictions(pool: Protections | undefined): boolean {
   return Boolean(pool?.basic_auth ?? pool?.ip_allow_list ?? pool?.rate_limit ?? pool?.max_request_body)
 }

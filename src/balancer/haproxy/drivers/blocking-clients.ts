@@ -157,9 +157,9 @@ function findBlockingClient(
     )
     const slow = direct.filter(isSlow)
     if (blocks(slow.length)) return { sessions: direct, keys: chooseKeysToLimit(own, slow) }
-    // A session from a proxy doesn't reveal its client. So assume that every open request of the other
-    // clients is one of the proxies' slow sessions, and attribute only the remaining slow sessions to
-    // this client.
+    // A session that comes through a proxy doesn't reveal its client. To avoid blaming this client
+    // wrongly, count only the slow sessions that can't belong to anyone else: the proxies' slow
+    // sessions minus the open requests of all other clients.
     const others = entries.filter(entry => !own.includes(entry))
     const uploadCount = proxied.filter(isUpload).length - countOpenRequests(others.filter(hasUploadKey))
     if (blocks(Math.max(uploadCount, proxied.length - countOpenRequests(others))))

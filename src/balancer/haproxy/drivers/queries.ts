@@ -169,8 +169,8 @@ export function readNotableClients(
     const info = await session.command('show info')
     const used = parseInfoNumber(info, 'CurrConns') ?? 0
     const max = parseInfoNumber(info, 'Maxconn') ?? 0
-    // Report HAProxy as full from 5% below `NEARLY_FULL`, because the limit on each address's
-    // connections can hold the total just below that threshold.
+    // Already report HAProxy as full at 95% of the `NEARLY_FULL` threshold. At the threshold, HAProxy
+    // starts to limit each IP address's connections, which can keep the total just below it.
     if (max === 0 || used < max * NEARLY_FULL * 0.95) return { full: undefined, ...known }
     const large = parseClientTable(await show(`conn_cur gt ${Math.floor(max / 20)}`))
     const [largest] = large.sort((a, b) => b.connections - a.connections)
@@ -263,8 +263,9 @@ function batchCalls(count: CountRequests): CountRequests {
 }
 
 /**
- * Counts the requests that are in progress on each endpoint in one worker.
- * @param formerServers undefined for an old worker
+ * Counts the requests that are in progress on each endpoint in one HAProxy worker.
+ * @param formerServers the servers that previously had each endpoint's address. Pass this only for the
+ *   current worker, and omit it for a worker from before a reload
  */
 async function countRequestsInWorker(
   command: (line: string) => Promise<string>,

@@ -27,8 +27,8 @@ import { forward, type ForwardLimits, HEADER_BYTES_MAX, WORKER_PID_HEADER } from
 export interface QueuedPool {
   readonly name: string
   /**
-   * A string that identifies the pool by its routes and protections, so it stays the same if the pool
-   * is renamed. Undefined if no route leads to the pool.
+   * A key that stays the same if the pool is renamed. It is built from the pool's routes and from
+   * settings such as `basic_auth` and `rate_limit`. Undefined if the pool has no route.
    */
   readonly routesKey?: string | undefined
   /** The path of the Unix socket that HAProxy uses as the pool's `backup` server. */
@@ -52,8 +52,8 @@ export interface QueuedPool {
 }
 
 /**
- * How long before HAProxy's `timeout server` the queue responds to a request. The margin is needed
- * because a busy agent can be late, typically while a server is starting on the same host.
+ * The queue responds to a request this long before HAProxy's `timeout server` would expire. The margin
+ * is needed because a busy agent can be late, typically while a server is starting on the same host.
  */
 const BUSY_AGENT_MARGIN_MS = 2_000
 
@@ -427,9 +427,9 @@ class PoolQueue {
     const address = addresses[this.#nextServer++ % addresses.length]
     const isTunnel = held.request.headers.upgrade !== undefined
     if (forwardLimits === undefined || address === undefined || isTunnel) {
-      // The queue can't forward this request. If it carries a PID, a retry by HAProxy wouldn't reach
-      // the new servers, so respond with 503. A request without a PID may have come from the current
-      // worker, which can retry it after a 425.
+      // The queue can't forward this request. If the request carries an HAProxy worker's PID, that
+      // worker is known not to have the new servers, so a retry is pointless: respond with 503. Without
+      // a PID, the request may have come from the current worker, so respond with 425 to make it retry.
       const hasPid = !Number.isNaN(held.workerPid)
       this.#respond(held, hasPid ? 503 : 425)
     } else if (held.request.readableEnded) void this.#forward(held, address, forwardLimits)
@@ -491,7 +491,10 @@ class PoolQueue {
     await closed
   }
 
-  /** Returns false if the socket path now points to the tarpit, or to the next agent's socket. */
+  /**
+   * Returns false if the socket path now points to the next agent's socket, or to HAProxy's tarpit,
+   * where requests wait while the agent restarts.
+   */
   async #ownsPath(): Promise<boolean> {
     return this.#inode !== undefined && (await readInode(this.pool.path)) === this.#inode
   }

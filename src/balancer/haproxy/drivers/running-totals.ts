@@ -67,8 +67,8 @@ export class RunningTotals {
   >()
   #totals = new Map<string, Sums>()
   /**
-   * Open socket sessions with the workers that a reload is replacing. An open session keeps its worker
-   * alive, so that the worker's final counters can still be read.
+   * The socket sessions that are held open with the workers that a reload is replacing. An open session
+   * keeps its worker alive, so that the worker's final counters can still be read.
    */
   readonly #heldSessions = new Set<RuntimeSession>()
   /** The counters that each old worker last reported, keyed by PID. */

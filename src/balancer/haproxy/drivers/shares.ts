@@ -27,9 +27,9 @@ const UPLOAD_BYTES_PER_S_MIN = 32_000
 const UPLOADS_MAX = 200
 
 /**
- * Lists the clients that have used at least half of their share (their limit of unanswered requests),
- * so that the share can be renewed before a request has to wait. A client that was limited for flooding
- * is listed as soon as it uses any of its share.
+ * Lists the clients that have used at least half of their share, which is the number of unanswered
+ * requests that a client may have. The caller can then reset their counts before a request has to wait.
+ * A client that was limited for flooding is listed as soon as it uses any of its share.
  */
 export async function listUsedShares(haproxy: RuntimeSession): Promise<ClientShare[]> {
   const show = async (table: string) => parseTableRows(await haproxy.command(`show table ${table}`))
@@ -44,9 +44,12 @@ export async function listUsedShares(haproxy: RuntimeSession): Promise<ClientSha
 }
 
 /**
- * Resets these clients' counts of unanswered requests, unless HAProxy's queue shows that the servers
- * are at capacity. Very slow uploads stay in the count, because a successful probe only proves that one
- * worker is free, and another such upload would tie that worker up.
+ * Resets these clients' counts of unanswered requests, so that they can send more. Call this after a
+ * server has responded quickly to a probe. Nothing is reset if requests are waiting in HAProxy's queue,
+ * because the servers are then at capacity.
+ *
+ * Very slow uploads stay in the count. The probe only proves that one of the server's workers is free,
+ * and another slow upload would tie that worker up.
  * @param proxies the trusted proxies' networks. An upload from a proxy could belong to any client.
  * @returns false if no count was reset
  */

@@ -38,8 +38,8 @@ export interface Certificate {
    */
   readonly domains?: readonly string[]
   /**
-   * Set if the file contains an expired certificate, and HAProxy gets this certificate as a substitute.
-   * The value is the expired certificate.
+   * The expired certificate that this certificate replaces in HAProxy. The file on disk still contains
+   * the expired one. Undefined if this certificate isn't a substitute.
    */
   readonly replaces?: Certificate
   /**

@@ -26,8 +26,9 @@ export const CLEAR_AVOIDED = 'clear muster-avoided'
  */
 const AVOID_MS_MAX = 1_000
 /**
- * Once a host has been avoided for `AVOID_MS_MAX`, it isn't avoided again for this long. Otherwise, a
- * malicious client could keep the host out of rotation by sending requests that fail.
+ * While a retry is being steered away from a host, that host gets no new requests. If this lasts for
+ * `AVOID_MS_MAX`, retries don't avoid the host again for this long. Otherwise, a malicious client could
+ * keep the host out of rotation by sending requests that fail.
  */
 const COOLDOWN_MS = 30_000
 const EXPIRY_INTERVAL_MS = 250
@@ -47,9 +48,10 @@ export const RESTORE_LINES = [
  * Returns a `condition` that is true if a pool has three servers on two hosts, and the rule (`line`)
  * that counts the hosts once a second.
  *
- * Normally only the second retry is steered to another host, because watching a first attempt in Lua
- * adds about 70% to HAProxy's CPU time for a GET. In a pool this small, however, a request that crashes
- * the application would then reach all three servers, so the condition makes Lua watch the first
+ * To steer a retry to another host, Lua must watch the attempt before it. Watching the first attempt
+ * adds about 70% to HAProxy's CPU time for a GET, so normally only the second retry is steered. In a
+ * pool this small, however, a request that crashes the application could then crash all three servers:
+ * first the two on one host, and then the third. The condition therefore makes Lua watch the first
  * attempt too.
  *
  * The rule can't be a `tcp-response` rule, because in that phase a condition on `date` waits for the

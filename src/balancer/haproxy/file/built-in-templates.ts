@@ -323,8 +323,8 @@ const REQUEST_RULES = `
 /**
  * The rules for a POST whose response may be a stream, as in a chat with a language model. Before
  * HAProxy 3.0, a timeout can't be changed based on the response. The request therefore gets the long
- * stream timeout up front, and `muster_watch` limits the wait for the response headers. Because that
- * requires Lua, it is only done for requests to JSON APIs.
+ * stream timeout up front, and the Lua script `muster_watch` limits the wait for the response headers.
+ * Running Lua costs CPU time, so these rules only apply to requests that send or accept JSON.
  */
 const STREAMING_POST_RULES = `
 {{#if isUnsafeWatched}}
@@ -403,9 +403,9 @@ const UNSAFE = `
 
 /**
  * An expression that forces each retry onto a new connection. It computes a connection name for every
- * attempt, and HAProxy only reuses an idle connection that has the same name. A request's first attempt
- * has the name 0, and its retries have 1, 2, 3 … times a random number that is chosen per request
- * (`muster_own`).
+ * attempt, and HAProxy only reuses an idle connection that has the same name. The name is 0 for a
+ * request's first attempt, and R, 2R, 3R and so on for its retries, where R is a random number that is
+ * chosen per request (`muster_own`).
  */
 const CONNECTION_NAME = 'var(txn.muster_try,-1),add(1),set-var(txn.muster_try),mul(txn.muster_own)'
 

@@ -99,8 +99,8 @@ export function ambiguousRequestLines(
     'http-request deny deny_status 405 if METH_CONNECT',
     `http-request return status 204 hdr Cache-Control no-store hdr Muster-Probe ok if { path_beg ${PROBE_PATH} }`,
     `http-request deny deny_status 400 if !{ req.fhdr(host) -m reg '${HOST}' } { req.fhdr(host) -m found }`,
-    // Remove a request to upgrade to HTTP/2, because after the upgrade a malicious client could send
-    // the server requests that bypass all of HAProxy's rules.
+    // Remove the `Upgrade` header if it asks for HTTP/2, because after the upgrade a malicious client
+    // could send requests to the server that bypass all of HAProxy's rules.
     'http-request del-header upgrade if { req.hdr(upgrade) -i -m beg h2 }',
     // Remove a trailing dot from the host, because `example.org.` and `example.org` are the same
     // domain.
@@ -191,8 +191,9 @@ const DIRECT_LINES = [NEW_ID, DELETE_HEADERS, `${SET_PROTO} %[ssl_fc,iif(https,h
  */
 function trustedProxyLines(hops: number): string[] {
   const lines = [
-    // In `X-Forwarded-For`, replace everything up to the last quote. Otherwise, a malicious client
-    // could send a quote to hide the comma before its real address, which the proxy appends.
+    // In `X-Forwarded-For`, replace everything up to the last double quote. HAProxy doesn't split a
+    // header at commas inside quotes, so a malicious client could otherwise send an unclosed quote to
+    // hide its real address, which the proxy appends after a comma.
     String.raw`http-request replace-header x-forwarded-for '^.*"(.*)' 'unknown\1'`,
     // Copy the ID into a variable before validating it. A test on the header itself would pass if any
     // one of several such headers were valid.

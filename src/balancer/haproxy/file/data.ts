@@ -442,8 +442,8 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
     retryOn: buildRetryOn(pool, attempts),
     retryOnUnsafe: buildRetryOn(pool, unsafeAttempts),
     /**
-     * Lines that limit how often a request is sent, for methods that may be retried. `watchLinesUnsafe`
-     * has the lines for all other methods.
+     * The lines that limit the number of retries for requests whose method is safe to retry.
+     * `watchLinesUnsafe` has the lines for all other methods.
      */
     watchLines: retryLimitLines(name, attempts),
     watchLinesUnsafe: retryLimitLines(name, unsafeAttempts),

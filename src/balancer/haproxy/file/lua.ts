@@ -15,9 +15,9 @@ export function luaLines(config: BalancerConfig): string[] {
 }
 
 /**
- * A condition that is true if HAProxy received the whole request before it connected to the server.
- * Only for such a request can an ordinary rule wait for the response. For other requests, Lua has to do
- * the waiting, because HAProxy 2.6 treats a request as a tunnel if its client stalls while a rule is
+ * A condition that is true if HAProxy received the whole request before it connected to the server. In
+ * that case, an ordinary HAProxy rule can wait for the response. For other requests, Lua has to do the
+ * waiting, because HAProxy 2.6 treats a request as a tunnel if its client stalls while a rule is
  * waiting.
  */
 const IS_FULLY_BUFFERED = '{ var(txn.muster_whole) -m found }'
@@ -37,9 +37,9 @@ export function retryLimitLines(pool: string, retriesMax: number): string[] {
     return [
       ...forEachAttempt,
       `tcp-response content set-var(txn.muster_since,ifnotset) date(0,ms) if ${IS_FULLY_BUFFERED}`,
-      // This rule waits for the response, so Lua only runs if there is no response, an interim
-      // response, or a 425. The `bc_err` test avoids waiting after an early connection reset, when
-      // HAProxy 3.2 would drop the rule and close the client's connection.
+      // This rule waits for the response, and skips the Lua rule below unless the response is missing,
+      // a 1xx or a 425. The `bc_err` test prevents the wait if the server has already reset the
+      // connection, because HAProxy 3.2 would then drop the rule and close the client's connection.
       `tcp-response content accept if ${IS_FULLY_BUFFERED} !{ bc_err gt 0 } { status 200:424 426:999 }`,
       watch,
     ]

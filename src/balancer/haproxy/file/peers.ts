@@ -23,8 +23,9 @@ export function linkName(number: number): string {
 }
 
 /**
- * Returns the lines of the `peers` section. HAProxy needs an address for each peer, so the links get
- * the dummy address `/dev/null`, on which nothing can listen.
+ * Returns the lines of the `peers` section. The peers `link1`, `link2` and so on stand for other load
+ * balancers, and the agent makes their connections. HAProxy still needs an address for each peer, so
+ * they get the dummy address `/dev/null`, on which nothing can listen.
  */
 export function peersLines(config: BalancerConfig): string[] {
   const owner = config.workerUser === undefined ? '' : ' user haproxy'

@@ -1,11 +1,11 @@
 /**
- * Generates the configuration lines for a pool's protections and its maintenance page
- * (docs/decisions/0065).
+ * Generates the configuration lines for a pool's protections, such as passwords, allow lists and rate
+ * limits, and for its maintenance page (docs/decisions/0065).
  *
- * The lines go into the pool's backends, so they apply to every route to the pool and cost other pools
- * nothing. ACME challenges are unaffected because the frontend responds to them first, and health
- * checks and `ownRequestLines` bypass the backends' rules. Every rejection uses `deny`, so that HAProxy
- * counts it separately from the servers' responses.
+ * The lines go into the pool's backends, so they apply to every route to the pool and don't slow down
+ * other pools. They don't affect ACME challenges, because the frontend responds to those first. Health
+ * checks and the agent's own requests (see `ownRequestLines`) also bypass them. Every rejection uses
+ * `deny`, so that HAProxy counts it separately from the servers' responses.
  */
 import { createHash } from 'node:crypto'
 import { hostOf, parseDuration, PLAIN_HTTP_PREFIX } from '../../../base/tools/index.ts'
@@ -29,8 +29,9 @@ import { BODY_LENGTH } from './client-protection.ts'
 export type MaintenancePages = ReadonlyMap<string, string | undefined>
 
 /**
- * Returns the protection lines for both backends of a pool. They must come after `roomLines`, and
- * before all other rules.
+ * Returns the lines that implement maintenance mode and a pool's protections, which are settings such
+ * as `basic_auth`, `ip_allow_list` and `rate_limit`. The lines go into both of the pool's backends,
+ * after `roomLines` and before all other rules.
  */
 export function protectionLines(name: string, pool: PoolSettings, config: BalancerConfig): string[] {
   if (pool.mode === 'tcp') return []
@@ -70,8 +71,8 @@ export function rateTableLines({ pools }: BalancerConfig): string[] {
 }
 
 /**
- * Returns true if every backend of the pool contains `protectionLines`. A custom template may lack
- * them.
+ * Returns true if every backend of the pool contains the lines from `protectionLines`, which implement
+ * rate limits, passwords, maintenance mode and similar settings. A custom template may lack them.
  */
 export function hasProtectionLines(structure: ConfigStructure, pool: string): boolean {
   const backends = structure.filter(
@@ -119,8 +120,9 @@ const FRONT_SCRIPT = String.raw`([/\\]+index[.]php)?`
 /** Matches a path prefix such as `//x`, which a URL parser reads as a host name. */
 const AUTHORITY = String.raw`[/\\]{2,}[^/\\]+`
 /**
- * Matches the optional file extension of a page. Assets such as `/admin.css` and `/admin.js` don't
- * match, so they aren't routed to the protected pool.
+ * Matches the optional file extension of a page, so that `/admin.json` counts as another spelling of
+ * `/admin`. Assets such as `/admin.css` and `/admin.js` don't match, so they aren't routed to the pool
+ * for `/admin`.
  */
 const PAGE_EXTENSION = '([.](html?|php|json|xml|csv))?'
 
@@ -136,9 +138,10 @@ function pathVariantAclTest(start: string, path: string): string {
 }
 
 /**
- * Returns the lines that reject ambiguous paths, which an attacker could use to bypass protections. For
- * example, `//admin/login` is routed to the pool for `/login`, but the server may interpret it as
- * `/admin/login`, which has different protections.
+ * Returns the lines that reject ambiguous paths, which an attacker could use to bypass a password or an
+ * allow list. For example, `//admin/login` is routed to the pool for `/login`, because a URL parser
+ * reads `//admin` as a host name. The server may instead read it as `/admin/login`, and so serve a page
+ * that has different access restrictions.
  */
 function ambiguousPathLines(name: string, { frontends }: BalancerConfig): string[] {
   const routes = Object.values(frontends).flatMap(frontend => frontend.routes)
@@ -193,12 +196,12 @@ function allowListLines({ ip_allow_list: networks }: PoolSettings): string[] {
 }
 
 /**
- * Returns the lines for `rate_limit`. Only requests that are let through are counted, so a client that
- * exceeds the limit still gets the average rate.
+ * Returns the lines for `rate_limit`. Refused requests aren't counted, so a client that sends too many
+ * requests is still served at the allowed rate.
  *
- * HAProxy has only three stick counters, and silently ignores a rule that uses one that is already
- * taken. `src_inc_gpc0` doesn't need a counter, but it can only count by `src`, so `src` is temporarily
- * set to the client's /64 network.
+ * The usual way to count is `track-sc`, but HAProxy has only three such counters, and silently ignores
+ * a rule whose counter is already in use. These lines use `src_inc_gpc0` instead. It can only count by
+ * `src`, so for an IPv6 client, `src` is temporarily set to the client's /64 network.
  */
 function rateLimitLines(name: string, { rate_limit: limit }: PoolSettings): string[] {
   if (limit === null) return []

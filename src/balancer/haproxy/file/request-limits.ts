@@ -2,9 +2,10 @@
  * Generates the backend lines that prevent one client from occupying all workers of an application, and
  * one application from using all of HAProxy's connections (docs/decisions/0064).
  *
+ * Each client may have only a few unanswered requests, and its further requests wait for their turn.
  * Muster rarely knows how many workers an application has, but a quick response shows that a worker was
- * free. A client may therefore have only a few unanswered requests, and further requests wait for their
- * turn. The count is reset by each quick response to that client or to a probe (`apply/share-renewer.ts`).
+ * free. The client's count of unanswered requests is therefore reset by each quick response, either to
+ * that client or to a probe (`apply/share-renewer.ts`).
  */
 import {
   type BalancerConfig,
@@ -18,9 +19,10 @@ import { NEARLY_FULL, CLIENT_KEY } from './client-protection.ts'
 
 /**
  * How many unanswered requests one client may have per server before its further requests have to wait.
- * Requests that have already waited may exceed these limits by `WAITED_FACTOR`, so a client can have up
- * to 8 uploads, which leaves half of a 16-thread worker free. The HTTP/2 limit is 100 because a browser
- * sends at most that many requests at once.
+ * - `uploads`: requests that have already waited may exceed a limit by `WAITED_FACTOR`, so a client can
+ *   have up to 8 uploads. If the server has 16 threads, half of them stay free.
+ * - `http2Uploads`: a browser sends at most 100 requests at once over HTTP/2.
+ * - `afterFlood`: the limit for a client that has flooded the pool.
  */
 export const UNANSWERED_LIMITS = { requests: 32, uploads: 6, http2Uploads: 100, afterFlood: 4 }
 /** The minimum number of open requests at which a client can count as flooding a pool. */
@@ -36,8 +38,8 @@ export const OFFENSES = { blocked: 1, flooded: 2 } as const
  */
 const WAITED_FACTOR = 1.25
 /**
- * A response that arrives within this time counts as quick, because its request can't have waited long
- * for a worker.
+ * A response that arrives within this time counts as quick, because the request can't have waited long
+ * for one of the server's worker processes.
  */
 export const QUICK_RESPONSE_MS = 1_000
 /**
@@ -86,10 +88,11 @@ const IF_LIMITED = `if { var(${LIMITED_VARIABLE}) -m found }`
 /**
  * Returns the lines that prevent one client or one pool from using up HAProxy's capacity. They must
  * come before any rule that makes a request wait.
- * - The connection limit doesn't restrain a client that uses HTTP/2 or a proxy, so that client's open
- *   requests are counted instead. This needs `track-sc0`, and is skipped if the user's own lines
- *   already use that counter.
- * - Above `POOLS_FULL`, a backend may have at most as many requests as HAProxy has free connections.
+ * - A client that uses HTTP/2 or a proxy can get around the limit on connections, so its open requests
+ *   are limited instead. This needs `track-sc0`, and is skipped if the user's own lines already use
+ *   that counter.
+ * - Once more than the fraction `POOLS_FULL` of `maxconn` is in use, a backend may have at most as many
+ *   requests as HAProxy has free connections.
  */
 export function capacityLines(pool: string, config: BalancerConfig, maxconn: number): string[] {
   const userLines = Object.entries(config.extra.pools).flatMap(([name, lines]) =>
@@ -144,8 +147,8 @@ export function clientThrottleLines(
     `http-request lua.muster_turn if ${mayWait.join(' || ')}`,
     `http-request deny deny_status 429 ${IF_LIMITED}`,
     `http-request track-sc1 ${key} table ${TURNS_TABLE}`,
-    // If the servers have a `maxconn`, give a client with many requests a lower priority in HAProxy's
-    // queue.
+    // Give a client with many requests a lower priority in HAProxy's queue. This only has an effect if
+    // the servers have a `maxconn`, because requests don't queue otherwise.
     `http-request set-priority-offset int(${Math.min(PRIORITY_PENALTY_MS, Math.floor(timeouts.queue / 4))}) if { sc1_inc_gpc0 gt ${UNANSWERED_LIMITS.uploads} } { sc1_conn_cur gt ${UNANSWERED_LIMITS.uploads} }`,
     'http-request set-var(txn.muster_turn_ms) date(0,ms)',
     'http-response sc-inc-gpc1(1)',

@@ -252,7 +252,10 @@ function settingsNames(settings: unknown): Names {
   return Object.fromEntries(Object.keys(settings ?? {}).map(name => [name, 'any']))
 }
 
-/** Merges the names of all items, because a loop may use names that only some items have. */
+/**
+ * Merges the field names of all items in a list, because a loop in the template may use a field that
+ * only some of the items have.
+ */
 function mergeNames(names: readonly Names[]): Names {
   if (names.length === 0 || names.includes('any')) return 'any'
   const maps = names.filter(inner => inner !== 'none')

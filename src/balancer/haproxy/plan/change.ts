@@ -23,7 +23,7 @@ import {
   type DesiredHaproxyState,
 } from './plan.ts'
 
-/** A snapshot of the running HAProxy and its files. */
+/** The observed state of the running HAProxy and its files. */
 export interface Observation extends RunningHaproxyState {
   /** The PID of HAProxy's worker process, or undefined if HAProxy isn't running. */
   readonly workerPid: number | undefined
@@ -285,10 +285,10 @@ function buildTarget(line: ServerLine, server: ServerOnLine): ServerTarget {
 }
 
 /**
- * Adds targets for the servers that were removed from their pool but still exist in HAProxy.
- * - A server that isn't in the new file is put into maintenance.
- * - If the server has a fixed line in the user's template and its member has left, HAProxy's health
- *   checks decide whether it gets traffic.
+ * Sets the target state of the servers that were removed from their pool but still exist in HAProxy.
+ * - A server that isn't in the new configuration file is put into maintenance.
+ * - If the server is hard-coded in the user's template and its member has left, HAProxy's health checks
+ *   decide whether it gets traffic.
  */
 function addTargetsForRemovedServers(
   targets: Map<string, ServerTarget>,

@@ -226,7 +226,8 @@ export interface FileLimit {
 }
 
 /**
- * The number of health checks is rounded up to a multiple of this, so that `maxconn` rarely changes.
+ * Health checks use file descriptors, which lowers the possible `maxconn`. Their number is rounded up
+ * to a multiple of this value, so that adding a server rarely changes `maxconn`.
  */
 const CHECKS_BLOCK = 100
 /** The default of `max_connections`. */
@@ -317,8 +318,8 @@ interface Slot {
   /** The name of the member whose server is in the slot, or was there last. */
   member: string | undefined
   /**
-   * The order in which the slot was released: 1 for the first release in the pool, 2 for the next, and
-   * 0 if it was never released. The free slot with the lowest `releaseNumber` is reused first.
+   * The order in which the pool's slots became free: 1 for the first slot that was freed, 2 for the
+   * next, and 0 if this slot was never freed. The free slot with the lowest number is reused first.
    */
   releaseNumber: number
 }
@@ -330,8 +331,8 @@ const SLOTS_BLOCK = 20
 /** A pool with this many servers gets fewer free slots, because each slot slows down every update. */
 const LARGE_POOL = 300
 /**
- * A pool with at least this many servers gets the smallest reserve of free slots. That reserve is still
- * enough for a rollout that starts 25% more servers.
+ * A pool with at least this many servers gets the smallest share of free slots. There are still enough
+ * free slots for a rollout that starts 25% more servers.
  */
 const HUGE_POOL = 1_000
 const HUGE_FREE_SHARE_MIN = 0.1

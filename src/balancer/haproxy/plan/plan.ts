@@ -248,8 +248,9 @@ function planCommandsAfterReload(
   const phases: Phases = { out: [], settings: [], states: [] }
   const healthCommands: RuntimeCommand[] = []
   const down = findDownServers(running, wanted)
-  // Muster marked these servers as `disabled` in the file only because they are down, so they have to
-  // be enabled again.
+  // Muster marked these servers as `disabled` in the file so that the new worker wouldn't assume that
+  // they are up. They now have to be enabled and marked as down, so that health checks can bring them
+  // back.
   const disabledByMuster = new Set(serversToDisableInFile(running, wanted))
   for (const [server, line] of serverLines(wanted.config)) {
     const target = wanted.servers.get(server)

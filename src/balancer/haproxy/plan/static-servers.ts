@@ -71,8 +71,8 @@ export class StaticServers {
   }
 
   /**
-   * Returns the pool whose members a backend contains, or undefined unless there is exactly one such
-   * pool.
+   * Returns the name of the pool whose members are listed in this backend. Returns undefined if the
+   * backend lists the members of several pools, or of none.
    */
   poolOf(backend: string): string | undefined {
     const pools = this.#poolsByBackend.get(backend)
@@ -128,7 +128,8 @@ export class StaticServers {
     return lines.flatMap(line => {
       const [keyword, prefix = '', range = ''] = line.split(' ')
       if (keyword !== 'server-template') return []
-      // Reserve all names with this prefix and any number, because the range may be a variable.
+      // Reserve every name that consists of this prefix and a number, because the range may come from
+      // an environment variable, in which case the numbers are unknown.
       this.#prefixes.add(prefix)
       const [, first = '1', last = '0'] = /^(?:(\d+)-)?(\d+)$/.exec(range) ?? []
       const length = Math.min(Number(last) - Number(first) + 1, NUMBERED_MAX)

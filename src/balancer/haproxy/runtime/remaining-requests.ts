@@ -43,8 +43,9 @@ export interface RemainingRequests {
 export type FormerServers = ReadonlyMap<string, readonly string[]>
 
 /**
- * Looks up the `ip:port` endpoints that a member really announces, for a `backend/server` to which the
- * user's template gives a different port or no port. Returns undefined for all other servers.
+ * Returns the `ip:port` endpoints that a member announces for an HAProxy server, given as
+ * `backend/server`. The result is undefined unless the user's template changed or omitted the port, so
+ * that the server's address in HAProxy differs from the announced address.
  */
 export type EndpointResolver = (server: string) => readonly string[] | undefined
 
@@ -152,8 +153,9 @@ export function sumRemainingRequests(a: RemainingRequests, b: RemainingRequests)
  */
 const TRANSFER_BYTES_PER_SECOND_MIN = 500
 /**
- * The minimum age at which a request can count as a transfer. The rate of a younger request isn't
- * meaningful, because its headers alone may exceed the minimum rate.
+ * The minimum age at which a request can count as a transfer. The average data rate of a younger
+ * request isn't meaningful, because its headers alone can push the rate above
+ * `TRANSFER_BYTES_PER_SECOND_MIN`.
  */
 const TRANSFER_MS_MIN = 3_000
 

@@ -69,8 +69,8 @@ type StatRow = (column: string) => string
 
 /**
  * Parses the response to `show stat`, and maps each row through `read`. Columns are accessed by name,
- * because newer HAProxy versions have more columns. Rows are split one at a time, so that their hundred
- * cells each aren't all in memory at once.
+ * because newer HAProxy versions have more columns. A row has about a hundred cells, so rows are split
+ * one at a time to save memory.
  */
 export function mapStatRows<T>(csv: string, read: (row: StatRow) => T): T[] {
   const [head = '', ...rows] = csv.split('\n').filter(row => row !== '')

@@ -23,8 +23,9 @@ import { ConsulInstance } from './health.ts'
 type ConsulSelection = NonNullable<ProviderSelection['consul']>
 
 /**
- * The timeout for asking Consul why instances disappeared. The new server list can be delayed by this
- * long, so the timeout is shorter than a typical `shutdown_delay` in Nomad.
+ * The timeout for asking Consul why instances disappeared. The new server list waits for the response,
+ * so the timeout is shorter than a typical `shutdown_delay`, which is how long Nomad keeps an instance
+ * running after deregistering it.
  */
 const LOOKUP_TIMEOUT_MS = 1_500
 const NODES_MAX = 64
@@ -87,9 +88,9 @@ class ConsulRegistry implements Registry {
     const untagged = findRemovedInstances(findRemovedInstances(this.#listed, listed), gone)
     this.#listed = listed
     const isScaledToZero = items.length === 0 && (await this.workload?.isScaledToZero(signal)) === true
-    // Decide whether the instances that are missing from this list can have been stopped on purpose. An
-    // empty list is only trusted if the service was scaled to zero, because Consul also returns an
-    // empty list if the token has lost its permissions.
+    // Decide whether to trust that the instances missing from this list are really gone. An empty list
+    // is only trusted if the service was scaled to zero, because Consul also returns an empty list if
+    // the token has lost its permissions.
     const isTrusted = isScaledToZero || (isNewer && items.length > 0)
     const stopped = isTrusted ? await this.#findStoppedByNomad(gone, signal) : []
     const rights = `the token lacks ${this.#describeRequiredPermissions()}`

@@ -125,7 +125,7 @@ export class ContainerWatcher {
    * cost one more request for each container.
    */
   #inspectionCache = new Map<string, ContainerFacts>()
-  /** The containers with labels from the last listing, oldest first. */
+  /** The labeled containers that the last listing found, oldest first. */
   #containers: readonly FoundContainer[] = []
   #hasListed = false
   /** The readiness state of each running container, by container ID. */
@@ -491,8 +491,8 @@ export class ContainerWatcher {
   async #inspectAndParseLabels(id: string, name: string): Promise<ContainerFacts | undefined> {
     const container = await this.#inspect(id)
     if (container === undefined) return undefined
-    // A container's image is only missing if root removed it. In that case, all labels are treated as
-    // set on the container rather than inherited from the image.
+    // The image shows which labels the container inherited. If the image is missing, which only happens
+    // if root removed it, all labels are treated as having been set on the container itself.
     const image = await this.#docker
       .requestJson('GET', `/images/${encodeURIComponent(container.Image)}/json`, InspectedImage)
       .catch(undefinedIfMissing)

@@ -119,8 +119,9 @@ export class MemberPings {
   }
 
   /**
-   * Returns true if the member has responded to a ping at its current IP address, which proves that it
-   * isn't fake. Always returns true if there is no cluster key.
+   * Returns true if the member has responded to a ping at its current IP address. This proves that the
+   * member exists, and that an attacker isn't just replaying its recorded gossip. Always returns true
+   * if there is no cluster key, because anyone can then join anyway.
    */
   hasResponded({ name, ip }: SerfMember): boolean {
     return !this.#deps.hasClusterKey || this.#respondedAtIp.get(name) === ip

@@ -113,8 +113,9 @@ export class ServerView {
   }
 
   /**
-   * Keeps treating a member that came back as failed until its whole record has arrived. The old record
-   * can't be used, because after a reboot another application may be listening on one of its ports.
+   * When a failed member comes back, keeps its status at `failed` until its whole record has arrived.
+   * The old record can't be used, because after a reboot another application may be listening on one of
+   * the ports in that record.
    */
   #keepStaleMembersFailed(members: readonly SerfMember[]): SerfMember[] {
     const counted = members.map(member =>

@@ -7,7 +7,7 @@ import { jobPath, type NomadApi } from './nomad-api.ts'
 
 /** The maximum number of jobs to read when searching for the job that defines the service. */
 const SEARCHED_JOBS_MAX = 50
-/** The minimum time between two searches for the service's job. */
+/** The minimum time between two searches for the Nomad job that runs the service. */
 const SEARCH_PAUSE_MS = 30_000
 /**
  * The time limit for asking Nomad whether a service was scaled to zero on purpose. An empty server list
@@ -174,7 +174,8 @@ export class NomadWorkload implements Workload {
       throw new Error(
         `the jobs ${formatQuotedNames(ids)} all register the service ${service}; choose one with ${keys.job}`,
       )
-    // If the read below finds the job deleted or stopped, `recordJobs` may forget it.
+    // Clear the flag before reading the job, because the code below throws if the job was deleted or
+    // stopped. While the flag is set, `recordJobs` would keep remembering that job.
     this.#wasScaledToZero = false
     const job = await read(id)
     if (job.Stop) throw new Error(`Nomad job ${quoteLine(id)} is stopped`)

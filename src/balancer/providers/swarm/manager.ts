@@ -95,8 +95,8 @@ export class SwarmManagerClient {
 
   /**
    * Waits for the next polling round, and returns the service's tasks whose desired state is `running`.
-   * A round is a single request for all services. It leaves out old tasks, because Swarm keeps four of
-   * those for each replica.
+   * A round is a single request for all services. The request leaves out old tasks to keep the response
+   * small, because Swarm keeps four old tasks for each replica.
    */
   async pollWantedTasks(serviceId: string, signal: AbortSignal): Promise<unknown[]> {
     this.#round ??= this.#startPollingRound(signal)
@@ -155,7 +155,7 @@ type Filters = Readonly<Record<string, readonly string[]>>
 
 interface PollingRound {
   readonly serviceIds: Set<string>
-  /** The abort signal of the pool that started the round. */
+  /** The abort signal of the pool that started this round of polling. */
   readonly signal: AbortSignal
   /** The tasks, by the ID of their service. */
   readonly tasks: Promise<ReadonlyMap<unknown, unknown[]>>

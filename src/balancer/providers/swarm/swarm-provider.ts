@@ -138,8 +138,8 @@ class ServiceWatch {
     for (const [id, entry] of found)
       if (typeof entry === 'string') refused.push(entry)
       else entries.set(id, entry)
-    // A task can exit between two polls. List it once as draining, so that its disappearance isn't
-    // mistaken for data loss in Swarm.
+    // A task can exit between two polls without ever being seen as draining. List it once more, as
+    // draining. Otherwise, `LostServers` might assume that Swarm lost its data, and keep the server.
     const exited = [...this.#entries].flatMap(([id, entry]) =>
       entries.has(id) ? [] : markDraining(entry),
     )

@@ -80,9 +80,9 @@ function findTaskAddress(task: Task, node: Node | undefined, context: TaskContex
   const published = task.Status.PortStatus.Ports.filter(({ Protocol }) => Protocol === 'tcp')
   const hostPort = published.find(({ TargetPort }) => TargetPort === port)
   if (hostPort !== undefined) return onNode(hostPort.PublishedPort)
-  // Look for a network that the load balancer is attached to as well, by comparing subnets. Skip a
-  // network whose subnet contains the Swarm node's own address. Such an overlay network uses the same
-  // subnet as the nodes' LAN, so the load balancer may only be on the LAN.
+  // Compare subnets to find a network that both the task and the load balancer are attached to. Skip an
+  // overlay network whose subnet contains the Swarm node's own address. It has the same subnet as the
+  // nodes' LAN, so a load balancer with an address in that subnet might just be on the LAN.
   const shared = networks.find(({ has }) => ownIps.some(has) && !has(nodeIp ?? ''))
   if (shared !== undefined) return { host: shared.ip, port }
   const others = joinNames([...new Set(published.map(({ TargetPort }) => String(TargetPort)))].sort())

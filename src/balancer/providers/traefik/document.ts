@@ -23,8 +23,8 @@ export function chooseServers(servers: readonly WantedServer[], drainOf: DrainLo
       server.state !== 'draining' &&
       server.weight > 0 &&
       server.agent !== 'gone' &&
-      // Skip containers that joined a pool through their labels, because only the operator of a load
-      // balancer can admit those.
+      // Skip containers that are in the pool only because of their labels. Such containers must be
+      // allowed by a Muster load balancer's `labels.pools` setting, which doesn't apply to Traefik.
       server.isLabeled !== true &&
       drainOf(server) !== 'forced',
   )

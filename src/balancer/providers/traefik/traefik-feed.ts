@@ -69,7 +69,8 @@ export class TraefikFeed {
   }
 
   /**
-   * Returns true if Traefik may currently be using the server, or will get it with the next document.
+   * Returns true if Traefik may currently be using the server, or will receive it the next time it
+   * polls for its configuration.
    */
   isInUse(server: Address): boolean {
     if (this.#deps.clock.nowMs() - this.#polledAtMs > ABSENT_MS) return false

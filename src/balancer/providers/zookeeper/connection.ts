@@ -1,6 +1,6 @@
 /**
- * Builds the connection to ZooKeeper from `providers.zookeeper`. ZooKeeper's tools have no environment
- * variables for this.
+ * Builds the connection to ZooKeeper from `providers.zookeeper`. No environment variables are read,
+ * because ZooKeeper's own tools don't define any for the connection.
  */
 import {
   hasTlsSettings,

@@ -117,8 +117,8 @@ export function reportUnknownLabels(
 }
 
 /**
- * Returns the `ParsedLabels` of a container that gets no requests. Its `routes` stay blocked, so that no
- * other site gets their requests.
+ * Returns the `ParsedLabels` of a container that must not get any requests. Its `routes` are kept
+ * without a pool, which blocks them, so that requests for these routes don't go to another site.
  */
 export function refuseContainer(
   routes: readonly Route[],

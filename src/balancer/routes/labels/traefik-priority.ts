@@ -38,8 +38,9 @@ interface Container {
  */
 export function applyTraefikPriorities<T extends Container>(containers: readonly T[]): T[] {
   const all = containers.flatMap(({ name, reading, notRunningReason }) =>
-    // The routers of a stopped container don't compete with other routers. A refused router always
-    // does, so that its paths stay blocked.
+    // Leave out the routers of a stopped container, so that they don't take requests from other
+    // routers. Always keep a router that Muster refused (it has no `pool`), so that no other router
+    // gets the requests for its paths.
     (reading.ranked ?? [])
       .filter(({ pool }) => notRunningReason === undefined || pool === undefined)
       .map((route): Rival => ({ ...route, container: name })),
@@ -118,7 +119,10 @@ function outranks(rival: RankedRoute, own: RankedRoute): boolean {
   return competes && rival.priority > own.priority && rival.pool !== own.pool
 }
 
-/** Returns true if the load balancer could send requests to `route` that also match `rival`. */
+/**
+ * Returns true if `route` could capture requests that also match `rival`, a route with a higher Traefik
+ * priority.
+ */
 function canShadow(route: LabeledRoute, rival: LabeledRoute): boolean {
   const path = route.path ?? ''
   const other = rival.path ?? ''

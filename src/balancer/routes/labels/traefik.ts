@@ -400,8 +400,8 @@ function findRouterRefusal(
       ': this entry point might be restricted to certain clients. If the site is for everyone, use web or websecure',
     )
   // An empty type means that this container's labels don't define the middleware. Muster doesn't look
-  // for the definition on other containers. It is usually on Traefik's own container, so the site would
-  // stop working once that container is removed.
+  // for the definition on other containers, because it is usually on Traefik's own container. If Muster
+  // relied on it, removing Traefik would break the site.
   if (middleware?.type === '')
     return refuse(
       'middlewares',
@@ -425,7 +425,8 @@ function collectMiddlewareTypes(given: LabelReader): Map<string, string> {
   const types = new Map<string, string>()
   for (const label of given.listUnreadLabels(MIDDLEWARES)) {
     const [name = '', type = ''] = label.slice(MIDDLEWARES.length).split('.')
-    // If a middleware has two types, keep the one that isn't harmless.
+    // If the labels give a middleware two types, such as `headers` and `basicauth`, keep the type that
+    // isn't safe to ignore (`basicauth`).
     if (HARMLESS_MIDDLEWARE.test(types.get(name) ?? 'headers')) types.set(name, type)
   }
   return types

@@ -203,9 +203,10 @@ export class SharedAddress {
     this.#counted = undefined
     this.#oldestSinceMs = undefined
     this.#mustEndKeepAlive = !this.election.isActive
-    // On becoming active, destroy the TIME_WAIT sockets that this host's old connections left behind.
-    // If another load balancer crashed, its clients should now get a reset from this host, but such a
-    // socket could intercept their packets and make them hang.
+    // On becoming active, destroy the TIME_WAIT sockets that this host's old connections left behind. A
+    // client may have since reused its port for a connection to another load balancer. If that load
+    // balancer crashed, the client should now get a TCP reset from this host, but the old socket would
+    // intercept its packets and leave it hanging.
     if (this.election.isActive && this.#obstacle !== 'no-ss')
       this.#startJob('forget', 0, async () => void (await network.destroyTimeWaitSockets(this.ip)))
   }

@@ -81,9 +81,9 @@ export class HookedAddress {
   }
 
   /**
-   * Keeps a floating IP on `lo`, so that every load balancer serves the traffic that the provider sends
-   * to it. The active load balancer also assigns the floating IP to its external interface, because
-   * some networks locate it with ARP.
+   * Keeps the floating IP on the loopback interface, so that this load balancer accepts the traffic
+   * whenever the hosting provider routes that IP to it. The active load balancer also assigns the
+   * floating IP to its external interface, because some networks use ARP to find the host that has it.
    */
   #reconcileInterfaces(nowMs: number): void {
     const { clock, log, settings } = this.#deps
@@ -102,8 +102,8 @@ export class HookedAddress {
       ...present.filter(name => !wanted.includes(name)).map(name => network.removeAddress(ip, name)),
     ]
     if (changes.length === 0) return
-    // Pause between attempts. The addresses of an interface without a link aren't listed, so the
-    // floating IP would appear to be missing, and would be added again on every pass.
+    // Pause even after a successful attempt. While an interface's link is down, its addresses aren't
+    // listed, so the IP address would appear to be missing and would be added again on every pass.
     this.#placeAtMs = nowMs + PLACE_PAUSE_MS
     this.#placing = Promise.all(changes)
       .then(

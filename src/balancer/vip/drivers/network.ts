@@ -170,8 +170,8 @@ export function resetConnections(ip: string): Promise<void> {
  */
 export async function releaseAddress(ip: string): Promise<void> {
   await resetConnections(ip)
-  // Remove the virtual IP before the table. If this host had the virtual IP but no table, it would
-  // reset the connections that belong to the previously active load balancer.
+  // Remove the virtual IP first, and then its forwarding table. If this host had the virtual IP without
+  // the table, it would reset the connections that belong to the previously active load balancer.
   await succeeds(runProgram('ip', 'address', 'flush', 'to', toHostCidr(ip)))
   await succeeds(setForwardingTable(ip, undefined))
 }

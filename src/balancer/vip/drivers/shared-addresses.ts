@@ -179,8 +179,8 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
     })
     this.#detector = new PartitionDetector(others, { ...deps, probes: PROBES, wake: this.wake })
     this.#portChecks = new PortChecks(others, { ...deps, probes: PROBES })
-    // Check that the virtual IP is still assigned, because a restarted container keeps its files but
-    // gets a new network.
+    // Only restore the previous agent's state if the virtual IP is still assigned. If Muster runs in a
+    // container that was restarted, the saved state survives, but the network interfaces are new.
     const isStillHere = (ip: string) =>
       ip === DNS || listHostAddresses().some(address => address.ip === ip)
     for (const { ip, routerId, memory } of former?.addresses ?? []) {
@@ -361,8 +361,8 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
   }
 
   /**
-   * Stops the control loop. If `stop` or `moveAllToOtherBalancers` was called earlier, this also removes the virtual
-   * IPs from the host. Otherwise they stay assigned for the next agent.
+   * Stops the control loop. If `stop` or `moveAllToOtherBalancers` was called earlier, this also
+   * removes the virtual IPs from the host. Otherwise they stay assigned for the next agent.
    */
   async [Symbol.asyncDispose](): Promise<void> {
     const isFinal = this.#state === 'stopped' || this.#balancer.isLeaving

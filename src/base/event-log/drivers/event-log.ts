@@ -375,7 +375,7 @@ export class EventLog implements AsyncDisposable {
   }
 
   /**
-   * Handles a disk error: starts a gap, drops the queued records, and schedules a retry.
+   * Handles a disk error: drops the queued records, counts them as lost, and schedules a retry.
    * @param batch the records that were already removed from the queue, but could not be written
    */
   async #handleFailure(failure: unknown, batch: readonly QueuedRecord[]): Promise<void> {
@@ -401,7 +401,8 @@ export class EventLog implements AsyncDisposable {
   }
 
   /**
-   * Drops the queued records. They are still applied to `#pools`, so that the next snapshot is correct.
+   * Drops the queued records. They are still applied to `#pools`, because the next segment starts with
+   * a copy of `#pools`, which must be correct.
    */
   #dropQueue(gap: Gap): void {
     this.#applyToPools(this.#queue)

@@ -38,8 +38,8 @@ export async function loadEventLog(directory: string): Promise<LoadedEventLog> {
   await makeDirectory(directory, 0o700)
   const segments = await listSegments(directory)
   for (const [i, segment] of segments.slice(0, -1).entries()) {
-    // A segment's time range is stored in the snapshot at the start of the next segment. If that
-    // snapshot can't be read, the range stays unknown, so no query by time can skip `segment`.
+    // A segment's time range is stored in the `SnapshotRecord` at the start of the next segment. If
+    // that record can't be read, the range stays unknown, so every query by time has to read `segment`.
     const next = await readFirstSnapshot(segments[i + 1]?.path as string).catch(() => undefined)
     if (next?.previous !== undefined) Object.assign(segment, next.previous)
   }

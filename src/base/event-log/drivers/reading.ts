@@ -132,8 +132,8 @@ export function changesPools(kind: string): boolean {
 }
 
 /**
- * Reads the first part of the snapshot at the start of a segment. Returns undefined if that record is
- * damaged.
+ * Reads a segment file's first record, which is part 1 of a snapshot of the pools. Returns undefined if
+ * that record is damaged.
  */
 export async function readFirstSnapshot(path: string): Promise<SnapshotRecord | undefined> {
   for await (const lines of readLines(path)) {

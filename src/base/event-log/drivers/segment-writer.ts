@@ -85,7 +85,8 @@ export class SegmentWriter {
   }
 
   /**
-   * Starts a new segment with a snapshot, and closes the previous one.
+   * Starts a new segment file, which begins with a snapshot of the pools' servers, and closes the
+   * previous file.
    * @param firstIndex index of the next record
    * @param at time of the last record before the snapshot
    */
@@ -152,8 +153,9 @@ export class SegmentWriter {
   }
 
   /**
-   * Returns the maximum size of a segment. The size grows with the snapshot, so that at least half of
-   * the segment is left for records.
+   * Returns the maximum size of a segment file. Each segment begins with a copy of the pools' state,
+   * which takes `snapshotBytes`. The limit is at least twice that size, so that at least half of the
+   * segment is left for records.
    */
   #segmentBytesMax(snapshotBytes: number): number {
     return Math.max(this.#segmentBytes, 2 * snapshotBytes)

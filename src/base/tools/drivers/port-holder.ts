@@ -165,8 +165,9 @@ const LISTENING = { tcp: '0A', udp: '07' }
 const UDP_ROWS_MAX = 4_096
 
 /**
- * Lists the listening sockets. If there are too many UDP sockets, it returns an empty list, because a
- * partial list would make used ports look free.
+ * Lists the listening sockets. If there are too many UDP sockets to read, it returns an empty list.
+ * With a partial list, the firewall could block an application's port without noticing that another
+ * program also uses that port.
  * @param directory `/proc/net`, or `/proc/PID/net` for the network namespace of a process
  */
 export function readListeningSockets(

@@ -88,8 +88,8 @@ export async function copyAssetsFromImage(
 }
 
 /**
- * Adds one image's assets to the assets that another image's container serves. Both arguments are
- * directories that `copyAssetsFromImage` created.
+ * Copies the assets of the image in `from`, so that the container of the image in `to` serves them too.
+ * Both arguments are directories that `copyAssetsFromImage` created.
  */
 export function addServedAssets(from: string, to: string): void {
   addFiles(`${from}/own`, `${to}/served`, path => !MANIFEST.test(path))
@@ -108,8 +108,8 @@ function addFiles(from: string, to: string, isWanted: (path: string) => boolean)
 }
 
 /**
- * Resolves the symlinks in the path of a directory in a tree. Returns undefined if the directory
- * doesn't exist or is outside the tree.
+ * Returns the real path of `directory`, which is relative to the directory `tree`, with all symlinks
+ * resolved. Returns undefined if that path doesn't exist or is outside `tree`.
  */
 function resolveDirectoryInTree(tree: string, directory: string): string | undefined {
   const real = existsSync(`${tree}/${directory}`) ? realpathSync(`${tree}/${directory}`) : ''

@@ -34,8 +34,8 @@ import type { Disk } from './disk.ts'
 interface BuildOptions extends Pick<RunOptions, 'onLine'> {
   readonly application: string
   /**
-   * The directory of the build's writable layer. The build sees its files at the same path as the
-   * running application, because build tools often record absolute paths.
+   * The directory of the build's writable layer. During the build, the files are mounted at the path
+   * where the running application will later see them, because build tools often record absolute paths.
    */
   readonly layer: string
   /** The ID of the group that owns the layer's directory. */

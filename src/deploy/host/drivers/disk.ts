@@ -56,12 +56,13 @@ export class Disk {
   }
 
   /**
-   * Creates or grows the ballast, the placeholder files that reserve disk space. The ballast takes at
-   * most a quarter of the available space, unless this deploy deleted a larger ballast, in which case
-   * it may return to that size.
+   * Creates or grows the ballast, a set of placeholder files that reserve disk space. The ballast
+   * normally takes at most a quarter of the available space. If this deploy deleted a larger ballast,
+   * the new ballast may be as large as the deleted one.
    */
   async fillBallast(): Promise<void> {
-    // On a file system that is stored in memory, the ballast would take memory that the services need.
+    // Don't create the placeholder files on a file system that is stored in memory, because they would
+    // take memory that the services need.
     if (detectTemporaryStorage(this.#directory) === 'memory') return
     const { blocks, bsize, files, ffree } = statfsSync(this.#directory)
     const held = this.#measureBallast()

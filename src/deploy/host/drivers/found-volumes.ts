@@ -61,8 +61,9 @@ export async function inspectVolumes(
 }
 
 /**
- * Checks whether the next release would use a volume with a different image. Returns `name` if an image
- * name changed, `tag` if the database's tag now points to another image, and undefined otherwise.
+ * Checks whether the next release would run a different image on this volume than before.
+ * @returns `name` if an image name changed, `tag` if the database's image has the same name but its tag
+ *   now points to another image, and undefined otherwise
  */
 async function detectImageChange(
   { docker }: Volumes,

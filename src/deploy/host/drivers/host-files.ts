@@ -87,8 +87,8 @@ const UNREFERENCED_RELEASES_MAX = 3
  */
 const APPLICATION_ID_RANGE = { MIN: 60_001, MAX: LAYER_GIDS.first - 1 }
 /**
- * The interval at which the application's processes are frozen during a clean deploy. Freezing once
- * isn't enough, because the agent replaces frozen instances with new ones.
+ * The interval at which the application's processes are frozen during `muster deploy --clean`. Freezing
+ * once isn't enough, because the agent replaces frozen instances with new ones.
  */
 const FREEZE_INTERVAL_MS = 100
 
@@ -151,8 +151,9 @@ export class HostFiles {
   }
 
   /**
-   * Returns the receiver that writes a file tree to this host. The `app` tree is owned by the
-   * application's user, because otherwise that user couldn't write to its layer.
+   * Returns the receiver that writes a tree to this host. The `app` tree
+   * is owned by the application's user, because that user couldn't otherwise write to the layer that is
+   * mounted on top of it.
    * @param isNew True to discard an earlier attempt to receive the tree.
    */
   getTreeReceiver(tree: string, isNew = false): TreeReceiver {
@@ -164,7 +165,8 @@ export class HostFiles {
   }
 
   /**
-   * Builds a file tree from the code, unless another deploy has already built it.
+   * Builds the code and stores the resulting directory of files (a "tree"), unless another deploy has
+   * already built it.
    * @param request.prefix The name of the resulting tree, without its digest.
    * @returns The full name of the resulting tree.
    */
@@ -281,7 +283,7 @@ export class HostFiles {
   }
 
   /**
-   * Saves all files that the application wrote outside its volumes in snapshots, and removes its
+   * Takes snapshots of all files that the application wrote outside its volumes, and removes its
    * containers. The application must be completely stopped.
    */
   async setAsideWrittenFiles(leaving: SetAsideOptions): Promise<void> {
@@ -445,9 +447,9 @@ export class HostFiles {
   }
 
   /**
-   * Freezes the application's processes during a clean deploy, until `killProcesses` is called. If the
-   * application is compromised, the intruder could otherwise immediately use up the disk space and
-   * process slots that the build needs.
+   * Freezes the application's processes until `killProcesses` is called. This is for
+   * `muster deploy --clean`, which rebuilds an application after a break-in. The intruder's processes
+   * could otherwise immediately use up the disk space and process slots that the build needs.
    */
   async #freezeProcesses(): Promise<void> {
     const application = this.#application
@@ -473,9 +475,9 @@ export class HostFiles {
   }
 
   /**
-   * Shares static assets between the new release and its predecessors. A failure to add them only
-   * causes a warning, because briefly missing scripts on already open pages must not block a deploy or
-   * a rollback.
+   * Shares static assets between the new release and its predecessors. If adding the assets fails,
+   * pages that are already open may briefly be unable to load their scripts. That must not block a
+   * deploy or a rollback, so the failure only causes a warning.
    */
   async #shareAssets(plan: AssetsPlan, release: Release, running: Release | undefined, work: Work) {
     const { folder, tree, earlier } = plan
@@ -584,7 +586,8 @@ async function pruneRuntimes(applicationsDirectory: string): Promise<void> {
       parseRuntimePackageName(name.replace(/\.new$/, '')) && !isRecent(`${RUNTIMES_DIRECTORY}/${name}`),
   )
   if (old.length === 0) return
-  // Search the release files as plain text, so that a damaged release still protects its runtimes.
+  // Search the release files as plain text instead of parsing them, so that a runtime is kept even if
+  // the file that refers to it is damaged.
   const releases = readdirSync(applicationsDirectory).flatMap(name => {
     const directory = `${applicationsDirectory}/${name}/releases`
     return listNewestFirst(directory).flatMap(file =>

@@ -191,8 +191,8 @@ function formatWireGuardConfig({ self, peers }: Tunnel): string {
 }
 
 /**
- * Returns the IPv4 networks that this host has a route to, such as `10.0.0.0/8`. The default route and
- * the tunnel's own routes are excluded.
+ * Returns the IPv4 networks that this host has a route to, such as `10.0.0.0/8`. The tunnel's own routes
+ * are excluded, as are the default route and other networks larger than a /8.
  */
 function listRoutedNetworks(): string[] {
   const rows = readFileSync('/proc/net/route', 'utf8').trim().split('\n').slice(1)

@@ -142,8 +142,8 @@ export class HostState {
 
 const FOLLOW_WAIT_MS = 5_000
 /**
- * How long a clean deploy waits for the services to stop before it kills their processes, because an
- * intruder could delay the stop indefinitely.
+ * How long `muster deploy --clean` waits for the services to stop before it kills their processes. That
+ * command is used after a break-in, when an intruder could keep a service from ever stopping.
  */
 const CLEAN_STOP_TIMEOUT_MS = 15_000
 /** An agent that doesn't respond within this time is considered to be hung. */
@@ -428,8 +428,8 @@ async function setPublicIps(
   const { stateDir } = await fetchHostReport(context)
   await writeFileAtomic(publicIpsPath(stateDir), JSON.stringify(request))
   context.onLine(`its public address is ${request.ips.join(' and ')}`)
-  // Offer each release that has a failover hook again, because the agent only reads the public IPs file
-  // when it loads such a release.
+  // If a running release has a failover hook, offer the release again so that the agent reloads it. The
+  // hook only gets the new public IPs when its release is loaded.
   for (const application of listApplications(stateDir)) {
     if (readRunningRelease(stateDir, application)?.settings.balancer?.['failover'] === undefined)
       continue
@@ -477,7 +477,7 @@ async function store(request: RequestFor<'store'>, context: OperationContext): P
 
 /**
  * Waits for the application's services to stop, and kills any remaining processes. Unless `keepsFiles`
- * is set, it then saves the files that the application wrote outside its volumes in snapshots.
+ * is set, it then snapshots any files that the application wrote outside its volumes.
  */
 async function vacate(
   { isClean, named, keepsFiles }: RequestFor<'vacate'>,
@@ -616,9 +616,9 @@ async function backUp({ volume }: RequestFor<'backUp'>, context: OperationContex
 
 /**
  * Sets or removes the fence, a file that tells the agent to keep the application stopped on this host.
- * Setting the fence also stops the application's containers and processes directly. If the agent
- * responds, this then waits until the agent has stopped the services too, because it would restart them
- * until it notices the fence.
+ * After setting the fence, this gives the agent time to stop the application cleanly, and then stops
+ * any remaining containers and processes directly. It throws if the agent still lists the application's
+ * services after a further wait, because an agent that hasn't noticed the fence would restart them.
  */
 async function fence(
   { stateDir, isFenced }: RequestFor<'fence'>,

@@ -27,8 +27,8 @@ interface Context {
 
 const HANDOVER_MS = 60_000
 /**
- * How long to wait for clients to move to another load balancer. They normally move within the DNS TTL,
- * which `failover.drain` represents, so this limit only matters if the failover hook fails.
+ * How long to wait for clients to move to another load balancer. They normally move within the DNS TTL
+ * (configured as `failover.drain`), so this limit only matters if the failover hook fails.
  */
 const MOVE_MS_MAX = 600_000
 

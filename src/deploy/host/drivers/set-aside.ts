@@ -105,7 +105,7 @@ export async function readWrittenFiles(
   // Read from the merged overlay, so that the files that the release shipped under these paths are
   // included.
   const code = new AppDirectory(`${layer}/current/app`)
-  // The targets of these symlinks are already in the volume.
+  // Leave out symlinks that point into the volume, because their targets are already stored there.
   const exceptLinksTo = storage.volumes.resolveMountSource(DATA_DIR)
   return paths.map(path => {
     const isInHome = path.startsWith('~/')
@@ -161,8 +161,8 @@ export async function setLayerAside(
 }
 
 /**
- * Removes the containers that won't start again, after saving the files that were written in them in
- * snapshots.
+ * Removes the containers that won't start again. Any files that were written inside those containers
+ * are saved as snapshots first.
  * @param wanted the releases that are running, or may run soon
  * @param only the IDs of the containers that may be removed. By default, all containers are considered.
  * @throws if a request to Docker fails
@@ -356,8 +356,8 @@ function chooseSmallestFiles(files: readonly { path: string; bytes: number }[]):
 }
 
 /**
- * Streams a path from a container as a tar archive. Docker does the reading, so it can't escape the
- * container's file system.
+ * Streams a path from a container as a tar archive. Docker reads the files, so the path can't lead to
+ * anything outside the container's file system.
  */
 async function* readFromContainer(
   { volumes }: ApplicationStorage,

@@ -48,16 +48,16 @@ import {
 type Owner = Pick<Account, 'uid' | 'gid'>
 
 /**
- * How many unused trees are kept for a while, for each part (see `parseTreePart`). A retry or a concurrent
- * deploy may need a tree that no release refers to.
+ * How many recent file trees of each kind (the code, the built application, or an image) are kept even
+ * though no release refers to them. A retry or a concurrent deploy may still need them.
  */
 const UNUSED_MAX = 2
 /** The maximum number of earlier trees (donors) from which a new tree hard-links unchanged files. */
 const DONORS_MAX = 2
 const BLOCK_BYTES = 4_096
 /**
- * Matches the directory of a tree that is being received or deleted. The last number is the PID of the
- * process that is working on it.
+ * Matches the name that a tree has while it is being received or
+ * deleted. The last number is the PID of the process that is working on it.
  */
 const INCOMING = /^incoming-\d+-(\d+)$/
 
@@ -72,7 +72,7 @@ export class TreeStore {
     this.#disk = disk
   }
 
-  /** Returns the names of the complete trees, newest first. */
+  /** Returns the names of the file trees that were stored completely, newest first. */
   listNames(): string[] {
     return listNewestFirst(this.#paths.trees).filter(name => TreeName.safeParse(name).success)
   }
@@ -133,7 +133,7 @@ export class TreeStore {
           verifyAndSetAttributes(`${directory}/files`, entries[index] as Entry, owner)
         writeFileSync(`${directory}/list.json`, JSON.stringify(entries))
         await run(['sync', '-f', directory])
-        // Another deploy may have uploaded the same tree in the meantime.
+        // Another deploy may have uploaded the same file tree in the meantime.
         if (existsSync(target)) await removeRecursively(directory)
         else renameSync(directory, target)
       },
@@ -155,8 +155,8 @@ export class TreeStore {
   }
 
   /**
-   * Returns the trees that can be deleted. The newest code tree is always kept, so that the next deploy
-   * only has to send its changes.
+   * Returns the trees that can be deleted. The newest tree of source
+   * code is always kept, so that the next deploy only has to send the files that changed.
    */
   listUnused(used: readonly string[]): string[] {
     const all = this.listNames()
@@ -167,7 +167,10 @@ export class TreeStore {
     )
   }
 
-  /** Removes the unfinished trees that belong to this process or to a process that has exited. */
+  /**
+   * Removes the file trees that were only partly received or partly deleted, unless another running
+   * process is still working on them.
+   */
   async removeUnfinished(): Promise<void> {
     for (const name of listNewestFirst(this.#paths.trees)) {
       const pid = Number(INCOMING.exec(name)?.[1])
@@ -178,16 +181,17 @@ export class TreeStore {
 }
 
 /**
- * Returns the part of a release that a tree holds: `code`, `app` or an image. A `site` tree counts as
- * `app`.
+ * Returns which part of a release a tree holds, based on the tree's
+ * name: `code`, `app` or an image. A `site` tree counts as `app`.
  */
 export function parseTreePart(tree: string): string {
   return isProcessTree(tree) ? 'app' : tree.slice(0, tree.indexOf('.'))
 }
 
 /**
- * Creates a tree's directories and symlinks, and hard-links the files that an earlier tree (a donor)
- * already has. A linked file keeps its modification time, so that its ETag doesn't change.
+ * Starts building a tree at `root`. Creates its subdirectories and
+ * symlinks, and hard-links each file that one of `earlierTrees` already has. A linked file keeps its
+ * modification time, so that its ETag doesn't change.
  * @returns the indexes of the files that still have to be received
  */
 function populateFromEarlierTrees(

@@ -40,7 +40,7 @@ export async function snapshotVolume(
 
 /**
  * Deletes a Docker volume that no successful deploy has used, after copying it into a pinned snapshot.
- * Does nothing if the volume is lost or empty.
+ * Does nothing if the volume is empty, or if its original directory is gone (`isLost`).
  */
 export async function resetUnusedVolume(
   storage: ApplicationStorage,

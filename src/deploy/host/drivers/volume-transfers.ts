@@ -46,8 +46,8 @@ interface Work {
 }
 
 /**
- * Called once the new contents of a volume are final, if they include files that the application had
- * written outside its volumes. It saves the rest of those files in snapshots.
+ * Called after files that the application wrote outside its volumes have been moved into a volume, once
+ * that move is final. The callback takes snapshots of the files that remain outside the volumes.
  */
 type OnMoved = (commit: PendingCommit, onLine: Work['onLine']) => Promise<void>
 
@@ -65,7 +65,7 @@ export class Transfers {
   readonly #moved = new Map<string, MovedFiles>()
   /** Maps each staged volume to a path on its disk. */
   readonly #disks = new Map<string, string>()
-  /** The IDs of the verifications whose contents are still staged. */
+  /** The IDs of the successful `verify` requests whose volume contents are still staged. */
   readonly verified: string[] = []
   #lock: FileLock | undefined
   #reading: { pieces: AsyncGenerator<ArchiveChunk>; stop: AbortController } | undefined
@@ -237,9 +237,9 @@ export class Transfers {
   }
 
   /**
-   * Cleans up when the connection closes. If volume contents were replaced but no deploy has recorded
-   * that yet, the agents may still be about to record it. The replacement is then left pending, for the
-   * next command to finalize or undo.
+   * Cleans up when the connection closes. If a volume's contents were replaced but no deploy has
+   * recorded the replacement yet, it is left pending, because the agents may be about to record it.
+   * The next command then finalizes or undoes it.
    */
   async close(): Promise<void> {
     await this.#endStreams()

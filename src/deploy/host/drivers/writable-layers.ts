@@ -64,8 +64,8 @@ export class WritableLayers {
   }
 
   /**
-   * Creates an empty layer on top of a tree. An earlier layer with the same ID stays on disk, but no
-   * new process starts in it.
+   * Creates an empty layer on top of the release's files in `tree`. An earlier layer with the same ID
+   * stays on disk, but no new process starts in it.
    */
   async createEmptyLayer(
     id: string,
@@ -96,8 +96,9 @@ export class WritableLayers {
   }
 
   /**
-   * Symlinks the paths of the `data` setting into `DATA_DIR`.
-   * @param moved the paths whose files are moved into the volume later
+   * Turns each path of the `data` setting into a symlink that points into `DATA_DIR`.
+   * @param moved the paths that will later receive the application's existing files. Unlike the other
+   *   paths, they aren't initialized with files from the code.
    * @throws ProgramError
    */
   async linkData(

@@ -37,7 +37,10 @@ export type Entry = z.output<typeof Entry>
 /** A byte range within a file. `index` is the file's position in the tree's list of entries. */
 export type Range = readonly [index: number, offset: number, length: number]
 
-/** The source of a tree transfer. Both methods return gzip-compressed data. */
+/**
+ * The side that sends a directory tree: first the list of its files, then the requested byte ranges.
+ * Both methods return gzip-compressed data.
+ */
 export interface TreeSender {
   list(): Promise<Buffer>
   read(ranges: readonly Range[]): Promise<Buffer>
@@ -45,8 +48,9 @@ export interface TreeSender {
 
 export interface TreeReceiver {
   /**
-   * Starts receiving a tree with the given compressed list of entries.
-   * @returns the batches of byte ranges that the receiver still needs
+   * Starts receiving a directory tree.
+   * @param list the compressed list of the tree's files, directories and symlinks
+   * @returns the byte ranges of those files that the receiver still needs, grouped into batches
    */
   begin(list: Buffer): Promise<readonly (readonly Range[])[]>
   write(ranges: readonly Range[], data: Buffer): Promise<unknown>
@@ -54,7 +58,7 @@ export interface TreeReceiver {
 }
 
 /**
- * Copies a tree from a sender to a receiver.
+ * Copies a directory tree from a sender to a receiver.
  * @returns the number of compressed bytes that were transferred
  */
 export async function copyTree(
@@ -87,8 +91,8 @@ export async function copyTree(
 }
 
 /**
- * A tree in a local directory. The directory must not be writable by other users, because they could
- * replace part of a path with a symlink.
+ * Sends the files of a local directory. The directory must not be writable by other users, because they
+ * could replace part of a path with a symlink.
  */
 export class LocalTree implements TreeSender {
   readonly directory: string
@@ -147,8 +151,9 @@ export function listTreeEntries(directory: string): Entry[] {
 
 /**
  * Returns the entries under the given paths, plus the directories and symlinks that lead to them.
- * Symlinks within the tree are followed, because a path can be one, as Nuxt's `dist` is.
- * @param root the directory in which the tree was built. Absolute symlinks into it are made relative,
+ * Symlinks to other entries are followed, because a given path may itself be a symlink, such as Nuxt's
+ * `dist`.
+ * @param root the directory in which the files were built. Absolute symlinks into it are made relative,
  *   so that they work on every host.
  */
 export function selectEntries(all: readonly Entry[], paths: readonly string[], root?: string): Entry[] {

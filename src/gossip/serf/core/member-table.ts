@@ -145,8 +145,8 @@ export class MemberTable {
   }
 
   /**
-   * Removes the members that are due to be pruned, and marks flapping members as alive once their hold
-   * has expired.
+   * Removes the members that are due to be pruned. Also marks flapping members as alive once their
+   * waiting time is over, because such members keep the status `failed` for a while after they recover.
    */
   tick(nowMs: number): SerfEffect[] {
     const effects: SerfEffect[] = []

@@ -38,7 +38,7 @@ const QUERY_TIMEOUT_MULT = 16
  * dead, for example because its container was replaced.
  */
 const VOTE_DELAY_FRACTION = 0.8
-/** The maximum delay before this node votes, regardless of the query's timeout. */
+/** The maximum delay before this node votes on a name conflict, regardless of the query's timeout. */
 const VOTE_DELAY_MS_MAX = 60_000
 /** The maximum number of votes that can be waiting to be sent. Further requests to vote are ignored. */
 const PLANNED_VOTES_MAX = 64
@@ -96,7 +96,7 @@ export class Queries {
    * node restarted.
    */
   #ltimeMin: LTime = 0
-  /** The running vote on this node's name, if any. */
+  /** The vote in progress, if any, to resolve a conflict with another node that has the same name. */
   #nameVote: NameVote | undefined
   #nextNameVoteMs = Number.NEGATIVE_INFINITY
   #plannedVotes: PlannedVote[] = []

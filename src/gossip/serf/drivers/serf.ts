@@ -359,7 +359,7 @@ export class Serf implements AsyncDisposable {
   async query(params: QueryParams): Promise<BoundedAsyncQueue<ReceivedResponse>> {
     if (this.state() === 'shutdown') throw new SerfStateError('query after shutdown')
     const { ltime, effects } = this.#core.queries.send(params, this.#nowMs())
-    // The core accepts only one ack and one response per member, so the feed needs no limit.
+    // The core accepts only one ack and one response per member, so the queue needs no limit.
     const responses = new BoundedAsyncQueue<ReceivedResponse>(Number.POSITIVE_INFINITY, () => {
       this.#core.queries.closeQuery(ltime)
       this.#responseFeeds.delete(ltime)

@@ -78,8 +78,8 @@ interface FirewallConfig {
   readonly stateDir: string
   readonly runDir: string
   /**
-   * How long to keep allowing a member that the previous agent saved, if that member doesn't reappear
-   * in the cluster.
+   * After the agent restarts, the firewall still allows the members in the previous agent's saved list.
+   * A member that doesn't reappear in the cluster within this time is no longer allowed.
    */
   readonly forgetAfterMs: number
   /** True if this agent announces all its servers to Traefik. */
@@ -384,8 +384,8 @@ function listReachableSockets(protocol: OwnedPort['protocol']): OwnedPort[] {
 }
 
 /**
- * Returns true if the kernel responds to every TCP handshake with a SYN cookie. In that case, the
- * firewall rules can't tell which user listens on a port.
+ * Returns true if the kernel responds to every TCP handshake with a SYN cookie. Such a response doesn't
+ * belong to any user, so the firewall rules can't use it to tell which user is listening on a port.
  */
 function hasOnlySynCookies(): boolean {
   return (

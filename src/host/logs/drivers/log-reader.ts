@@ -64,7 +64,7 @@ export class LogReader implements Disposable {
    */
   get deletedEnd(): number {
     const { begin, end } = this
-    // Discard the cached chunk, because the hole may have grown since the last read.
+    // Discard the cached chunk, because more lines may have been deleted since it was read.
     this.#chunk = Buffer.alloc(0)
     return begin < end && this.#read(begin, 1)[0] === 0 ? this.#skipDeleted(begin, end) : begin
   }
@@ -163,8 +163,8 @@ export class LogReader implements Disposable {
     const bytes = this.#read(begin, Math.min(end - begin, CHUNK_BYTES))
     const lines = splitLines(bytes)
     if (lines.length > 0 || bytes.length === 0) return lines
-    // The range of a timestamp record can end in the middle of a line. Return that unfinished text as a
-    // line.
+    // Each timestamp in the `.times` file covers a byte range of the log, and that range can end in the
+    // middle of a line. Return the unfinished text as a line.
     return [{ text: decodeLine(bytes), bytes: bytes.length }]
   }
 

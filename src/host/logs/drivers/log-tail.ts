@@ -156,7 +156,7 @@ export class LogTail {
    * The number of skipped bytes that no warning has mentioned yet, and the time of the last warning.
    */
   #skipped = { bytes: 0, loggedAtMs: Number.NEGATIVE_INFINITY }
-  /** True while the log exceeds its size limit, because a sink has not confirmed its old lines. */
+  /** True while old lines that are due for deletion are kept, because a sink hasn't confirmed them. */
   #isKeptForSink = false
   /** True after the file was found truncated, until `#times` has been restarted. */
   #isTruncated = false
@@ -192,8 +192,8 @@ export class LogTail {
     // After a power failure, a sink may have received lines that the file has since lost. A line's ID
     // contains its offset, so new lines at the same offsets would reuse the IDs of those lost lines.
     const shippedEnd = this.#keptLines?.(path, this.#times.generation)?.shippedEnd ?? 0
-    // An offset beyond the end makes the next read treat the file as truncated, which starts a new
-    // generation with new IDs.
+    // If the file has lost lines that were already shipped, set the read offset beyond its end. The
+    // next read then treats the file as truncated, so new lines don't reuse the lost lines' IDs.
     if (shippedEnd > fstatSync(this.#fd).size) this.#readOffset = shippedEnd
     this.#share = new TimeShare(deps.clock)
     this.#canWatch = onLine !== undefined
@@ -401,8 +401,9 @@ export class LogTail {
   }
 
   /**
-   * Returns the line ends at which to split skipped output into several timestamp records. The split is
-   * needed because logs are read and deleted in whole records.
+   * Returns the offsets, each at the end of a line, at which to split a large block of skipped output.
+   * Each piece gets its own record in the `.times` file, because the lines that one record covers can
+   * only be read or deleted together.
    */
   #findRecordBoundaries(offset: number): number[] {
     const count = Math.min(
@@ -478,8 +479,8 @@ export class LogTail {
   }
 
   /**
-   * Returns the offset of the oldest line that must be kept for a sink. If the unconfirmed lines exceed
-   * `bytesMax`, only the newest 7/8 of that limit are kept.
+   * Returns the offset of the oldest line that must be kept because a log sink hasn't confirmed it yet.
+   * If the unconfirmed lines exceed `bytesMax`, only the newest are kept, up to 7/8 of that limit.
    */
   #findOldestKeptOffset(): number {
     const kept = this.#keptLines?.(this.#path, this.#times.generation)
@@ -504,9 +505,9 @@ export class LogTail {
   #reserveSpace(): void {
     const stepBytes = roundDownToBlock(Math.min(RESERVE_STEP_BYTES_MAX, this.#maxBytes / 16))
     const end = this.#readOffset
-    // A service's log, which has an `onLine` callback, always gets reserved space. HAProxy and the
-    // agent keep working if they can't write their logs, so those logs only get it if a sink would
-    // otherwise miss lines.
+    // Always reserve space for a service's log (a log with an `onLine` callback). HAProxy and the agent
+    // keep working if they can't write their logs, so only reserve space for those logs if they are
+    // shipped to a sink, which would otherwise miss lines.
     const isNeeded = this.#onLine ?? this.#keptLines?.(this.#path, this.#times.generation)
     if (isNeeded === undefined || stepBytes === 0 || this.#isAllocating) return
     if (this.#reserveTimesFileSpace(stepBytes)) return
@@ -519,12 +520,13 @@ export class LogTail {
     const bytes = freeBytes < stepBytes / 8 ? wantedBytes : Math.min(wantedBytes, freeBytes)
     this.#fallocate('--keep-size', begin, bytes, hasSucceeded => {
       this.#reservedEnd = hasSucceeded ? begin + bytes : Math.max(begin, 1)
-      // Check again, because reserved blocks count as disk usage.
+      // Make the next poll check the disk usage again, because reserved blocks count toward it.
       this.#offsetAtLastCheck = Number.NEGATIVE_INFINITY
       if (hasSucceeded) return
       const isFull = this.#readFreeBytes() < 2 * wantedBytes
       if (isFull) this.#makeRoom(stepBytes, this.#reservedEnd - this.#readOffset < stepBytes / 2)
-      // If the disk is not full, the file system probably cannot reserve space.
+      // If `fallocate` failed although the disk isn't full, the file system probably doesn't support
+      // it. In that case, don't try again until the log has grown by another `#maxBytes`.
       if (!this.#isAllocating) this.#reserveAfter = isFull ? end : end + this.#maxBytes
     })
   }

@@ -101,7 +101,8 @@ export class LogTimes implements Disposable {
   }
 
   /**
-   * Rounds `offset` up to the offset of a record. Beyond the last record, returns the end of the log.
+   * Rounds a log offset up to the nearest offset that has a record in the `.times` file. Beyond the
+   * last record, returns the end of the log.
    */
   roundUpToRecord(offset: number): number {
     const index = this.find(record => record.offset < offset)
@@ -117,8 +118,8 @@ export class LogTimes implements Disposable {
   }
 
   /**
-   * Deletes all records and starts a new generation. This also works on a full disk, because it
-   * allocates no new space.
+   * Deletes all records and gives the log a new random ID, called its generation. This also works on a
+   * full disk, because it allocates no new space.
    */
   startNewGeneration(): void {
     const first = encodeRecord({ offset: 0, atMs: 0 })

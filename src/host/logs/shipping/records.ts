@@ -12,7 +12,10 @@ const WARNING = 4
  */
 const OWN_CHARACTERS_MAX = 5_000
 
-/** Creates the `LogRecord`s for one generation of one log. */
+/**
+ * Creates the `LogRecord`s for one log. The log's `generation` is a random ID that changes when the log
+ * starts over, for example after it is truncated. Each generation needs its own factory.
+ */
 export class RecordFactory {
   /** True if this is the log of a service. Only those logs are searched for stack traces. */
   readonly isServiceLog: boolean

@@ -68,7 +68,8 @@ function accessLogSink(settings: NonNullable<ShippingSettings['accessLog']>): Si
     name: ACCESS_LOG_SINK,
     settings,
     onlyLog: ACCESS_LOG,
-    // Otherwise syslog would get up to half a million old requests, all stamped with today's time.
+    // Don't send the lines that are already in the access log. There can be half a million of them, and
+    // syslog would stamp them all with the current time.
     skipsOldLines: true,
     create: async () =>
       'path' in settings

@@ -53,9 +53,9 @@ export function readEnvFile(path: string, user: string | undefined): string {
 }
 
 /**
- * Chooses the account under which to read the file, which is normally the owner of this path entry. If
- * root owns the entry, returns `nobody` instead, with the entry's group if that group can change the
- * entry.
+ * Chooses the account that reads the `env_file`, given a file or directory in its path that a user
+ * other than root can change. Normally that account is the entry's owner. If the owner is root, it is
+ * `nobody` instead, running with the entry's group if the entry is group-writable.
  */
 function chooseReaderAccount({ uid, gid, sharedWith }: PathEntry) {
   if (uid !== 0)

@@ -100,8 +100,8 @@ export class Instances {
       this.#deps.log.error({ reason: messageOf(failure) }, 'cannot adopt containers'),
     )
     await this.#activate(added.filter(({ spec }) => spec.image === undefined))
-    // Don't wait for containers or services with `before` steps, because image pulls and steps can take
-    // a long time.
+    // Don't wait for containers, because pulling an image can take a long time. The same applies to
+    // services that have `before` steps.
     const quick = this.all().filter(({ spec }) => (spec.image ?? spec.before) === undefined)
     await Promise.all(quick.map(({ spawning }) => spawning))
   }

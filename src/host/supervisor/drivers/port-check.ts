@@ -104,8 +104,8 @@ export class PortCheck {
     for (const socket of fresh.filter(({ name }) => !files.has(name))) {
       const { uid, name } = socket
       if (uids.has(uid)) {
-        // If no process holds the socket, it has been closed, or the agent isn't allowed to see the
-        // service's open files.
+        // An empty `pids` doesn't mean that another program has the port. Either the socket has just
+        // been closed, or the agent isn't allowed to see the service's open files.
         const pids = findPids(socket)
         if (pids.length > 0 && !pids.some(pid => this.#mayBelongToInstance(pid)))
           this.#holders.set(name, describeSocketOwner(socket, pids[0]))

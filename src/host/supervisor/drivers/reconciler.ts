@@ -132,8 +132,8 @@ export class Reconciler {
 
   async #stopWithinBudget(service: Service): Promise<void> {
     if (service.isWaitingForBudget || service.isBusy || this.#withoutImage.has(service)) return
-    // Keeps another pass from calling this method again, which would end the wait for the disruption
-    // budget.
+    // Mark the service as busy during the pull, so that another pass doesn't call this method too. A
+    // second call to `waitForDisruptionBudget` would cancel the first call's wait.
     service.isBusy = true
     const hasImage = await this.#pullSuccessorImage(service)
     service.isBusy = false

@@ -81,8 +81,8 @@ export class Service implements ManagedService {
   /** True until the supervisor knows whether the previous agent left an instance running. */
   isUnknown = true
   /**
-   * True while the service is being adopted or removed. The supervisor doesn't start or stop a busy
-   * service.
+   * True while the supervisor is waiting for an operation on the service, such as adopting it, removing
+   * it or pulling its image. The supervisor doesn't start or stop a busy service.
    */
   isBusy = true
   /** Resolves when the last start has succeeded or failed. */

@@ -23,7 +23,8 @@ export async function startSupervisor(
 ): Promise<Supervisor> {
   const { stateDir } = config
   makeDirectories(config)
-  // This can't collide, because no service name starts with a dot.
+  // The lock file's name can't collide with a service's files, because no service name starts with a
+  // dot.
   const lockPath = join(stateDir, '.supervisor.lock')
   const lock = await waitForLock(lockPath, LOCK_WAIT_MS, deps.clock, signal)
   if (lock !== undefined) return new Supervisor(config, deps, lock)

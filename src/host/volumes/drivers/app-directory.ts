@@ -34,8 +34,8 @@ export class AppDirectory {
 }
 
 /**
- * Returns the real path of an `AppDirectory`. Only this module may call this function, and it must use
- * the result only to access the directory itself, never a path inside it.
+ * Returns the real path of an `AppDirectory`. Only code in `host/volumes` may call this function, and
+ * it must use the result only to access the directory itself, never a path inside it.
  */
 export function revealPath(directory: AppDirectory): string {
   return hiddenLocations.get(directory)?.path as string

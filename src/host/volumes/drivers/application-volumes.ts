@@ -1,6 +1,6 @@
 /**
- * Manages the volumes of one application on this host, and their records. Used by both the agent and
- * `muster receive`.
+ * Manages the volumes of one application on this host, and the metadata about them in `records.json`.
+ * Used by both the agent and `muster receive`.
  */
 import {
   type BigIntStats,
@@ -81,8 +81,8 @@ export class VolumeLostError extends MusterError {
 const DockerVolumes = z.object({ Volumes: z.array(InspectedVolume).nullish() })
 const DELETED: Identity = { born: 'deleted', inode: '' }
 /**
- * The setgid bit makes new files belong to the user's own group, rather than to the group of the
- * process's writable layer.
+ * The setgid bit makes new files belong to the group of the application's user. Without it, they would
+ * belong to the group of the process that wrote them, which is different for each writable layer.
  */
 const DATA_DIR_MODE = 0o2700
 const LOCK_WAIT_MS = 30_000
@@ -150,8 +150,9 @@ export class Volumes {
   }
 
   /**
-   * Creates a volume's directory if it is missing, and adds a record for the volume if it has none. By
-   * default, a lost volume still counts as lost afterwards.
+   * Creates a volume's directory if it is missing, and adds a record for the volume if it has none. A
+   * volume is lost if its recorded directory has disappeared, or was replaced or emptied. By default,
+   * such a volume still counts as lost after this call.
    * @param acceptsLoss if true, a lost volume's current directory is recorded as the valid one. Only
    *   pass true with the operator's consent.
    */

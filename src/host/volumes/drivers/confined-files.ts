@@ -32,8 +32,8 @@ const SCAN_OPTIONS = { ignoresMounts: true }
 const PATH_BYTES_MAX = 4_000
 const SCAN_TIMEOUT_MS = 60_000
 /**
- * How much disk space must remain free after a volume is copied. For a copy that is smaller than this
- * value, the space that must remain free equals the size of the copy.
+ * How much disk space must remain free after a volume is copied. A smaller copy only requires its own
+ * size: after copying 10 MiB, for example, 10 MiB must remain free.
  */
 const RESERVE_BYTES = 256 * 2 ** 20
 const TAR = 'tar --numeric-owner --xattrs'

@@ -1,6 +1,6 @@
 /**
- * Keeps the supervisor from starting a service on a lost volume, or a second database server on the
- * same volume.
+ * Prevents the supervisor from starting a service on a lost volume (one whose directory has been
+ * deleted, replaced or emptied), and from starting two database servers on the same volume.
  */
 import {
   type DockerClient,

@@ -119,8 +119,8 @@ export async function* dumpWithPrivateServer(
 }
 
 /**
- * Verifies that a database server can run on the given files, by starting a private server on them. If
- * `files` includes a dump, the dump is loaded instead.
+ * Verifies that a database server can run on the given files, by starting a temporary server without a
+ * network on them. If `files` includes a dump, verifies it by loading it into such a server.
  * @throws an error that explains the failure, including the server's last log lines if it didn't start
  */
 export async function verifyServer(

@@ -119,10 +119,11 @@ export class Replacement {
   }
 
   /**
-   * Moves the staged contents into place. No service can start on these volumes until `completeOrUndo` is
-   * called. A volume that is staged in place keeps its directory, and only has its new images recorded.
-   * @throws if a container is still writing to a volume, or if a rename fails. `completeOrUndo` then undoes the
-   *   partial commit.
+   * Moves the staged contents into place. No service can start on these volumes until `completeOrUndo`
+   * is called. A volume that was passed to `stageInPlace` keeps its directory, and only has its new
+   * images recorded.
+   * @throws if a container is still writing to a volume, or if a rename fails. `completeOrUndo` then
+   *   undoes the partial commit.
    */
   async commit(
     changes: readonly VolumeChange[],

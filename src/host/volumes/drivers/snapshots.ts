@@ -1,7 +1,8 @@
 /**
- * Manages the snapshots that are stored as plain directories, which hold the contents that a commit
- * replaced or files that a deploy set aside. Each snapshot is a directory `snapshots/ID` with `files/`
- * and `snapshot.json`, so it stays usable even if all of Muster's other files are lost.
+ * Manages the snapshots that are stored as plain directories. They hold a volume's old contents after
+ * a replacement (such as a restore), or files that an application wrote outside its volumes. Each
+ * snapshot is a directory `snapshots/ID` with `files/` and `snapshot.json`, so it stays usable even if
+ * all of Muster's other files are lost.
  */
 import { randomBytes } from 'node:crypto'
 import {

@@ -6,9 +6,9 @@ import { contact, isVisible, liveReport, login, loginError } from '../state.ts'
 import { toDisplayText, moveSourcesToEnd } from '../formatting.ts'
 
 /**
- * The JSON keys whose strings don't get a suffix such as `(says web-1)` from `moveSourcesToEnd`. An
- * alert names the agents that reported it only once, rather than after each of its strings, and a log
- * line doesn't quote any agents.
+ * The JSON keys whose strings skip `moveSourcesToEnd`, which would append a suffix such as
+ * `(says web-1)`. The first three belong to an alert, which shows that suffix once for the whole alert.
+ * `line` is a log line, which never quotes an agent.
  */
 const KEPT_AS_SENT = ['summary', 'description', 'advice', 'line']
 const LOGIN_STORAGE_KEY = 'muster-login'

@@ -169,8 +169,8 @@ function ScheduleStatus(schedule: ScheduleReport) {
 }
 
 /**
- * Shows the log of one service on one host. Initially it selects a replica that is not ready or a
- * scheduled run that failed. If there is none, it selects a replica of the open pool.
+ * Shows the log of one service on one host. By default, it shows a replica that isn't ready or a
+ * scheduled run that failed, or else a replica of the pool that is selected in the dashboard.
  */
 function ServiceLog({ name: application, services, summary }: ApplicationStatus) {
   const logSources = services.flatMap(({ name, pool, replicas, schedule }) =>

@@ -27,7 +27,10 @@ import { sumServerMetrics, Pool } from './pool.tsx'
  */
 const BAND_PX = 50
 
-/** The positions at which the bands start and end, in pixels from the top left corner of the map. */
+/**
+ * The start and end positions of the bands that visualize the traffic, in pixels from the top left
+ * corner of the map.
+ */
 interface MapLayout {
   readonly start: number
   readonly y: number

@@ -96,7 +96,7 @@ export interface BalancerFacts {
   readonly drifts: readonly (Omit<DriftReport, 'atMs'> & { readonly agoMs: number })[]
   /** The settings that are missing from the HAProxy template. */
   readonly missingSettings: readonly MissingSetting[]
-  /** The outlier detections that currently affect how much traffic servers get. */
+  /** The problems that outlier detection currently sees, in single servers or in whole pools. */
   readonly detections: readonly Detection[]
 }
 

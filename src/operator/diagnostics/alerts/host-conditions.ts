@@ -99,12 +99,14 @@ function conditionExplainsAlert(
     return isRestart && (isOfApplication || labels.applications.length === 0)
   if (SERVICE_FAULT_CODES.includes(code)) return isRestart && (host === cause.name || isOfApplication)
   if (severity === 'critical') return false
-  // A slow response can be caused by either end of the connection. The restart or overload is therefore
-  // relevant if it is on the host that the alert is about, or if this node is involved.
+  // A slow response can be caused by either end of the connection, so the restarting or overloaded host
+  // (`cause`) may be this node or the host that the alert is about. If the alert is about this node
+  // itself, any host may be the cause.
   const isInvolved = [cause.name, facts.node].includes(host) || cause.name === facts.node
   if (UNRESPONSIVE_AGENT_CODES.includes(code)) return isInvolved
   if (!HOST_LOSS_CODES.includes(code) || !isInvolved) return false
-  // One host's condition must not hide the fact that another host has failed permanently.
+  // A restart or an overload only explains recent failures. Otherwise, it could hide the alert about
+  // another host that has failed permanently.
   const failed = facts.members.filter(
     ({ name, status }) => status === 'failed' && (host === facts.node || name === host),
   )

@@ -113,7 +113,8 @@ function sourceExplainsTarget(source: ActiveAlert, target: ActiveAlert, rule: In
   const { withinMs = Number.POSITIVE_INFINITY } = rule
   if (source.code === target.code || (target.sinceMs ?? 0) - (source.sinceMs ?? 0) > withinMs)
     return false
-  // If another agent can't observe its servers, that doesn't explain the alerts on this agent. Alerts
-  // from other agents can be recognized because they have no topic.
+  // An alert such as `haproxy-down` only counts as a cause if it is this agent's own, because another
+  // load balancer losing sight of its servers doesn't explain what this one sees. Only this agent's own
+  // alerts have a `topic`.
   return !LOST_VISIBILITY_CODES.includes(source.code) || source.topic !== undefined
 }

@@ -58,8 +58,8 @@ function describeSearchedStates(facts: Facts): string[] {
   const { replicas, pools } = findSearchedReplicasAndPools(facts)
   const cases = makeCases(facts)
   const addresses = findMatchingVirtualIps(facts)
-  // Don't describe routes that lead to no site if a container was refused for them, because the
-  // container's alert gives a better explanation.
+  // Routes in `NO_SITE_POOL` have no container that serves them. Don't describe them if that is because
+  // a container was refused, since the container's alert gives a better explanation.
   const hasRefusal = cases.some(({ labeled }) => labeled?.isBlocked)
   const unserved = (facts.routes ?? []).filter(({ pool }) => pool === NO_SITE_POOL && !hasRefusal)
   const states = [

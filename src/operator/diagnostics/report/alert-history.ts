@@ -116,8 +116,9 @@ export class AlertHistory {
   }
 
   /**
-   * Reads the status and the open alerts as of `untilMs` from the event log. The status is taken from
-   * the last record, so it is correct even if an alert started too long ago to be found.
+   * Reads the status and the open alerts as of `untilMs` from the event log. Only the last
+   * `RECORDS_MAX` alert records are read, so an old alert may be missing. The status is still correct,
+   * because every record includes it.
    */
   async #read(untilMs?: number): Promise<{ status: Status; alerts: Alert[] }> {
     const page = await this.#eventLog.read({ kinds: ['alert'], untilMs, limit: RECORDS_MAX })

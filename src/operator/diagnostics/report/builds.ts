@@ -78,8 +78,8 @@ export class Builds {
 }
 
 /**
- * Returns the details under which a build is listed among the deploys. The release is empty because
- * none exists yet. As for a deploy, the number is the start time in seconds.
+ * Describes a build as if it were a deploy, so that it can appear in the list of deploys. `release` is
+ * empty because no release exists yet. Like a deploy's number, `number` is the start time in seconds.
  */
 function toOffer({ commit, subject, user, atMs }: Build) {
   return { number: Math.floor(atMs / 1_000), release: '', commit, subject, user, atMs }

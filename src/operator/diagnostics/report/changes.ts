@@ -23,8 +23,8 @@ type Change = ReportChange & {
   readonly isJoin?: boolean
   readonly isBegun?: boolean
   /**
-   * Changes with the same key share one row even if their text differs, such as the stages of a single
-   * alert.
+   * Changes with the same key share one row, even if their text differs. For example, the stages of a
+   * single alert have the same key.
    */
   readonly key?: string
 }

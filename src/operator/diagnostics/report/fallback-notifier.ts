@@ -22,9 +22,9 @@ interface FallbackNotifierDeps {
 }
 
 /**
- * Hosts take turns sending the notification in order of their names, and each host waits for those
- * before it. This limits how many hosts it waits for, because those hosts may not even have `notify`
- * set.
+ * The maximum number of other hosts that this host waits for before it sends a notification. Hosts take
+ * turns in order of their names. The wait is limited because the earlier hosts may not have `notify`
+ * set, in which case they never send anything.
  */
 const POSITION_MAX = 12
 

@@ -109,8 +109,8 @@ export class Notifier {
   readonly #deps: NotifierDeps
   readonly #stopped = new AbortController()
   /**
-   * Tracks how long the unreported alerts have been firing. The timers restart whenever any load
-   * balancer sends a message.
+   * Tracks how long the unreported alerts have been firing. The timers restart whenever this or another
+   * load balancer sends a notification.
    */
   #waiting = new FiringAlerts()
   /** Tracks how long alerts have been less severe than when they were reported. */
@@ -153,8 +153,9 @@ export class Notifier {
     const { file, clock } = this.#deps
     const notified = await file.read().catch(() => undefined)
     this.#notified = notified && this.#toMonotonicTime(notified)
-    // Allow extra time before treating a reported alert as resolved. This agent has just started, so an
-    // alert with a waiting period (`forMs`) won't fire again until that period has passed.
+    // Allow extra time before treating the alerts in the last sent message as resolved. This agent has
+    // just started, so an alert with a waiting period (`forMs`) won't fire again until that period has
+    // passed.
     const seenAtMs = clock.nowMs() + GROUP_WAIT_MS
     this.#seenAtMs = new Map(notified?.alerts.map(({ id }) => [id, seenAtMs]))
   }
@@ -173,9 +174,8 @@ export class Notifier {
     const sent = this.#notified?.alerts ?? []
     const faults = alerts.filter(isFault)
     this.#updateSeenTimes([...faults.map(alert => alert.id), ...unknown], nowMs)
-    // Include inhibited alerts in the timers, although they aren't reported while they are inhibited.
-    // If their cause ends before it is reported, they then don't have to start waiting from the
-    // beginning.
+    // An inhibited alert isn't reported, but its waiting time still runs. If the alert that inhibits it
+    // ends before being reported, the inhibited alert then doesn't have to start its wait from zero.
     const unreported = this.#findUnreportedFaults(faults, now)
     const begun = unreported.filter(({ isInhibited }) => !isInhibited)
     const lasting = this.#waiting
@@ -294,8 +294,8 @@ export class Notifier {
 
   /**
    * Stores a message as the last one that was sent, unless it has the same alerts as the stored
-   * message. The times are not compared, because a message appears slightly newer each time another
-   * load balancer sends it back.
+   * message. The times can't show whether two messages are the same: load balancers exchange a
+   * message's age rather than its time, so each network delay makes the message look slightly newer.
    */
   #storeLastMessage(notified: LastNotification): void {
     const before = this.#notified?.alerts ?? []
@@ -326,8 +326,8 @@ export class Notifier {
       ...begun.map(({ id, severity, summary }) => ({ id, severity, summary, group })),
       ...remaining.filter(({ id }) => !begun.some(alert => alert.id === id)),
     ].slice(0, SENT_MAX)
-    // Base the headline on the new alerts, even if an older alert is more severe. Their causes are
-    // included too, so the headline may name an alert that was already reported.
+    // Base the headline on the new alerts and on the alerts that caused them, even if an unrelated
+    // older alert is more severe. A cause may have been reported before, so the headline can repeat it.
     const news = alerts.filter(alert => begun.some(({ id, cause }) => [id, cause].includes(alert.id)))
     const { headline } = await summaryOf(news)
     const resolved = truncateList(ended.map(alert => `Resolved: ${alertHeadline(alert)}`))

@@ -120,8 +120,9 @@ export class OtherBalancerViews {
   }
 
   /**
-   * Fetches the views of the other load balancers if they are stale. If this load balancer's own view
-   * has changed, the same request announces that change. Never throws.
+   * Fetches each other load balancer's view (its alerts and the last notification that it knows of) if
+   * the stored copies are stale. If this load balancer's own view has changed, the same request tells
+   * the others so. Never throws.
    */
   async exchangeViews(own: DatedBalancerView): Promise<void> {
     const { serf, clock } = this.#deps
@@ -212,8 +213,8 @@ export async function askForSummary({ serf, peers, clock }: Deps): Promise<Summa
 }
 
 /**
- * Converts a view to the form that is sent to another load balancer, in which wall clock times are
- * replaced with ages.
+ * Converts a load balancer's alerts and last notification to the form that is sent to another load
+ * balancer. In that form, wall clock times are replaced with ages.
  */
 export function toResponse(
   view: DatedBalancerView,

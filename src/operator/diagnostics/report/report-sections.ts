@@ -166,8 +166,9 @@ export function isRefused(labeled: Case['labeled']): boolean {
 function shouldListMissingServer(about: Case): boolean {
   const { member, service, labeled } = about
   if (labeled !== undefined) return true
-  // It is normal for replicas to come and go, for a host to have none, and for an instance to stop once
-  // its replacement is ready. List these only while they are starting or have a fault.
+  // A server can be missing for normal reasons: replicas come and go, a host may have no replicas, and
+  // an instance stops once its replacement is ready. In these cases, list the server only while it is
+  // starting or has a fault.
   const isReplica =
     service === undefined
       ? listScaledServicesOnMember(about).length > 0

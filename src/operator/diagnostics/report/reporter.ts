@@ -85,14 +85,14 @@ export interface ReporterDeps {
  */
 const PASS_PAUSE_MS = { min: 50, perServerOrMember: 1, timesLastPass: 8, max: 1_000 }
 /**
- * With up to this many servers, data about all servers is sent every second. With more servers, it is
- * sent less often.
+ * If there are at most this many servers, the data about all of them is sent every second. If there are
+ * more, it is sent less often.
  */
 const SERVERS_PER_SECOND = 40
 /**
- * Limits how often all servers are reported, so that the average stays within this many servers per
- * second. Very large clusters need the limit, because one update of the report reads 4 MB for 5,000
- * servers and delays other changes.
+ * Limits how often all servers are reported, in servers per second. For example, 5,000 servers are
+ * reported at most every 25 s. Very large clusters need the limit, because one update of the report
+ * reads 4 MB for 5,000 servers and delays other changes.
  */
 const SERVERS_PER_SECOND_MAX = 200
 /** The interval between passes while there are no faults, jobs or changes. */
@@ -402,7 +402,7 @@ export class Reporter {
 
   /**
    * Detects that HAProxy isn't responding by counting missed samples. Samples arrive every second, so
-   * this is faster than waiting for the facts.
+   * this is faster than waiting for the next full report.
    */
   #watchHaproxy(sample: Sample | undefined): void {
     this.#misses = sample === undefined ? this.#misses + 1 : 0

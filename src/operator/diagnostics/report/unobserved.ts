@@ -7,7 +7,7 @@ import type { Facts } from '../alerts/facts.ts'
  * stops reporting, but that doesn't mean that it was resolved.
  */
 export class UnobservedAlerts {
-  /** Maps the ID of each fault to its host. */
+  /** Maps the ID of each warning or critical alert to the host that the alert is about. */
   #hosts = new Map<string, string>()
   #ids: readonly string[] = []
 
@@ -16,7 +16,8 @@ export class UnobservedAlerts {
   }
 
   /**
-   * Updates the list of unobserved faults.
+   * Updates the list of warnings and critical alerts that stopped firing because their host failed or
+   * shut down.
    * @param firing the alerts that are currently firing
    */
   update(firing: readonly ActiveAlert[], { cluster, drains }: Pick<Facts, 'cluster' | 'drains'>): void {

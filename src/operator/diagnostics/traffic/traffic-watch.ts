@@ -15,14 +15,15 @@ import { RequestCauses } from './request-causes.ts'
  */
 const WINDOW_MS = { min: 10_000, max: 60_000 }
 /**
- * Once failures have continued for more than 10 s, the window is extended until it contains this many
- * requests. Otherwise the alert would flap on a site with little traffic.
+ * Once failures have continued for more than 10 s, the `requests-fail` alert looks further back (up to
+ * a minute), until it covers this many requests. Otherwise the alert would flap on a site with little
+ * traffic.
  */
 const LASTING_REQUESTS_MIN = 200
 /**
- * Decides when failures have stopped. If the requests since the last failure would have included more
- * than this many failures at the earlier failure rate, the failures are considered over. The
- * probability of such a streak of successes happening by chance is 1 in 400.
+ * Decides when failures have stopped. The earlier failure rate predicts how many of the requests since
+ * the last failure should have failed. Once that prediction exceeds this number, the failures are
+ * considered over. Such a streak of successes happens by chance only 1 time in 400.
  */
 const MISSED_FAILURES_MAX = 6
 /**

@@ -205,8 +205,8 @@ function getDefaultPool({ balancer }: Sources): string {
 /**
  * Requests the facts from the agents of `members`. If this node is not a load balancer, it also queries
  * the load balancers.
- * @param searchTerm the subject of the query. Without it, a load balancer requests all of the members'
- *   facts, whereas any other node only asks what the other agents know about that node.
+ * @param searchTerm what to ask about. If it is undefined and this node is a load balancer, the members
+ *   are asked for all their facts. On any other node, it defaults to this node's name.
  */
 async function fetchOtherAgentsFacts(
   sources: Sources,

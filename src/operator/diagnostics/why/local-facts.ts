@@ -231,7 +231,8 @@ function findServerStatistics(
     server.slot === undefined
       ? [...(byAddress.get(address) ?? []), ...(byName.get(server.name) ?? [])]
       : (byAddress.get(address) ?? []).filter(row => row.server === server.slot)
-  // If a user's template names the backend differently, search all backends.
+  // Prefer the backend that is named after the pool. A user's template may give the backend another
+  // name, in which case use the first row that matched.
   const mainRow = rows.find(row => row.backend === server.pool) ?? rows[0]
   if (mainRow === undefined) return {}
   const { status, weight, check, statusAgeMs, traffic } = mainRow

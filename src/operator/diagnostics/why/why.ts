@@ -83,8 +83,8 @@ export async function buildWhyReport(
 
 /**
  * Collects the current alerts quickly, by not querying healthy members.
- * @returns the `alerts`, the replica counts in `scale`, and in `missing` the servers that should be in
- *   a pool but aren't
+ * @returns `alerts`, `scale` (the replica counts) and `missing` (the servers that should be in a pool
+ *   but aren't)
  */
 export async function buildQuickReport(sources: Sources) {
   const [scaled] = await Promise.all([

@@ -204,14 +204,14 @@ function buildPoolSettings(backend: Backend): ImportedSettings {
 }
 
 /**
- * Matches the server options that make HAProxy's health check anything other than plain HTTP to the
- * server's regular port.
+ * Matches the server options with which HAProxy's health check may no longer be a plain HTTP request to
+ * the server's regular address and port.
  */
 const CUSTOM_CHECK_OPTION = /^(?:port|addr|ssl|proto|socks4|source|namespace|check-.*|send-proxy.*)$/
 
 /**
- * Returns the path of the backend's HTTP health check, or undefined if the agent couldn't send the same
- * request as HAProxy.
+ * Returns the path of the backend's HTTP health check. Returns undefined unless the check is a plain
+ * request without custom options, because the agent wouldn't be able to reproduce any other check.
  */
 function findHealthCheckPath({ section, model }: Backend): string | undefined {
   const words = findSetting(section, 'option', 'httpchk')?.words.slice(2) ?? []
@@ -287,13 +287,13 @@ function toPerMemberOption(
 ): string | undefined {
   if (keyword === 'cookie') return 'cookie {{server}}'
   if (keyword === 'id') return 'id {{id}}'
-  // If `agent-addr` isn't the model server's own address, assume that all servers share it, and keep it
-  // unchanged.
+  // `model` is the existing server whose options the members copy. If its `agent-addr` isn't its own
+  // address, assume that all servers share that `agent-addr`, and keep it unchanged.
   if (keyword === 'agent-addr' && value !== model.host) return undefined
   if (keyword !== 'track') return `${keyword} {{ip}}`
-  // `track` copies the state of a server in another backend. A member can only track itself there if
-  // that backend is in the same pool, and so lists the same members. Otherwise the member gets its own
-  // health check.
+  // `track BACKEND/SERVER` copies the state of a server in another backend. If that backend belongs to
+  // the same pool, it lists the same members, so each member can track its own entry there. Otherwise
+  // the member gets its own health check.
   const [name, server] = value.split('/')
   const isOther = ({ section }: Backend) =>
     section.name === name && !section.servers.includes(model.line)

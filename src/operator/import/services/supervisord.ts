@@ -270,7 +270,10 @@ function readInheritedSettings(context: ImportContext): Inherited {
   }
 }
 
-/** Maps programs to their groups. Muster has no groups, but `supervisorctl` needs their names. */
+/**
+ * Maps each program to its supervisord group. Muster has no groups, but the `supervisorctl stop`
+ * command that the import suggests needs their names.
+ */
 function readProgramGroups(tracker: LineTracker): Map<string, string> {
   const lines = tracker.consume(
     ({ section, key }) => section.startsWith('group:') && key === 'programs',
@@ -390,7 +393,7 @@ function convertRestartSettings(
     value.split(',').map(code => parseWholeNumber(code, 0, 255)),
   ) ?? [0]
   const success = expected.filter(status => status !== 0)
-  // A program that is never restarted needs no limit.
+  // Ignore `startretries` for a program that is never restarted.
   const retries =
     always === false
       ? undefined

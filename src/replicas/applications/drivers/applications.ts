@@ -162,8 +162,8 @@ export class Applications {
   }
 
   /**
-   * Removes the marker that lets workers start immediately, so that they wait for contact with the
-   * cluster the next time the agent starts.
+   * Removes each application's marker file, which lets its workers start immediately. The next time the
+   * agent starts, the workers then wait until the agent has contact with the cluster.
    */
   removeWorkersMarkers(): void {
     for (const name of this.#all.keys()) setWorkersMarker(this.#deps.runDir, name, false)
@@ -194,8 +194,8 @@ export class Applications {
   }
 
   /**
-   * Returns true unless a deploy is testing a new release of the service's application on this host.
-   * Outside of such a test, any change to the service is treated as a rollback.
+   * Returns true if a change to the service should be treated as a rollback. This applies to every
+   * service of an application, except while a deploy is testing a new release of it on this host.
    */
   isRollingBack(service: string): boolean {
     return this.#all.get(getApplicationPrefix(service))?.isTryingNewRelease === false

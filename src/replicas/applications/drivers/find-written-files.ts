@@ -36,9 +36,9 @@ import { listReplicaContainers, type ApplicationStorage } from './application-st
 import { readCompleteReleases } from './application-files.ts'
 
 /**
- * Cache and temporary files are checked for a SQLite header until their paths add up to this many
- * characters. Files whose size is a multiple of 512 bytes are checked up to twice that limit, because
- * every SQLite database has such a size.
+ * Limits how many cache and temporary files are checked to see if they are really SQLite databases. The
+ * limit is the total length of their paths, in characters. It is doubled for a file whose size is a
+ * multiple of 512 bytes, because every SQLite database has such a size.
  */
 const SCRATCH_LENGTH_MAX = 2_000_000
 const LINKS_MAX = 8
@@ -101,7 +101,8 @@ export async function findWrittenFiles(
 
 /**
  * Returns the directory of the writable layer in which the application's processes last ran. Returns
- * undefined if there is no such layer, or if its files have been set aside.
+ * undefined if there is no such layer, or if the application was removed and the layer's files have
+ * already been saved in snapshots.
  */
 export function findLastLayer(storage: ApplicationStorage): string | undefined {
   const paths = applicationPaths(storage.stateDir, storage.application)
@@ -109,8 +110,8 @@ export function findLastLayer(storage: ApplicationStorage): string | undefined {
   if (id === undefined || !existsSync(paths.layer(id))) return undefined
   if (readCompleteReleases(storage.stateDir, storage.application)[0]?.origin)
     return realpathSync(paths.layer(id))
-  // The application was removed, so the symlink may already point to a new layer. Search the layers by
-  // name instead.
+  // The application was removed, so the symlink `layers/ID` may already point to a new layer. Instead
+  // of following it, find the newest `layers/ID.TIMESTAMP` directory whose deploy was completed.
   const layers = readdirSync(paths.layers)
     .filter(name => name.startsWith(`${id}.`))
     .sort()

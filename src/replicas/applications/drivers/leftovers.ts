@@ -1,6 +1,6 @@
 /**
- * Finds the processes of a writable layer by their group ID, which a process can't change. This also
- * works on hosts without systemd slices.
+ * Finds the processes that use a writable layer. Each layer has its own group ID, which its processes
+ * run with and can't change. This method also works on hosts without systemd slices.
  */
 import { readFileSync, statSync } from 'node:fs'
 import { findAccount, listProcessIds, tryProcAccess } from '../../../base/tools/index.ts'
@@ -20,8 +20,9 @@ export function gidsInUse(): Set<number> {
 }
 
 /**
- * Kills the processes that an application's previous releases left running. A process is spared if it
- * descends from a root process other than init, as a command that was started with `muster run` does.
+ * Kills the processes that an application's previous releases left running. A process is spared if one
+ * of its ancestors, other than init, runs as the root user. This protects commands that were started
+ * with `muster run`, for example.
  * @param userName the application's user
  * @param layers the writable layers whose processes must keep running
  */
@@ -51,8 +52,8 @@ export function killProcessesInLayers(uid: number): boolean {
 }
 
 /**
- * Returns true if a process runs as `user` in a writable layer. The user ID alone isn't enough, because
- * a container image can use the same ID.
+ * Returns true if a process runs as `user` in a writable layer, which its group ID shows. The user ID
+ * alone isn't enough, because a process in a container can have the same user ID.
  */
 function isInLayer({ uid, gid }: Credentials, user: number): boolean {
   return uid === user && gid >= LAYER_GIDS.first && gid <= LAYER_GIDS.last

@@ -1,6 +1,6 @@
 /**
- * A table in the shared state that lists which host each volume is in use on. From it, a host that
- * missed a deploy learns that another host has taken over its data.
+ * A table in the shared state that maps each volume to the host that uses it. A host that missed a
+ * deploy reads this table to find out whether another host has taken over its data.
  */
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
@@ -50,8 +50,9 @@ export class MovedVolumes {
   /**
    * Returns true if this host missed a deploy, and that deploy uses another host's copy of a volume
    * that this host also has. It doesn't matter which of the two copies is newer.
-   * @param inCluster the number of the cluster's last deploy. An entry with a higher deploy number must
-   *   be forged and is ignored, so a forged entry can't stay in effect beyond the next deploy.
+   * @param inCluster the number of the cluster's last deploy. If the application's entry in the shared
+   *   state has a higher deploy number, the entry is ignored as forged. Otherwise, an entry with a very
+   *   high number would stay in effect even after later deploys.
    */
   hasVolumeMovedAway(
     application: string,

@@ -1,4 +1,4 @@
-/** Decides when to call an orchestrator. This file is pure. */
+/** Decides when to call an orchestrator. This file does no I/O. */
 import { backoffMs } from '../../../base/tools/index.ts'
 
 /** The minimum delay between two calls, so that losing several servers at once only causes one call. */
@@ -24,7 +24,10 @@ export class CallSchedule {
   #servers = 0
   #last: { readonly desired: number; readonly isDone: boolean; readonly endMs: number } | undefined
   #repeats = 0
-  /** When the pool lost a server that it needs. Only the first loss after each call is recorded. */
+  /**
+   * When the pool lost a server that it needs. Only the first loss after each call to the orchestrator
+   * is recorded.
+   */
   #lostAtMs: number | undefined
   #completeSinceMs: number | undefined
 

@@ -8,8 +8,8 @@ const DISCOVERY_MS = 35_000
 /**
  * Determines how many replicas a pool already has when its load balancer starts. The orchestrator isn't
  * called until that number is known. An earlier call would only ask for `min` replicas, so the
- * orchestrator would remove running servers that the load balancer hasn't discovered yet. This class is
- * pure.
+ * orchestrator would remove running servers that the load balancer hasn't discovered yet. This class
+ * does no I/O.
  */
 export class InitialReplicaCount {
   readonly #endMsMax: number

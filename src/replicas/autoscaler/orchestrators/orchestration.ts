@@ -219,8 +219,9 @@ export class Orchestration {
         // time to add them to HAProxy.
         const announced = listAnnouncedServers(others).filter(server => server.pool === name)
         first.observe(Math.max(living.length, announced.length), nowMs)
-        // Keep the existing replicas as if the traffic had needed them, unless their count was set with
-        // `muster scale` and so says nothing about the traffic.
+        // Raise the desired count to the number of existing replicas, so that they aren't stopped right
+        // away. Skip this if that number was set with `muster scale`, because it then says nothing
+        // about the traffic.
         if (overrides.get(name) === undefined) scaling.raiseTo(name, first.number)
         continue
       }

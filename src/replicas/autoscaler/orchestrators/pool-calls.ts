@@ -12,7 +12,8 @@ export interface PoolView {
   readonly others: readonly OrchestratorCaller[]
   /**
    * The workload in Swarm, Nomad or Kubernetes, with its current replica count. Undefined if the pool
-   * has `scale.command`. Calls are suspended while `isHeld` is true.
+   * has `scale.command`. While `isHeld` is true, Muster doesn't ask the orchestrator to change the
+   * count.
    */
   readonly orchestrator?:
     | { readonly name: string; readonly replicas: number; readonly isHeld: boolean }
@@ -33,12 +34,12 @@ const TAKEOVER_MS = 1_000
 /** How long servers can be missing before an alert is raised. Machines can take this long to start. */
 const MISSING_MS_MAX = 300_000
 /**
- * How long the alert about a failed call stays active. It needs to expire because a load balancer that
- * no longer makes the calls would never notice that its command works again.
+ * How long the alert about a failed orchestrator call stays active. The alert has to expire, because if
+ * another load balancer takes over the calls, this one never makes a successful call that clears it.
  */
 const FAILURE_ALERT_MS = 3_600_000
 
-/** Decides whether this load balancer should call a pool's orchestrator now. This class is pure. */
+/** Decides whether this load balancer should call a pool's orchestrator now. Does no I/O. */
 export class PoolCalls {
   readonly #pool: string
   readonly #self: string
@@ -57,7 +58,7 @@ export class PoolCalls {
     this.#self = self
   }
 
-  /** The state that this load balancer announces to the other load balancers that can make calls. */
+  /** The state that this load balancer announces to the others that can also call the orchestrator. */
   get announcedState(): OrchestratorCaller {
     const rank = Math.floor(this.#failures / FAILURES_PER_RANK)
     // Only announce a call in progress if there are other load balancers, to avoid needless gossip.
@@ -86,9 +87,9 @@ export class PoolCalls {
     if (this.#isCalling) return false
     const caller = this.#chooseCaller()
     if (caller.name !== this.#self || view.others.some(({ isCalling }) => isCalling)) {
-      // Another load balancer makes the calls. While that one is healthy, cap this load balancer's own
-      // failure count, so that old failures don't keep it from taking over if the other one starts to
-      // fail.
+      // Another load balancer is calling the orchestrator. The load balancer with the fewest failed
+      // calls gets that job, so cap this one's failure count while the other's calls work (rank 0).
+      // Otherwise old failures could keep this one from taking over when the other starts to fail.
       if (caller.rank === 0) this.#failures = Math.min(this.#failures, FAILURES_PER_RANK)
       this.#callerSinceMs = undefined
       this.#schedule.forgetSuccess()

@@ -34,8 +34,8 @@ export class WorkloadOrchestrator implements Orchestrator {
   /** When to read the workload's state next. Infinite while a read is in progress. */
   #nextReadAtMs = 0
   /**
-   * The number of completed calls. It is used to discard a read that overlapped with a call, because
-   * such a read may return the old replica count.
+   * The number of completed `scaleTo` calls. If this number changes while the workload's state is being
+   * read, the result is discarded, because it may contain the old replica count.
    */
   #calls = 0
   #lastSet: { readonly replicas: number; readonly atMs: number; readonly wasRaise: boolean } | undefined
@@ -54,8 +54,9 @@ export class WorkloadOrchestrator implements Orchestrator {
   }
 
   /**
-   * True while calls are suspended because of another autoscaler, a deployment, or the cooldown after
-   * repeated reverts.
+   * True while Muster doesn't set the replica count. That is the case while another autoscaler controls
+   * the count, during a deployment, and for `COOLDOWN_MS` after someone else has repeatedly reverted
+   * Muster's changes.
    */
   get isHeld(): boolean {
     const { autoscaler, deployment } = this.#state ?? {}
@@ -86,8 +87,8 @@ export class WorkloadOrchestrator implements Orchestrator {
   }
 
   /**
-   * Records that another load balancer now makes the calls, so that its changes aren't counted as
-   * reverts.
+   * Call this when another load balancer takes over the calls to the orchestrator. Otherwise, a replica
+   * count that it sets would look as if someone had reverted the count that this load balancer set.
    */
   forgetLastSetCount(): void {
     this.#lastSet = undefined

@@ -33,8 +33,8 @@ const URGENT_INSPECT_INTERVAL_MS = 3_000
 const SEARCH_SHARE = 1 / 100
 const PATHS_MAX = 5
 /**
- * Snapshots that use less than this fraction of the disk don't raise an alert, even if the disk is
- * full.
+ * The `snapshots-large` alert is only raised if the snapshots use more than this fraction of the disk,
+ * even if the disk is full.
  */
 const LARGE_SHARE = 1 / 20
 

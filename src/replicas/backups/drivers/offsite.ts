@@ -49,7 +49,7 @@ export class Offsite {
       0,
       FORGET_MAX,
     )
-    // Only warn if deleting fails, because the bucket may be append-only, which is the safest setup.
+    // A failed deletion is just a warning, because the bucket may be append-only (the safest setup).
     if (expired.length > 0)
       await this.#run(['forget', '--prune', ...expired.map(({ id }) => id)], signal).catch(failure =>
         this.#deps.log.warn(

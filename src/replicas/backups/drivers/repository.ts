@@ -147,7 +147,7 @@ export class Repository {
   }
 
   /**
-   * Creates a directory for temporary files, and returns its path. The next task deletes the contents.
+   * Creates a directory for temporary files, and returns its path. `cleanUp` deletes the directory.
    */
   makeWorkDirectory(): string {
     mkdirSync(this.paths.work, { recursive: true, mode: 0o700 })

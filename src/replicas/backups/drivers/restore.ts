@@ -1,6 +1,7 @@
 /**
- * Reads and restores restic snapshots. A snapshot may come from a compromised host. restic verifies the
- * hash of everything that it reads.
+ * Reads and restores restic snapshots. Their contents are untrusted, because a snapshot may come from a
+ * compromised host. Corrupted data is detected by restic, which verifies the hash of everything that it
+ * reads.
  */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { streamOutput } from '../../../base/tools/index.ts'
@@ -15,8 +16,9 @@ import type { Repository } from './repository.ts'
 import { RESTIC, runResticConfined, runRestic } from './restic.ts'
 
 /**
- * A container can create device nodes and set file capabilities, and restic needs these capabilities to
- * restore such files. `sanitizeImportedFiles` deletes the device nodes afterwards.
+ * The Linux capabilities that restic needs to restore device nodes (`mknod`) and files with file
+ * capabilities (`setfcap`), both of which a container can create. `sanitizeImportedFiles` deletes the
+ * device nodes afterwards.
  */
 const RESTORE_CAPABILITIES = ['mknod', 'setfcap']
 /**

@@ -264,7 +264,8 @@ export class Tasks {
   }: RunContext): Promise<string | undefined> {
     const { snapshots, bytes } = this.#repository.catalog
     if (last === undefined || snapshots.length === 0) return undefined
-    // A failed run doesn't update the digest, so the next run checks the same subset again.
+    // Each run checks the next subset of the data. `last.digest` holds the number of the last subset
+    // that passed, so after a failure the same subset is checked again.
     const part = (Number(last.digest ?? 0) % CHECK_PARTS) + 1
     extendTimeout(bytes)
     await this.#repository

@@ -338,7 +338,8 @@ export class Cron {
       winner &&
       winner.host !== node &&
       (winner.state === 'running' || winner.startMs >= (dueMs ?? running.startMs))
-    // Read the settings and the release only now, because a deploy may have completed during the syncs.
+    // Read the settings and the release only now, because a deploy may have completed while the shared
+    // state was being synchronized.
     const spec = supervisor.configuredServices('configuration').find(({ name }) => name === service)
     if (hasLost || spec?.schedule === undefined) return undefined
     const release = applications.currentReleaseOf(spec.application ?? '')
@@ -404,7 +405,7 @@ export class Cron {
     const isUnknown = end.code === 'exited' && exitStatus === undefined
     const wallMs = Math.max(running.startMs, clock.wallMs())
     const endMs = isEndSeen && !isUnknown ? wallMs : undefined
-    // Keep the line of output out of `result`, because `result` is sent to all members.
+    // `result` is sent to all members, so it must not include `line`, which is from the run's output.
     const { line = own.run?.command.outputAfter(0).lines.findLast(Boolean), ...cause } = {
       line: undefined,
       ...end,

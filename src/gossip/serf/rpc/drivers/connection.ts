@@ -92,9 +92,9 @@ export class RpcConnection {
       encodeRequestBody(command, body),
     ])
     return new Promise((resolve, reject) => {
-      // A timeout closes the whole connection. Only the pending call tells `#hasBody` whether a
-      // response's header is followed by a body, so a response that arrived after the timeout couldn't
-      // be parsed.
+      // A timeout closes the whole connection, because a late response couldn't be parsed. A response's
+      // header doesn't say whether a body follows, so `#hasBody` looks that up in the pending call,
+      // which would be gone after the timeout.
       const onTimeout = () => this.end(new RpcTimedOutError(command, timeoutMs))
       const timer = timeoutMs === 0 ? undefined : this.#clock.after(timeoutMs, onTimeout)
       const expectsBody = RESPONSES_WITH_BODY.has(command)

@@ -25,7 +25,7 @@ type Settings = NonNullable<ShipSettings['syslog']>
  * How long to wait after the first write on a new connection, to see whether the server closes it.
  * Syslog over plain TCP has no acknowledgments, and some servers accept a connection only to close it
  * immediately, such as a proxy without a backend or a TLS 1.3 server that rejects the client
- * certificate. Without this wait, every page would be lost silently.
+ * certificate. Without this wait, all log lines sent to such a server would be lost silently.
  */
 const REFUSAL_MS = 250
 /**

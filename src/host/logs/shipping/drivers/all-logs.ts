@@ -73,7 +73,8 @@ export class AllLogs implements LogSource<LogRecord> {
     const parts = new Map(history === undefined ? [] : [[HISTORY, history]])
     const shareBytes = PAGE_BYTES / this.#busyCount
     const wallMs = this.isComplete ? undefined : this.#deps.clock.wallMs()
-    // Rotate the starting log, so that a full page doesn't always cut off the same logs.
+    // Start with a different log each time, so that the same logs aren't always the ones that get cut
+    // short when the page fills up.
     const first = this.#turn++ % Math.max(1, names.length)
     let bytes = 0
     for (const log of [...names.slice(first), ...names.slice(0, first)]) {
@@ -89,8 +90,8 @@ export class AllLogs implements LogSource<LogRecord> {
         this.#withReader(log, reader =>
           readPagePart(reader, new RecordFactory(this.#host, log, reader.generation), query),
         )
-      // The time spent on reading a log is rate-limited, except for the access log, which contains the
-      // requests of all applications.
+      // Limit the share of the agent's time that is spent reading each log. The access log is exempt,
+      // because it contains the requests of all applications.
       const part = log === ACCESS_LOG ? read() : share.runAndChargeTime(read)
       if (file !== undefined && part?.next.offset === file.size)
         this.#fullyReadCtimeMs.set(log, file.ctimeMs)

@@ -13,8 +13,9 @@ import { readPosition, savePosition } from './position-file.ts'
 
 const WRITE_MS_MAX = 30_000
 /**
- * How long a `SinkCopy` that is being stopped may take to finish sending its current page, which would
- * otherwise be sent twice. This happens when the sink's settings change, and during a handover.
+ * How long a `SinkCopy` that is being stopped may take to finish sending its current page of records.
+ * An unfinished page is sent again later, which can create duplicates. A `SinkCopy` is stopped this way
+ * when the sink's settings change, and during a handover.
  */
 const PAGE_GRACE_MS = 250
 const CANNOT_SAVE =
@@ -115,8 +116,8 @@ export class SinkCopy {
   }
 
   /**
-   * Stops copying. With `lastLines`, it first sends the remaining lines, within that time limit. Without
-   * `lastLines`, it finishes only the page that is being sent.
+   * Stops copying. If `lastLines` is given, first sends the remaining lines, for at most
+   * `lastLines.msMax`. Otherwise, only finishes the page of lines that is being sent.
    */
   async stop(lastLines?: LastLines): Promise<void> {
     if (this.#run === undefined || this.#source === undefined) return
@@ -148,8 +149,8 @@ export class SinkCopy {
   }
 
   /**
-   * Saves the position. A failure is only logged, because rejecting would make a full disk cause lines
-   * to be sent twice or late.
+   * Saves the position. A failure, such as a full disk, is only logged. If this method threw, the
+   * caller would treat the lines that it just sent as failed, and would pause and send them again.
    */
   async #savePositions(position: string): Promise<void> {
     try {

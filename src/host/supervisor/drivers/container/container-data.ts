@@ -81,8 +81,8 @@ export async function findDataInVolumes(container: InspectedContainer, configure
         new Map(parts.filter(part => classifyPath(part, named) === 'data').map(part => [part, part])),
     )
     for (const part of parts) {
-      // If a server such as Redis is running with this directory, assume that it holds data even if no
-      // file was found, because the server may only write its data on shutdown.
+      // If a running server such as Redis stores its files in this directory, treat the directory as
+      // data even if no file was found. The server might not write its files until it shuts down.
       const willSave =
         container.State.Running && named.kept.includes(path) && runsServerAt(container.Config, part)
       const example = examples.get(part) ?? (willSave ? path : undefined)
@@ -175,7 +175,8 @@ export function resolveContainerPaths(
 }
 
 /**
- * Returns a map from each path in `parts` that holds data to an example file below that path.
+ * Looks for one example of a data file in each directory in `parts`. Returns a map from the directory
+ * to that file. Directories without data are left out.
  * @param parts directories within the volume, with the volume's mount point last
  */
 async function findExampleDataFiles(

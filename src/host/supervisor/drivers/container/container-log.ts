@@ -51,9 +51,9 @@ export class ContainerLog {
   }
 
   /**
-   * Copies the container's output until the container or Docker exits. As with a process, lines that
-   * can't be written are dropped, because the agent would otherwise not notice the container's exit
-   * while the disk is full.
+   * Copies the container's output until the container or Docker exits. Lines that can't be written, for
+   * example because the disk is full, are dropped. Waiting for free space would hide the container's
+   * exit, which the agent only notices when this method returns.
    * @throws DockerError, DockerUnreachableError
    */
   async follow(id: string, signal: AbortSignal): Promise<void> {

@@ -311,7 +311,7 @@ export class ContainerRuntime implements Runtime {
       const found = (await this.#containers.list(this.#spec)).filter(each =>
         this.#containers.isOwn(each),
       )
-      // A one-off command may have exited while no agent was running. Docker still has its output and
+      // A scheduled run may have exited while no agent was running. Docker still has its output and
       // exit status.
       const runId = this.#spec.isRun && saved?.containerId
       const running = found.find(({ Id, State }) => State.Running || Id === runId)
@@ -321,9 +321,9 @@ export class ContainerRuntime implements Runtime {
       return withContainer(record ?? createProcessRecord(this.#spec, NO_PROCESS), running)
     } catch (failure) {
       this.#deps.log.warn({ reason: messageOf(failure) }, "cannot list a service's containers")
-      // An empty `startTime` means that the agent can't see the container's process, as is the case
-      // when the agent runs in a container. Without Docker there is then no way to check the record, so
-      // trust it.
+      // An empty `startTime` means that the agent can't see the container's process, for example
+      // because the agent itself runs in a container. Only Docker could tell whether that process is
+      // still running, and the request to Docker has just failed, so assume that it is.
       return saved?.startTime === '' ? saved : undefined
     }
   }

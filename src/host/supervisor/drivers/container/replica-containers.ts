@@ -119,8 +119,8 @@ export class ReplicaContainers {
 
   /**
    * Removes the stopped containers that hold no data. Never rejects.
-   * @param successor the ID of the container that has just started. Without it, only this instance's
-   *   containers are removed
+   * @param successor the ID of the container that has just started. If it is given, the containers of
+   *   the replica's other instance are removed too, and otherwise only this instance's containers
    * @param copied the ID of the container whose data was copied to the successor
    */
   async removeStoppedContainers(spec: ServiceSpec, successor?: string, copied?: string): Promise<void> {
@@ -159,9 +159,9 @@ export class ReplicaContainers {
     const isReplaced = isCopied || (next !== undefined && spec.application === undefined)
     if (!isReplaced) {
       const { data, scratch } = await classifyLayerFiles(this.#docker, container, named)
-      // A container that a deploy replaced is kept for a week even if it only has caches and logs
-      // (`scratch`). After a plain restart, such files don't count, because the old containers would
-      // pile up.
+      // Keep a container that a deploy replaced even if it only has caches and logs (`scratch`), so
+      // that the deploy can save them in a snapshot, which is kept for a week. After a plain restart,
+      // don't keep a container just for such files, because the old containers would pile up.
       const isRestart =
         next !== undefined && parseRecordLabel(container)?.specHash === computeSpecHash(spec)
       const awaitsDeploy = spec.application !== undefined && !spec.isRun && !isRestart

@@ -90,8 +90,9 @@ export async function launch(spec: ServiceSpec, paths: ServicePaths, clock: Cloc
       label: computeScopeLabel(paths.lock),
     })
     const hasShim = needsExitStatus(spec.restart)
-    // Check the program first, because the wrappers around it would only exit with status 127. Skip
-    // this if the service has a `user`, because root must not read that user's files.
+    // Check that the program can run before starting it, because the wrapper commands that launch it
+    // would only exit with status 127, which explains little. Skip this if the service has a `user`,
+    // because root must not read that user's files.
     if (spec.user === undefined) await assertCanRun(spec, options.env['PATH'])
     await makeFifo(paths.fifo)
     using lock = await takeLock(paths.lock, clock)
@@ -125,7 +126,8 @@ export async function launch(spec: ServiceSpec, paths: ServicePaths, clock: Cloc
     ]
     const child = spawn(program, programArgs, { ...options, stdio })
     if (child.pid === undefined) throw (await once(child, 'error'))[0] // `spawn` failed.
-    // This works even if the process has exited, because it is still a zombie.
+    // The process can be read from /proc even if it has already exited, because it remains a zombie
+    // until Node reaps it.
     const stat = readProcess(child.pid)
     if (stat === undefined) {
       await once(child, 'exit') // Wait, because no new process may be running after a `LaunchError`.
@@ -167,7 +169,8 @@ async function assertCanRun(spec: ServiceSpec, searchPath = '/usr/bin:/bin'): Pr
     .filter(path => existsSync(path))
   const [program] = candidates
   if (program === undefined) throw new Error('there is no such program (ENOENT)')
-  // With several matches on the PATH, the first may not be the one that runs, so skip the checks.
+  // If the program exists in several PATH directories, the first match may not be the one that runs (it
+  // may not be executable), so skip the remaining checks.
   if (candidates.length > 1) return
   accessSync(program, constants.X_OK)
   const text = await readRegularFile(program, SCRIPT_BYTES_MAX).catch(() => '')

@@ -43,8 +43,9 @@ export function computeProcessMark(lockPath: string): number | undefined {
 }
 
 /**
- * Returns a command prefix that runs a command with the service's RLIMIT_LOCKS mark. The prefix is
- * empty if `prlimit` doesn't work on this host.
+ * Returns a `prlimit` command prefix that sets RLIMIT_LOCKS to a value unique to the service, so that
+ * the service's processes can be identified later. The prefix is empty if `prlimit` doesn't work on
+ * this host.
  */
 export function buildMarkPrefix(lockPath: string): string[] {
   const prefix = [findSystemProgram('prlimit'), `--locks=${computeProcessMark(lockPath)}:`, '--']

@@ -52,8 +52,8 @@ import { StopSignal } from './stop-signal.ts'
 const PATH_BYTES_MAX = 96
 const CHILDREN_POLL_MS = 50
 /**
- * The delay before searching for leftover processes, so that the load balancers learn about the exit
- * first.
+ * The delay between a service's exit and the search for processes that it left behind. The search
+ * blocks the agent, so the delay lets the agent tell the load balancers about the exit first.
  */
 const LEFTOVERS_WAIT_MS = 100
 /**
@@ -67,8 +67,8 @@ const END_FILE_SUFFIX = '.ended'
 const DOCKER_TIME_SUFFIX = '.log.engine-time'
 
 /**
- * Runs one service as a process that outlives the agent. The next agent finds the process through its
- * record, or through the lock file that the process holds (docs/decisions/0002).
+ * Runs one service as a process that outlives the agent. The next agent finds the process through the
+ * saved `ProcessRecord`, or through the lock file that the process holds (docs/decisions/0002).
  */
 export class ProcessRuntime implements Runtime {
   missedEnd: ServiceReason | undefined

@@ -39,7 +39,8 @@ export interface ProcessRecord extends ProcessIdentity {
   /** The port that was assigned to the instance for `port: auto`. */
   readonly port?: number | undefined
   /**
-   * The port of a service with `register`. It is saved separately, because the service may have no pool.
+   * The port of a service that has the `register` setting. It is saved separately from `serves`, which
+   * is null if the service has no pool.
    */
   readonly registeredPort?: number | undefined
   readonly published?: ServiceSpec['published']

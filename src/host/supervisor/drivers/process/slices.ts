@@ -19,8 +19,9 @@ import { hasLimits, type ServiceSpec } from '../../spec.ts'
 const CGROUPS = '/sys/fs/cgroup'
 const ROOT_SLICE = 'muster.slice'
 /**
- * The name that stands in for an application in the slice of the host's own services, which are those
- * that the agent's configuration defines with a resource limit. No real application can have this name.
+ * Each application has its own systemd slice. Services that have a resource limit but are defined in
+ * the agent's configuration belong to no application, so their slice uses this placeholder name. No
+ * real application can have this name.
  */
 const HOST_APPLICATION = '_host'
 /**

@@ -53,8 +53,8 @@ export class StopSignal {
     if (this.#signal === 'SIGKILL' || (hasHandledIt && !this.#isBehindShell && !this.#isForAll))
       return false
     const members = listProcessGroup(this.#main.pid)
-    // The main process has exited, so if its pid appears here, the pid has been reused and this process
-    // group belongs to another program.
+    // The main process has exited. If a process with its pid exists anyway, the pid has been reused,
+    // and this process group belongs to another program.
     if (members.some(({ pid }) => pid === this.#main.pid)) return false
     const orphans = members.filter(({ parent }) => !members.some(({ pid }) => pid === parent))
     for (const orphan of this.#isForAll ? [] : orphans)

@@ -1,7 +1,7 @@
 /**
  * A writable layer gives a process its own writable directory on top of files that it can't change, as
- * Docker does for a container (docs/decisions/0059). Only root can enter a layer's directory, which
- * contains:
+ * Docker does for a container (docs/decisions/0059). Only root can enter a layer's directory,
+ * `APPLICATION/layers/ID`, which contains:
  * - `current/app`: the application's files, as an overlay, or as a copy if overlayfs isn't available.
  * - `current/home`: the process's HOME.
  * - `current/tmp`: the process's TMPDIR, /tmp and /var/tmp.
@@ -9,9 +9,10 @@
  *   copy.
  * - `data` (optional): hides the application's real data.
  *
- * The process runs in its own mount namespace, where `current` appears two levels above the layer. All
- * layers of an application therefore have the same path, but a process can only reach its own layer.
- * The namespace also hides what a default container hides (docs/decisions/0072).
+ * The process runs in its own mount namespace, where the layer's `current` is mounted at
+ * `APPLICATION/current`. All processes of an application therefore use the same path, but each can only
+ * reach its own layer. The namespace also hides the parts of the host that a container can't see by
+ * default (docs/decisions/0072).
  */
 import { execFileSync } from 'node:child_process'
 import {
@@ -38,8 +39,8 @@ export const LAYER_GIDS = { first: 60_400, firstWithoutMetadata: 60_578, last: 6
 const TEMPORARY_DIRECTORIES = ['/tmp', '/var/tmp', '/run/lock']
 /**
  * The D-Bus directory is hidden from a layer's processes, because systemd exposes the command lines of
- * all processes over D-Bus. A malicious process could also use systemd to start a process outside its
- * layer. cron's directory is hidden for the same reason.
+ * all processes over D-Bus. A malicious process could also ask systemd to start a process outside its
+ * layer. `/var/spool/cron` is hidden too, because a crontab could also start such a process.
  */
 const DBUS = '/run/dbus'
 const HIDDEN_DIRECTORIES = ['/home', '/root', '/run/user', '/dev/mqueue', '/var/spool/cron', DBUS]
@@ -77,7 +78,7 @@ interface EnteredLayer {
 
 /**
  * Returns the command prefix, group and environment variables needed to run a command in a layer. Also
- * mounts the layer if necessary, as it is after a reboot.
+ * mounts the layer if it isn't mounted yet, for example after a reboot.
  * @throws any error from `mountLayer`
  */
 export function enterLayer(path: string, user: LayerUser): EnteredLayer {
@@ -108,9 +109,9 @@ export function enterLayer(path: string, user: LayerUser): EnteredLayer {
 }
 
 /**
- * Mounts a layer's overlay, unless it is already mounted or the layer is a copy. The overlay is mounted
- * in the namespace of PID 1, because systemd gives each agent a new mount namespace and an overlay must
- * only be mounted once.
+ * Mounts a layer's overlay file system. Does nothing if it is already mounted, or if the layer uses a
+ * plain copy of the files instead. The overlay is mounted in the namespace of PID 1, because systemd
+ * gives each agent a new mount namespace and an overlay must only be mounted once.
  * @throws an error that includes the error output of `mount`
  */
 export function mountLayer(layer: string): void {
@@ -183,7 +184,8 @@ function buildIsolationMounts(layer: string, { uid, noNewPrivileges }: LayerUser
 }
 
 function prepareSessionsDirectory(layer: string, uid: number): string | undefined {
-  // Only a build's layer has `data`, and builds must not see the application's sessions.
+  // Builds must not see the application's PHP sessions. A build's layer is the only kind of layer that
+  // has a `data` directory.
   if (existsSync(`${layer}/data`)) return undefined
   const directory = resolvePhpSessionsDirectory(basename(dirname(dirname(layer))))
   if (directory === undefined || !tryCreateDirectory(directory, 0o700)) return undefined

@@ -301,8 +301,8 @@ function isWorseThanOthers({ server, facts }: Case): boolean {
 }
 
 /**
- * Adds up the recent requests of each pool. The result is memoized, because 5,000 failing servers would
- * otherwise take 25 million steps.
+ * Adds up the recent requests of each pool. The result is memoized because it is needed once for each
+ * failing server. With 5,000 failing servers, recomputing it each time would take 25 million steps.
  */
 const sumRecentRequestsByPool = memoize((facts: Facts) => {
   const serving = facts.servers.filter(({ state }) => state === 'ready')

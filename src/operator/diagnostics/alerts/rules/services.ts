@@ -184,8 +184,8 @@ function hasRecovered(about: ServiceCase): boolean {
 }
 
 /**
- * Returns true if the service is expected to be in the `stopped` state. That is the case before it
- * starts, while the host drains its servers before a reboot, and for replicas of a scaled service.
+ * Returns true if it is normal for the service to be in the `stopped` state: it hasn't started yet, its
+ * host is draining its servers before a reboot, or it is a replica of a service with `scale`.
  */
 function isStoppedOnPurpose(about: ServiceCase): boolean {
   const { status, endpoints = [] } = about.member ?? {}
